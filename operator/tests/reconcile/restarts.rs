@@ -1,0 +1,192 @@
+//! Rolls, and the windows that they wait for.
+
+use super::*;
+
+#[test]
+fn restarts_go_one_by_one_and_end() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    run.apply(KvClusterSpec {
+        restarted_at: Some("now".into()),
+        ..spec(3)
+    });
+    for _ in 0..20 {
+        run.round();
+        let down = run
+            .shared
+            .get()
+            .inventory
+            .nodes
+            .values()
+            .filter(|node| node.presence == Presence::Absent)
+            .count();
+        assert!(down <= 1, "{down} are down at a time");
+    }
+    let incarnations: Vec<u64> = run
+        .shared
+        .get()
+        .model
+        .nodes
+        .values()
+        .map(|peer| peer.incarnation)
+        .collect();
+    assert_eq!(incarnations, [2, 2, 2]);
+    assert!(run.shared.get().model.permit.is_none());
+}
+
+#[test]
+fn the_next_restart_waits_until_peers_see_the_one_before_caught_up() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    // By its own word it is ready as soon as it runs.
+    run.shared.get().model.behind.insert(1);
+    run.apply(KvClusterSpec {
+        restarted_at: Some("now".into()),
+        ..spec(3)
+    });
+    let status = run.rounds(20);
+    assert_eq!(run.incarnations(), [2, 1, 1]);
+    let (reason, message) = progressing(&status);
+    assert_eq!(reason, "Waiting");
+    assert!(message.contains("another node has the permit"), "{message}");
+    run.shared.get().model.behind.clear();
+    let status = run.rounds(20);
+    run.is_as_asked(&status).expect("rolled");
+    assert_eq!(run.incarnations(), [2, 2, 2]);
+}
+
+/// It may find some once they ask for less.
+#[test]
+fn a_newcomer_that_finds_no_room_holds_up_no_restart() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    run.apply(KvClusterSpec {
+        restarted_at: Some("now".into()),
+        ..spec(4)
+    });
+    for _ in 0..30 {
+        run.round();
+        let mut world = run.shared.get();
+        if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
+            (node.presence, node.disk) = (Presence::Absent, Disk::Unknown);
+            world.inventory.refused.insert(NodeId(4));
+        }
+    }
+    assert_eq!(run.incarnations(), [2, 2, 2, 0]);
+}
+
+#[test]
+fn a_newer_spec_overtakes_an_unfinished_roll() {
+    let restarted = |at: &str| KvClusterSpec {
+        restarted_at: Some(at.into()),
+        ..spec(3)
+    };
+    for rounds in 0..12 {
+        let mut run = Run::new(spec(3));
+        run.rounds(10);
+        run.apply(restarted("1"));
+        (0..rounds).for_each(|_| drop(run.round()));
+        let rolled: Vec<u64> = run.incarnations();
+        run.apply(restarted("2"));
+        let status = run.rounds(40);
+        run.is_as_asked(&status).expect("rolled");
+        let ends = run.incarnations();
+        // Who was not restarted for the first wish by then, nor is just being so, is restarted once, for the second.
+        let late = rolled.iter().filter(|&&incarnation| incarnation == 1);
+        let once = ends.iter().filter(|&&incarnation| incarnation == 2);
+        assert!(
+            once.count() + 1 >= late.count(),
+            "{rounds}: {rolled:?} {ends:?}"
+        );
+        assert!(
+            ends.iter().all(|incarnation| (2..=3).contains(incarnation)),
+            "{ends:?}"
+        );
+        let world = run.shared.get();
+        let nodes = world.inventory.nodes.values();
+        let revisions: BTreeSet<_> = nodes.map(|node| node.started_revision.clone()).collect();
+        assert_eq!(revisions.len(), 1, "all run as was asked last");
+    }
+}
+
+#[test]
+fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    run.apply(to_restart_at("23:00", "1h"));
+    let status = run.rounds(10);
+    let (reason, message) = progressing(&status);
+    assert_eq!(reason, "OutsideWindow");
+    assert_eq!(
+        message,
+        "the restart of rides-1, rides-2, rides-3 waits for the maintenance window that opens at 2023-11-14T23:00:00Z \
+         (spec.maintenance)"
+    );
+    assert!(holds(&status.conditions, ConditionType::Ready));
+    assert_eq!(run.rounds(30), status, "a steady word");
+    assert_eq!(run.incarnations(), [1, 1, 1]);
+    run.turn_clock_to("2023-11-14T23:00:00Z");
+    let status = run.rounds(30);
+    run.is_as_asked(&status).expect("rolled");
+    assert_eq!(run.incarnations(), [2, 2, 2]);
+}
+
+#[test]
+fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    run.apply(to_restart_at("22:13", "1m"));
+    // The permit is given, and the operator dies before it ends the process.
+    run.shared.get().fates = vec![Fate::Failed, Fate::Done];
+    run.round();
+    assert_eq!(run.incarnations(), [1, 1, 1]);
+    assert!(run.shared.get().model.permit.is_some());
+    run.turn_clock_to("2023-11-14T22:14:00Z");
+    let status = run.rounds(20);
+    assert_eq!(run.incarnations(), [2, 1, 1]);
+    let (reason, message) = progressing(&status);
+    assert_eq!(reason, "OutsideWindow");
+    assert!(
+        message.starts_with("the restart of rides-2, rides-3 waits")
+            && message.contains("2023-11-15T22:13:00Z"),
+        "{message}"
+    );
+    assert!(run.shared.get().model.permit.is_none());
+}
+
+#[test]
+fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
+    let mut run = Run::new(spec(3));
+    run.rounds(10);
+    run.apply(to_restart_at("23:00", "1h"));
+    run.orders.restart.insert(2, 1);
+    run.rounds(10);
+    assert_eq!(run.incarnations(), [1, 2, 1], "a person's order");
+    let mut world = run.shared.get();
+    world
+        .inventory
+        .nodes
+        .get_mut(&NodeId(3))
+        .expect("there")
+        .presence = Presence::Absent;
+    drop(world);
+    let status = run.rounds(10);
+    assert_eq!(
+        run.incarnations(),
+        [1, 2, 2],
+        "started as what it should be"
+    );
+    let (reason, message) = progressing(&status);
+    assert_eq!(reason, "OutsideWindow");
+    assert!(
+        message.starts_with("the restart of rides-1 waits"),
+        "{message}"
+    );
+    run.apply(KvClusterSpec {
+        nodes: 4,
+        ..to_restart_at("23:00", "1h")
+    });
+    run.rounds(30);
+    assert_eq!(run.bearers().values().sum::<usize>(), 4, "scaled");
+    assert_eq!(run.incarnations(), [1, 2, 2, 1]);
+}
