@@ -12,5 +12,5 @@ pub mod group;
 pub mod lease;
 pub mod log;
 
-pub use group::{Group, Tick, Work, is_vote};
+pub use group::{Group, Tick, Work, is_hand_over, is_vote};
 pub use log::GroupLog;

@@ -49,8 +49,8 @@ struct Pending {
     /// Where the running attempt went, and until when it is waited for.
     asked: Option<NodeId>,
     until: u64,
-    /// Another replica was asked since the leader seems to be away.
-    detour: bool,
+    /// Whom the last answer named as the leader.
+    named: Option<NodeId>,
     /// An attempt that could have been proposed had no definite answer.
     uncertain: bool,
     /// Words of the last refusal.
@@ -145,7 +145,7 @@ impl Gateway {
                 sent: 0,
                 asked: None,
                 until: 0,
-                detour: false,
+                named: None,
                 uncertain: false,
                 last,
                 cuts: BTreeMap::new(),
@@ -198,16 +198,12 @@ impl Gateway {
             return self.later(id, now);
         }
         let turn = NodeId(members[pending.attempts as usize % members.len()].node);
-        let mut target = match leader {
-            Some(leader) if pending.attempts % 3 != 2 => leader,
-            _ => turn,
-        };
-        pending.detour = false;
+        let known = leader.filter(|_| pending.attempts % 3 != 2);
+        let mut target = pending.named.take().or(known).unwrap_or(turn);
         if pending.attempts == 0 && self.suspects.contains(&target) {
             let mut others = members.iter().map(|member| NodeId(member.node));
             if let Some(other) = others.find(|node| !self.suspects.contains(node)) {
                 target = other;
-                pending.detour = true;
             }
         }
         if !pending.uncertain {
@@ -333,13 +329,11 @@ impl Gateway {
             Some(Refusal::NotLeader | Refusal::StaleRoute) => {
                 let leader = Some(NodeId(reply.leader)).filter(|n| n.0 > 0);
                 let group = GroupId(reply.group);
-                let known = self.learned.leader(view, group);
                 self.learned.set_leader(view, group, leader);
                 pending.last = "the partition has no leader yet";
-                // A new name is worth asking at once, but not for ever.
-                let worth_asking = leader != known || pending.detour;
-                if leader.is_some() && worth_asking && leader != Some(from) && pending.attempts < 8
-                {
+                // Another name is worth asking at once, but not for ever.
+                if leader.is_some_and(|leader| leader != from) && pending.attempts < 8 {
+                    pending.named = leader;
                     self.attempt(id, view, now, acts);
                 } else {
                     self.later(id, now);
@@ -488,7 +482,7 @@ mod tests {
             sent,
             asked: Some(NodeId(2)),
             until: 0,
-            detour: false,
+            named: None,
             uncertain: sent > 1,
             last: "",
             cuts: BTreeMap::new(),
@@ -686,6 +680,29 @@ mod tests {
         assert_eq!(begun(&mut gateway, expires, now(0, 7_000)), 9_000);
         let ended = refused(&mut gateway, Refusal::Expired, HOUR_MS, now(0, 7_000));
         assert!(is_unavailable(ended));
+    }
+
+    #[test]
+    fn all_that_waited_for_a_hand_over_go_to_the_new_leader_at_once() {
+        let (mut gateway, view) = (Gateway::default(), view());
+        // The first tells the gateway who leads: to the others that is no news. Every third attempt would ask the replicas in turn.
+        for attempts in 1..=3 {
+            begun(&mut gateway, None, now(0, 7_000));
+            gateway.pending.get_mut(&ID).expect("begun").attempts = attempts;
+            let reply = ForwardReply {
+                id: ID,
+                group: 5,
+                refusal: Some(Refusal::NotLeader as i32),
+                leader: 4,
+                ..Default::default()
+            };
+            let mut acts = Vec::new();
+            gateway.on_reply(NodeId(3), reply, &view, now(0, 7_000), &mut acts);
+            assert!(
+                matches!(acts[..], [Act::Forward(NodeId(4), _)]),
+                "{attempts}: {acts:?}"
+            );
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::io::{Lane, Output};
 use super::metadata::{Metadata, Sends};
 use super::piggyback::Answered;
 use super::{RAFT_FRAME_BYTES, Shard};
-use crate::consensus::{Group, GroupLog, Tick, Work, is_vote};
+use crate::consensus::{Group, GroupLog, Tick, Work, is_hand_over, is_vote};
 use crate::ids::{GroupId, NodeId};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{Remembered, ReplicaState};
@@ -227,7 +227,15 @@ impl Shard {
             u64::from(is_vote(message.message.get_msg_type()) && replica.group.is_silent(self.now));
         replica.group.rouse(self.ticks);
         detach(message.message.mut_entries());
+        let is_handed_over = is_hand_over(&message.message);
         replica.group.step(from, message, self.now);
+        // It takes a few syncs: requests that were sent away would come back later than that.
+        if is_handed_over
+            && replica.group.leader().is_none()
+            && let Some(partition) = replica.partition_mut()
+        {
+            partition.hope(self.now);
+        }
         self.dirty.insert(id);
     }
 

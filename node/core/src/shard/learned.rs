@@ -102,13 +102,6 @@ impl Learned {
         news
     }
 
-    pub fn leader(&self, view: &View, group: GroupId) -> Option<NodeId> {
-        match self.records.get(&group) {
-            Some((_, leader)) => *leader,
-            None => view.ticket(group).and_then(|ticket| ticket.leader()),
-        }
-    }
-
     pub fn set_leader(&mut self, view: &View, group: GroupId, leader: Option<NodeId>) {
         if let Some((_, known)) = self.records.get_mut(&group) {
             *known = leader;
@@ -163,7 +156,8 @@ mod tests {
         assert_eq!(way(&learned, &old, b"m", false), Some(6));
         assert_eq!(way(&learned, &old, b"m", true), Some(5));
         assert_eq!(way(&learned, &old, b"c", false), Some(5));
-        assert_eq!(learned.leader(&old, GroupId(6)), Some(NodeId(3)));
+        let child = learned.way(&old, 1, b"p", false).expect("a way");
+        assert_eq!(child.leader, Some(NodeId(3)));
         assert!(!learned.learn(&old, vec![group(5, "a", "z", 1)], NodeId(3)));
         let new = view(records, 7);
         learned.on_view(&new);

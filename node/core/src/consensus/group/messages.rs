@@ -1,5 +1,6 @@
 //! Raft's messages: which may come in, and appends that travel as one.
 
+use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{EntryType, Message, MessageType};
 
 use super::APPEND_BYTES_MAX;
@@ -10,6 +11,12 @@ pub fn is_vote(kind: MessageType) -> bool {
         kind,
         MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
     )
+}
+
+/// Whether a message is of an election that a leader has asked for, to hand over.
+pub fn is_hand_over(message: &Message) -> bool {
+    let kind = message.get_msg_type();
+    kind == MessageType::MsgTimeoutNow || is_vote(kind) && message.context[..] == *CAMPAIGN_TRANSFER
 }
 
 /// Whether entries change no members. Raft decodes such a change when it is proposed, and no peer has to propose any.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
-use raft::{CAMPAIGN_TRANSFER, Progress, RawNode, StateRole};
+use raft::{Progress, RawNode, StateRole};
 
-pub use self::messages::is_vote;
+pub use self::messages::{is_hand_over, is_vote};
 use self::messages::{is_plain, join_appends};
 pub use self::rest::Tick;
 use super::lease::Lease;
@@ -447,8 +447,7 @@ impl Group {
             return;
         }
         // A leader that hands over has given up what it was promised.
-        let is_promised =
-            now.mono_us < self.promised_until() && message.context[..] != *CAMPAIGN_TRANSFER;
+        let is_promised = now.mono_us < self.promised_until() && !is_hand_over(&message);
         if is_vote(kind) && (self.is_silent(now) || is_promised) {
             return;
         }
