@@ -209,13 +209,16 @@ impl Shard {
                 }
             }
         }
+        let task = TaskId {
+            group: id,
+            feed: 0,
+            job: Job::Expire,
+        };
         if expires {
-            let task = TaskId {
-                group: id,
-                feed: 0,
-                job: Job::Expire,
-            };
             self.start_task(task, term, Progress::default, |_| true);
+        } else if self.feeder.tasks.contains_key(&task) {
+            // A look that was left half-way would slow down all others.
+            self.feeder.forget(task);
         }
     }
 
@@ -628,6 +631,20 @@ mod tests {
         shard.on_feed_reply(TOKEN, Err(refused));
         let rest_us = shard.feeder.tasks[&id].not_before - shard.now.mono_us;
         assert_eq!(rest_us, EXPIRE_PAGE_US);
+    }
+
+    #[test]
+    fn a_look_for_expired_items_ends_when_expiry_is_turned_off() {
+        let mut shard = leader(vec![feed(9, FeedKind::Stream)]);
+        let id = TaskId {
+            group: GROUP,
+            feed: 0,
+            job: Job::Expire,
+        };
+        shard.feeder.task(id, 1, Progress::default).done.at = Bytes::from_static(b"half-way");
+        assert_eq!(shard.feeder.looked_through(), 1);
+        shard.work_feeds(GROUP);
+        assert_eq!(shard.feeder.looked_through(), 0);
     }
 
     #[test]

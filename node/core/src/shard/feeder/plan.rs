@@ -36,6 +36,8 @@ const EXPIRE_ROWS: u32 = 100;
 const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 /// Pause after a read that found nothing, µs.
 const EMPTY_US: u64 = 50_000;
+/// Changes gather for so long on their way to an index that is still being built, µs: nobody reads it, and few batches cost less than many.
+const GATHER_US: u64 = 100_000;
 /// The longest pause until a change is old enough to be trimmed, µs: the clock that says so may have been wrong.
 const TRIM_MAX_US: u64 = 600_000_000;
 /// Where a position begins in a change's key: behind the group.
@@ -100,8 +102,13 @@ impl Shard {
         match id.job {
             Job::Feed => {
                 let index = definition.index(id.feed)?;
-                let (changes, next) = changes_until(&read, u64::MAX, done);
+                let (changes, mut next) = changes_until(&read, u64::MAX, done);
                 let entries = entries_of_changes(definition, index, &changes)?;
+                let mut indexes = definition.record.indexes.iter();
+                let is_built = indexes.any(|index| index.id == id.feed && index.backfilling);
+                if is_built && read.last.is_none() && self.yielding.gives_way() {
+                    next.rest_us = GATHER_US;
+                }
                 Some((self.group_entries(id.feed, entries, false)?, next))
             }
             Job::Sweep => {
