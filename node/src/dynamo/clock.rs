@@ -5,11 +5,13 @@
 //! there is no majority, what the last one said holds.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use http::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+
+use crate::runtime::clock::Clock;
 
 /// Differences below this change nothing: no signature is judged so closely, and on a busy node peers' clocks are not known better.
 const OFFSET_MS_MIN: i64 = 60_000;
@@ -17,16 +19,14 @@ const OFFSET_MS_MIN: i64 = 60_000;
 /// This machine's wall clock, put right by others.
 #[derive(Debug)]
 pub struct WallClock {
-    began: Instant,
-    /// What most clocks said then, ms since 1970. Time is counted from there, so that a step of this machine's clock, as NTP makes, changes nothing.
+    /// What most clocks said when this machine began to run, ms since 1970. Time is counted from there, so that a step of this machine's clock, as NTP makes, changes nothing.
     began_ms: AtomicI64,
 }
 
 impl Default for WallClock {
     fn default() -> Self {
         WallClock {
-            began: Instant::now(),
-            began_ms: AtomicI64::new(own_ms()),
+            began_ms: AtomicI64::new(own_ms() - passed_ms()),
         }
     }
 }
@@ -34,6 +34,11 @@ impl Default for WallClock {
 /// What this machine's clock says, ms since 1970; one that is before that is as good as none.
 fn own_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+}
+
+/// Since this machine began to run, ms; unlike an `Instant` with the time for which it was suspended.
+fn passed_ms() -> i64 {
+    (Clock.now().mono_us / 1000) as i64
 }
 
 impl WallClock {
@@ -52,8 +57,7 @@ impl WallClock {
 
     /// How far most clocks are ahead of this machine's, which says `own_ms`.
     fn offset_ms(&self, own_ms: i64) -> i64 {
-        let passed_ms = self.began.elapsed().as_millis() as i64;
-        self.began_ms.load(Ordering::Relaxed) + passed_ms - own_ms
+        self.began_ms.load(Ordering::Relaxed) + passed_ms() - own_ms
     }
 
     fn correction_ms(&self, own_ms: i64) -> i64 {
