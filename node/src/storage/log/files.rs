@@ -21,11 +21,9 @@ use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use super::LogConfig;
 use super::record::FILE_HEADER_BYTES;
 use super::scan::parse_name;
-use super::spares::Spares;
+use super::spares::{Spares, zero};
 use super::synced::{Position, Queue, SyncedFile};
 
-/// Zeros are written ahead in steps of this many bytes.
-const ZEROS: &[u8] = &[0; 256 << 10];
 /// A file that outgrows this is soon followed by another: an idle node needs no spare.
 const SPARE_FROM: u64 = 1 << 20;
 
@@ -241,16 +239,7 @@ impl WriteExt for Cursor {
             }
             spares.prepare();
         }
-        let (mut at, end) = (offset as u64, (offset + size) as u64);
-        while at < end {
-            let step = ZEROS.len().min((end - at) as usize);
-            self.handle
-                .file
-                .write_all_at(&ZEROS[..step], at)
-                .map_err(no_space)?;
-            at += step as u64;
-        }
-        Ok(())
+        zero(&self.handle.file, offset as u64..(offset + size) as u64).map_err(no_space)
     }
 }
 

@@ -3,8 +3,10 @@
 //! Purged files are kept for it. While there is none, as in a young log, one is made of zeros beside the writes: zeros that are written
 //! ahead in the file in use hold up the sync behind them.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +18,18 @@ use parking_lot::Mutex;
 use super::LogConfig;
 
 /// Written and synced at a time. Syncs of the log wait for no more than that.
-const STEP: &[u8] = &[0; 1 << 20];
+const STEP_BYTES: u64 = 1 << 20;
+/// One write. Linux caches a file in pieces as large as the writes that made it, and each append and its sync go through all blocks of theirs.
+const ZEROS: &[u8] = &[0; 16 << 10];
+
+/// Fills a part of a file with zeros.
+pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
+    for at in part.clone().step_by(ZEROS.len()) {
+        let bytes = (part.end - at).min(ZEROS.len() as u64);
+        file.write_all_at(&ZEROS[..bytes as usize], at)?;
+    }
+    Ok(())
+}
 
 #[derive(Debug)]
 pub struct Spares {
@@ -124,17 +137,14 @@ impl Spares {
 
     /// Whether all was written before the log was closed.
     fn write_zeros(&self, path: &Path) -> io::Result<bool> {
-        let mut file = OpenOptions::new().create_new(true).write(true).open(path)?;
-        let mut left = self.file_bytes;
-        while left > 0 {
+        let file = OpenOptions::new().create_new(true).write(true).open(path)?;
+        for at in (0..self.file_bytes).step_by(STEP_BYTES as usize) {
             if self.ends.load(Ordering::Relaxed) {
                 return Ok(false);
             }
             let begin = Instant::now();
-            let step = STEP.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            file.write_all(&STEP[..step])?;
+            zero(&file, at..self.file_bytes.min(at + STEP_BYTES))?;
             file.sync_data()?;
-            left -= step as u64;
             // The disk is the log's for half of the time at least.
             std::thread::sleep(begin.elapsed());
         }
