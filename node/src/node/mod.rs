@@ -123,8 +123,7 @@ impl Node {
             transport.shutdown().await;
         }
         drop(telemetry);
-        // Joining threads blocks.
-        let _ = tokio::task::spawn_blocking(move || runtime.stop()).await;
+        runtime.stop().await;
     }
 }
 

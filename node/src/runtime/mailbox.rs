@@ -24,7 +24,7 @@ use super::clock::Clock;
 /// How long shards are waited for that are asked something: one that waits for its disk answers nothing.
 const ANSWERS: Duration = Duration::from_secs(2);
 
-/// What a shard thread is told.
+/// What a shard is told.
 pub enum Event {
     Input(Input),
     Request {
@@ -38,7 +38,7 @@ pub enum Event {
         deadline_us: u64,
         reply: oneshot::Sender<Result<Outcome, MetaError>>,
     },
-    /// The token is the shard thread's to give.
+    /// The token is the shard task's to give.
     Transact(Transact, oneshot::Sender<TransactResult>),
     TransactRead(TransactRead, oneshot::Sender<TransactResult>),
     /// Looks at the shard.

@@ -1,8 +1,8 @@
-//! The rim: threads that feed the shards of kv-core and execute what they say.
+//! The rim: tasks and threads that feed the shards of kv-core and execute what they say.
 //!
 //! ```text
 //!   HTTP, gRPC ─► Client ──────────────┐                              ┌─► log thread ─── one append and fsync for all that wait ──┐
-//!   peers ──────► Transport ─► deliver ─┼─► mailbox ─► shard thread ───┼─► engine thread ─ flush, install ─────────────────────────┤
+//!   peers ──────► Transport ─► deliver ─┼─► mailbox ─► shard task ─────┼─► engine thread ─ flush, install ─────────────────────────┤
 //!   own shards ────────────────────────┘       ▲      (step, outputs   ├─► transport, other mailboxes, clients                     │
 //!                                              │       in their order) └─► engine: writes, and reads that are quick (reads.rs)     │
 //!                                              └──────────────────────────────── Appended, Flushed, Installed ────────────────────┘
@@ -16,7 +16,7 @@ mod full;
 mod log_thread;
 pub mod mailbox;
 pub mod reads;
-mod shard_thread;
+mod shard_task;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -171,6 +171,7 @@ impl Config {
 pub struct Runtime {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
+    shards: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
     patience: Patience,
 }
@@ -222,7 +223,7 @@ impl Prepared {
         self.mailboxes.clone()
     }
 
-    /// Recovers the shards from the disk and starts all threads.
+    /// Recovers the shards from the disk and starts them, and all threads; within a tokio runtime of the kind with workers.
     pub fn start(
         self,
         config: &Config,
@@ -249,9 +250,7 @@ impl Prepared {
         let allowance = Arc::new(shard::Allowance::default());
         let log_bytes = flush_log_bytes(Memory::here().ours(), config.shards);
         let now = mailboxes.clock.now();
-        // Long reads go to the runtime's blocking threads, where there is one.
-        let runtime = tokio::runtime::Handle::try_current().ok();
-        let mut threads = Vec::new();
+        let (mut shards, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
         // The first shard may publish another while the last is still being recovered.
         let seen = mailboxes.view();
@@ -260,7 +259,7 @@ impl Prepared {
             let shard_config = config.of_shard(number as u32, log_bytes, territory, allowance);
             let shard =
                 Shard::start(shard_config, &*store, &logs, now).map_err(StartError::Recover)?;
-            let thread = shard_thread::ShardThread {
+            let task = shard_task::ShardTask {
                 shard,
                 number: number as u32,
                 receiver,
@@ -278,11 +277,7 @@ impl Prepared {
                 snapshots: HashMap::new(),
                 next_token: 0,
             };
-            let handle = runtime.clone();
-            threads.push(spawn(format!("shard-{number}"), move || {
-                let _entered = handle.as_ref().map(|h| h.enter());
-                thread.run();
-            })?);
+            shards.push(tokio::spawn(task.run()));
         }
         let (purge, purges) = bounded(1);
         let (boxes, purged, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
@@ -300,6 +295,7 @@ impl Prepared {
         Ok(Runtime {
             mailboxes,
             store,
+            shards,
             threads,
             patience,
         })
@@ -326,16 +322,23 @@ pub enum StartError {
 
 impl Runtime {
     /// Ends all threads once they have done what they were told before, and makes the engine durable so that the next start is quick.
-    pub fn stop(self) {
+    pub async fn stop(self) {
         self.patience.end();
         for sender in &self.mailboxes.senders {
             // A shard that can't be told any more has ended already.
-            let _ = sender.send(Event::Stop);
+            let _ = sender.send_async(Event::Stop).await;
         }
-        for thread in self.threads {
-            let _ = thread.join();
+        for shard in self.shards {
+            let _ = shard.await;
         }
-        if let Err(error) = self.store.flush() {
+        let (threads, store) = (self.threads, self.store);
+        let flushed = tokio::task::spawn_blocking(move || {
+            for thread in threads {
+                let _ = thread.join();
+            }
+            store.flush()
+        });
+        if let Ok(Err(error)) = flushed.await {
             tracing::warn!(%error, "the engine could not be flushed at the end; the next start replays more of the log");
         }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use kv_core::api::{Answer, Operation, Rows, RowsOf};
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::ReadResult;
-use kv_core::store::memory::{MemoryLog, MemoryStore};
+use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
 use kv_core::store::suite::log::{entry, write};
-use kv_core::store::{Batch, Keyspace, LogWrite, RecoveredLog, Result};
+use kv_core::store::{Batch, Keyspace, LogWrite, Reader as _, RecoveredLog, Result};
 use kv_core::version;
 use parking_lot::Mutex;
 
@@ -217,12 +217,12 @@ async fn a_shard_that_stands_still_is_not_waited_for() {
     assert_eq!(answers.unwrap(), [false; 0]);
 }
 
-/// The thread of the only shard, which does only what it is called for.
+/// The task of the only shard, which does only what it is called for.
 fn of_shard(
     prepared: Prepared,
     store: Arc<dyn Store>,
     network: Arc<dyn Network>,
-) -> shard_thread::ShardThread {
+) -> shard_task::ShardTask {
     let Prepared {
         mailboxes,
         mut receivers,
@@ -232,7 +232,7 @@ fn of_shard(
     let (receiver, told) = receivers.remove(0);
     let shard_config = config().of_shard(0, 0, Arc::default(), Arc::default());
     let now = mailboxes.clock.now();
-    shard_thread::ShardThread {
+    shard_task::ShardTask {
         shard: Shard::start(shard_config, &*store, &[], now).unwrap(),
         number: 0,
         receiver,
@@ -289,6 +289,47 @@ fn frames_leave_together_and_before_the_thread_may_wait() {
     let outputs = vec![send(2), write, send(3), send(2), append, send(2)];
     thread.execute_all(outputs, &mut Vec::new());
     assert_eq!(*network.calls.lock(), [(3, 0), (1, 1)]);
+}
+
+/// Whether the only worker does something else while a shard waits with an output, which `relieve` ends.
+fn others_go_on(
+    mut task: shard_task::ShardTask,
+    output: shard::Output,
+    relieve: impl FnOnce(),
+) -> bool {
+    let mut workers = tokio::runtime::Builder::new_multi_thread();
+    let workers = workers.worker_threads(1).build().unwrap();
+    let (says, hears) = unbounded();
+    let waits = workers.spawn(async move {
+        tokio::spawn(async move { says.send(()) });
+        task.execute_all(vec![output], &mut Vec::new());
+    });
+    let went_on = hears.recv_timeout(LONG).is_ok() && !waits.is_finished();
+    relieve();
+    workers.block_on(waits).unwrap();
+    went_on
+}
+
+#[test]
+fn a_shard_that_waits_for_space_holds_up_no_other_task() {
+    let store = Arc::new(MemoryStore::default());
+    store.set_fault(Fault::Full);
+    let task = of_shard(Prepared::new(&config()), store.clone(), Arc::new(NoNetwork));
+    let mut batch = Batch::default();
+    batch.put(Keyspace::Data, "k", "v");
+    let write = shard::Output::Write(batch);
+    assert!(others_go_on(task, write, || store.set_fault(Fault::None)));
+    assert!(store.get(Keyspace::Data, b"k").unwrap().is_some());
+}
+
+#[test]
+fn a_shard_that_waits_for_a_thread_holds_up_no_other_task() {
+    let store = Arc::new(MemoryStore::default());
+    let mut task = of_shard(Prepared::new(&config()), store, Arc::new(NoNetwork));
+    let (engine, jobs) = bounded(0);
+    task.engine = engine;
+    let takes = || assert!(jobs.recv_timeout(LONG).is_ok());
+    assert!(others_go_on(task, shard::Output::Flush(1), takes));
 }
 
 #[test]

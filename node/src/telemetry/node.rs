@@ -217,7 +217,7 @@ impl NodeMetrics {
         );
         level(
             "shard_queue_events",
-            "Events that wait for the shard threads",
+            "Events that wait for the shards",
             &self.waiting,
         );
         level(

@@ -158,6 +158,11 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
     /// After a crash the store is at one moment between the last finished flush and the crash, over all keyspaces.
     fn write(&self, batch: &Batch) -> Result<()>;
 
+    /// As [`write`](Store::write), unless the engine holds writers back at present: then nothing is written, and the answer is false.
+    fn write_at_once(&self, batch: &Batch) -> Result<bool> {
+        self.write(batch).map(|()| true)
+    }
+
     /// Makes durable all that was written before the call.
     fn flush(&self) -> Result<()>;
 

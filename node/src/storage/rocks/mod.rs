@@ -14,6 +14,7 @@
 
 mod job;
 mod options;
+mod pace;
 mod read;
 mod room;
 mod sample;
@@ -26,15 +27,16 @@ use bytes::Bytes;
 use kv_core::store::{
     Batch, Error, KeyRange, Keyspace, Op, Reader, Result, Snapshot, Space, Store, Visitor,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     ColumnFamily, DBWithThreadMode, ErrorKind, IteratorMode, Options, Range, ReadTier,
-    SingleThreaded, WriteBatch,
+    SingleThreaded, WriteBatch, WriteOptions,
 };
 
 use self::job::Job;
 pub use self::options::RocksConfig;
+use self::pace::Pace;
 use self::read::{Live, OwnedSnapshot};
 use self::room::Room;
 use self::stage::{Stage, Staging};
@@ -78,8 +80,11 @@ pub struct RocksStore {
     staging: Staging,
     options: Options,
     room: Room,
+    pace: Pace,
     /// Held while an install runs: a checkpoint between its steps would need the staged files too.
     installing: Mutex<()>,
+    /// Held alone while a file is ingested, which stops writers without a word.
+    ingesting: RwLock<()>,
 }
 
 impl std::fmt::Debug for RocksStore {
@@ -104,7 +109,9 @@ impl RocksStore {
         let dir = dir.into();
         let cache = options::cache(config);
         let opening = |error| store_error("open", error);
-        let options = options::database(config, &cache).map_err(opening)?;
+        let mut options = options::database(config, &cache).map_err(opening)?;
+        let pace = Pace::default();
+        options.set_compaction_filter_factory(pace.clone());
         let names = Keyspace::ALL.map(family_name).into_iter().chain([JOBS]);
         let families: Vec<_> = names
             .map(|name| {
@@ -127,7 +134,9 @@ impl RocksStore {
             staging,
             options,
             room,
+            pace,
             installing: Mutex::default(),
+            ingesting: RwLock::default(),
         };
         store.finish_jobs()?;
         store.staging.clear()?;
@@ -170,6 +179,7 @@ impl RocksStore {
                 .collect();
             if !names.is_empty() {
                 let links = stage::link(&folder, names.into_iter())?;
+                let _alone = self.ingesting.write();
                 let ingested = self.db.ingest_external_file_cf_opts(
                     family(&self.db, keyspace),
                     &options::ingest(),
@@ -242,12 +252,16 @@ impl RocksStore {
     }
 
     fn write_batch(&self, batch: WriteBatch) -> Result<()> {
+        self.write_with(batch, &options::write())
+    }
+
+    fn write_with(&self, batch: WriteBatch, options: &WriteOptions) -> Result<()> {
         if batch.is_empty() {
             return Ok(());
         }
         self.room.admit(&self.db, batch.size_in_bytes())?;
         self.db
-            .write_opt(batch, &options::write())
+            .write_opt(batch, options)
             .map_err(|error| stuck(store_error("write", error)))
     }
 }
@@ -271,8 +285,21 @@ impl Store for RocksStore {
         self.write_batch(self.translate(batch)?)
     }
 
+    fn write_at_once(&self, batch: &Batch) -> Result<bool> {
+        let Some(_shared) = self.ingesting.try_read() else {
+            return Ok(false);
+        };
+        match self.write_with(self.translate(batch)?, &options::write_at_once()) {
+            // RocksDB has one word for whatever it would have to wait for.
+            Err(Error::NotCached) => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
     fn flush(&self) -> Result<()> {
         self.room.check(&self.db, 0)?;
+        // Before: a flush waits for compactions that are far behind.
+        self.pace.follow(&self.db);
         let [a, b, c, d] = Keyspace::ALL.map(|keyspace| family(&self.db, keyspace));
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db

@@ -123,6 +123,8 @@ pub fn items(options: &Options) -> Options {
 fn family(config: &RocksConfig, cache: &Cache, options: &mut Options) {
     options.set_write_buffer_size(config.family_buffer_bytes());
     options.set_max_write_buffer_number(3);
+    // A flush is small beside the level below, all of which each compaction writes anew: keys are hashes.
+    options.set_level_zero_file_num_compaction_trigger(8);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(32 << 20);
     options.set_max_bytes_for_level_base(128 << 20);
@@ -152,6 +154,13 @@ fn table(cache: &Cache) -> BlockBasedOptions {
 pub fn write() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
+    options
+}
+
+/// Fails instead of waiting for flushes and compactions that are behind.
+pub fn write_at_once() -> WriteOptions {
+    let mut options = write();
+    options.set_no_slowdown(true);
     options
 }
 

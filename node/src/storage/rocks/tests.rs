@@ -55,6 +55,51 @@ impl StoreBench for Killed {
 }
 
 #[test]
+fn who_can_not_wait_writes_nothing_while_writers_are_held_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let put = |key: &'static str| {
+        let mut batch = Batch::default();
+        batch.put(Keyspace::Data, key, "v");
+        let is_written = store.write_at_once(&batch).unwrap();
+        let found = store.get(Keyspace::Data, key.as_bytes()).unwrap();
+        assert_eq!(found.is_some(), is_written, "{key}");
+        is_written
+    };
+    assert!(put("first"));
+    store.flush().unwrap();
+    let stop_at = |files| {
+        let options = [("level0_stop_writes_trigger", files)];
+        let items = family(&store.db, Keyspace::Data);
+        store.db.set_options_cf(items, &options).unwrap();
+    };
+    stop_at("1");
+    assert!(!put("while compactions are behind"));
+    stop_at("36");
+    let ingest = store.ingesting.write();
+    assert!(!put("during an ingest"));
+    drop(ingest);
+    assert!(put("afterwards"));
+}
+
+#[test]
+fn compactions_rest_only_while_few_files_wait_for_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let never = [("disable_auto_compactions", "true")];
+    let log = family(&store.db, Keyspace::ChangeLog);
+    store.db.set_options_cf(log, &never).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Keyspace::ChangeLog, "k", "v");
+    let rests = [(); 17].map(|()| {
+        store.write(&batch).unwrap();
+        store.flush().unwrap();
+        store.pace.rest()
+    });
+    assert!(rests[8] > 0 && rests[16] == 0, "{rests:?}");
+}
+
+#[test]
 fn rocksdb_conforms() {
     all(
         &mut Killed {

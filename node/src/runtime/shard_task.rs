@@ -1,11 +1,15 @@
-//! A shard's thread: collects what has happened, steps the core, executes its outputs in their order.
+//! A shard's task: collects what has happened, steps the core, executes its outputs in their order.
+//!
+//! It runs on the workers that carry requests and frames, so neither has to wake another thread. Invariant: before it waits for the disk, or for a
+//! thread that does, it gives its worker's other tasks away (`block_in_place`); reads have a bound instead (`reads.rs`).
 
 use std::collections::HashMap;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flume::{Receiver, RecvTimeoutError, Sender};
+use flume::{Receiver, Sender, TrySendError};
 use kv_core::api::{Answer, Error, Operation, RowsOf};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
@@ -16,6 +20,8 @@ use kv_core::shard::{Fatal, Input, MetaError, Output, Request, Shard};
 use kv_core::store::{self, KeyRange, Keyspace, Snapshot, Store};
 use kv_core::time::TICK_US;
 use tokio::sync::oneshot;
+use tokio::task::{block_in_place, yield_now};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::full::Patience;
 use super::mailbox::{Event, Mailboxes, TransactResult};
@@ -24,10 +30,14 @@ use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log
 
 /// Events that one step takes at most.
 const EVENTS_A_STEP: usize = 1024;
+/// Steps before other tasks have their turn. A write takes two: its row is read in between.
+const STEPS_A_TURN: usize = 3;
 /// Processor time is measured over so long at least, µs.
 const MEASURE_US: u64 = 1_000_000;
 /// Rows that a partition is sampled by when it is too large.
 const CUTS: usize = 15;
+/// The runtime's timers are no finer.
+const ALARM_GRAIN: Duration = Duration::from_millis(1);
 /// The longest sleep.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
@@ -46,7 +56,7 @@ pub struct OpenSnapshot {
     from: Bytes,
 }
 
-pub struct ShardThread {
+pub struct ShardTask {
     pub shard: Shard,
     pub number: u32,
     pub receiver: Receiver<Event>,
@@ -73,17 +83,20 @@ fn processor_us() -> u64 {
     spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
 }
 
-impl ShardThread {
-    pub fn run(mut self) {
+impl ShardTask {
+    pub async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut last_tick = self.mailboxes.clock.now().mono_us;
         let (mut measured_at, mut measured) = (last_tick, processor_us());
-        // What the start itself wants done comes out with the first step.
-        let mut more = self.step(&mut inputs);
+        // What the start itself wants done comes out with the first step, which replays the log.
+        let mut more = block_in_place(|| self.step(&mut inputs));
+        let mut alarm = pin!(sleep(Duration::ZERO));
         loop {
-            if !more && !self.wait(&mut inputs) {
+            if !more && !self.wait(alarm.as_mut(), &mut inputs).await {
                 return;
             }
+            // Whoever else is ready brings theirs first: all of it shares a step, its frames and its sync.
+            yield_now().await;
             if !self.collect(&mut inputs) {
                 return;
             }
@@ -98,23 +111,29 @@ impl ShardThread {
                     (measured_at, measured) = (now, spent);
                 }
             }
-            more = self.step(&mut inputs);
+            more = (0..STEPS_A_TURN).all(|_| self.step(&mut inputs));
         }
     }
 
     /// Sleeps until something happens or time is up; false at the end.
-    fn wait(&mut self, inputs: &mut Vec<Input>) -> bool {
+    async fn wait(&mut self, mut alarm: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
         if !self.told.is_empty() {
             return true;
         }
         let now = self.mailboxes.clock.now().mono_us;
         let sleep =
             Duration::from_micros(self.shard.next_time().saturating_sub(now)).min(SLEEP_MAX);
-        match self.receiver.recv_timeout(sleep) {
-            Ok(event) => self.take(event, inputs),
-            Err(RecvTimeoutError::Timeout) => true,
-            Err(RecvTimeoutError::Disconnected) => false,
+        // One that rings too early costs a step, to set it anew after each step costs more.
+        let at = Instant::now() + sleep;
+        if alarm.is_elapsed() || at + ALARM_GRAIN < alarm.deadline() {
+            alarm.as_mut().reset(at);
         }
+        let event = tokio::select! {
+            biased;
+            event = self.receiver.recv_async() => event,
+            () = alarm => return true,
+        };
+        event.is_ok_and(|event| self.take(event, inputs))
     }
 
     fn collect(&mut self, inputs: &mut Vec<Input>) -> bool {
@@ -224,17 +243,25 @@ impl ShardThread {
                 writes,
                 sync,
             } => {
-                // The log thread ends only after the shards, unless it failed: then the process ends.
-                let _ = self.log.send(log_thread::Job {
-                    shard: self.number,
-                    number,
-                    writes,
-                    sync,
-                });
+                hand(
+                    &self.log,
+                    log_thread::Job {
+                        shard: self.number,
+                        number,
+                        writes,
+                        sync,
+                    },
+                );
             }
             Output::Write(batch) => {
                 // Committed: it must be applied before anything else is, so the shard waits with it.
-                self.check("an apply", || self.store.write(&batch));
+                match self.store.write_at_once(&batch) {
+                    Ok(true) => {}
+                    Ok(false) | Err(store::Error::Full(_)) => {
+                        self.check("an apply", || self.store.write(&batch));
+                    }
+                    Err(error) => (self.fatal)(error.into()),
+                }
             }
             Output::Read {
                 id,
@@ -258,23 +285,26 @@ impl ShardThread {
                     let _ = reply.send(result);
                 }
             }
-            Output::Flush(number) => drop(self.engine.send(engine_thread::Job::Flush {
-                shard: self.number,
-                number,
-            })),
+            Output::Flush(number) => {
+                let shard = self.number;
+                hand(&self.engine, engine_thread::Job::Flush { shard, number });
+            }
             Output::Install {
                 group,
                 stage,
                 clear,
                 batch,
             } => {
-                drop(self.engine.send(engine_thread::Job::Install {
-                    shard: self.number,
-                    group,
-                    stage,
-                    clear,
-                    batch,
-                }));
+                hand(
+                    &self.engine,
+                    engine_thread::Job::Install {
+                        shard: self.number,
+                        group,
+                        stage,
+                        clear,
+                        batch,
+                    },
+                );
             }
             Output::Stage { stage, pairs } => {
                 self.check("a snapshot's piece", || self.store.stage(stage, &pairs));
@@ -298,11 +328,11 @@ impl ShardThread {
             Output::ReadSnapshot {
                 transfer,
                 max_bytes,
-            } => self.read_snapshot(transfer, max_bytes, inputs),
+            } => block_in_place(|| self.read_snapshot(transfer, max_bytes, inputs)),
             Output::CloseSnapshot(transfer) => drop(self.snapshots.remove(&transfer)),
             // Waits for the disk: what comes behind may be of that version. It happens once a version.
             Output::Mark(version) => {
-                if let Err(error) = (self.version)(version) {
+                if let Err(error) = block_in_place(|| (self.version)(version)) {
                     (self.fatal)(error);
                 }
             }
@@ -326,7 +356,7 @@ impl ShardThread {
     }
 
     fn check(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
-        if let Err(error) = self.patience.until_there_is_space(what, attempt) {
+        if let Err(error) = block_in_place(|| self.patience.until_there_is_space(what, attempt)) {
             (self.fatal)(error.into());
         }
     }
@@ -461,7 +491,14 @@ impl ShardThread {
     }
 }
 
-/// Whether the thread may have to wait for the disk, or for another that does. Writes mostly go to memory, and there are too many of them.
+/// Gives a job to the thread of the log or of the engine. These end only after the shards, unless they failed: then the process ends.
+fn hand<Job>(thread: &Sender<Job>, job: Job) {
+    if let Err(TrySendError::Full(job)) = thread.try_send(job) {
+        let _ = block_in_place(|| thread.send(job));
+    }
+}
+
+/// Whether the shard may have to wait for the disk, or for another that does. Writes mostly go to memory, and there are too many of them.
 fn may_wait(output: &Output) -> bool {
     matches!(
         output,
