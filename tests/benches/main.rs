@@ -99,6 +99,9 @@ pub struct Setup {
     /// MiB that the snapshot holds.
     #[arg(long, default_value_t = 1024)]
     snapshot_mib: u64,
+    /// Seconds that the building of an index is watched for at most.
+    #[arg(long, default_value_t = 900)]
+    backfill_seconds: u64,
     /// Where kv-node and kv-operator are.
     #[arg(long)]
     bin: PathBuf,

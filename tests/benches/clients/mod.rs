@@ -5,6 +5,7 @@ pub mod constant;
 pub mod etcd;
 pub mod http;
 pub mod roam;
+pub mod routed;
 pub mod stream;
 
 /// The text that belongs to a key: of this size, and no other key's.

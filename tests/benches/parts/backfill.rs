@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
 use bytes::Bytes;
 use tokio::time::sleep;
 
@@ -27,7 +26,6 @@ const ALIKE: u64 = 30;
 const SETTLE: Duration = Duration::from_secs(10);
 const BEFORE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(200);
-const PATIENCE: Duration = Duration::from_secs(900);
 const FLOOR: f64 = 2.0;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
 
@@ -49,7 +47,8 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     sleep(SETTLE).await;
     let calm = (Instant::now(), Instant::now() + BEFORE);
     sleep(BEFORE).await;
-    let building = build(servers[0]).await?;
+    let patience = Duration::from_secs(setup.backfill_seconds);
+    let building = build(servers[0], patience, report).await?;
     let ended = foreground.stop().await?;
     judge(report, calm, building, &ended)
 }
@@ -59,8 +58,12 @@ fn item(n: u64) -> String {
     format!(r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"v":{{"S":"{value}"}}}}"#)
 }
 
-/// Adds an index; answers when that was asked for, and when all items were in it.
-async fn build(server: SocketAddr) -> anyhow::Result<Times> {
+/// Adds an index; answers when that was asked for, and when all items were in it or patience was at its end.
+async fn build(
+    server: SocketAddr,
+    patience: Duration,
+    report: &mut Report,
+) -> anyhow::Result<Times> {
     let mut link = Link::to(server).await?;
     let table = format!(r#""TableName":"{TABLE}""#);
     let begin = Instant::now();
@@ -69,20 +72,18 @@ async fn build(server: SocketAddr) -> anyhow::Result<Times> {
     loop {
         let described = link.ask("DescribeTable", format!("{{{table}}}")).await?;
         let index = &described["Table"]["GlobalSecondaryIndexes"][0];
-        if index["IndexStatus"] == "ACTIVE" {
+        let (is_built, took) = (index["IndexStatus"] == "ACTIVE", begin.elapsed());
+        if is_built || took > patience {
+            let found = format!("{} of {ITEMS} items in {took:.0?}", index["ItemCount"]);
+            report.floor("an index is built: to its end", found, is_built);
             return Ok((begin, Instant::now()));
         }
-        ensure!(
-            begin.elapsed() < PATIENCE,
-            "the index is not built: {index}"
-        );
         sleep(LOOK).await;
     }
 }
 
 fn judge(report: &mut Report, calm: Times, building: Times, ended: &Ended) -> anyhow::Result<()> {
-    let took = (building.1 - building.0).as_secs_f64();
-    println!("{ITEMS} items of {BYTES} B were indexed in {took:.1} s; p99, µs:");
+    println!("p99, µs:");
     // Before and meanwhile.
     let p99s = |what: &str, answers: &Answers| -> anyhow::Result<(u32, u32)> {
         let p99s = (

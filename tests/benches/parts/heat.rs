@@ -3,19 +3,25 @@
 //! Of four partitions on three nodes some node leads two: both are hammered until one is led elsewhere and one was cut. Then each node gets a limit
 //! of CPU time, and one partition of a new table is hammered, long enough for it to be cut and its parts to be led apart: what is answered
 //! before the first split against what is answered at the end.
+//!
+//! That is measured with two kinds of clients. Those that ask any node, as SDKs behind a Service do, keep all nodes busy before the split already:
+//! it can give no more than the time that was unused, which is shown. Those that ask each key's leader load one node alone.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use tokio::time::{sleep, sleep_until};
 
-use super::local::Local;
-use super::{PARTITIONS, keys};
+use super::local::{Local, Node};
+use super::{PARTITIONS, keys, quarter_of, token_of};
 use crate::Setup;
 use crate::cgroup::Limits;
 use crate::clients::http::{Http, Requests, create_table};
 use crate::clients::roam::Roamer;
+use crate::clients::routed::{Routed, Routes};
 use crate::load::{Answers, OpenLoop, fill};
 use crate::process::cpu_seconds;
 use crate::report::Report;
@@ -31,6 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const BEFORE: [Duration; 2] = [Duration::from_millis(500), Duration::from_millis(1800)];
 /// From the begin of the load: parts of parts are split too.
 const AFTER: Duration = Duration::from_secs(40);
+/// Between two looks at who leads.
+const ROUTES_EVERY: Duration = Duration::from_secs(1);
 const RELIEF_FLOOR: Duration = Duration::from_secs(1);
 const SPLIT_FLOOR: Duration = Duration::from_secs(5);
 const READS_FLOOR: f64 = 2.2;
@@ -41,8 +49,15 @@ const CPU_FLOOR: f64 = 1.2;
 struct Part {
     id: u64,
     leader: u64,
-    /// Which of the quarters it begins with; none where a key was cut at.
-    quarter: Option<usize>,
+    /// The token that it begins with.
+    start: u128,
+}
+
+/// Whom clients ask.
+#[derive(Clone, Copy)]
+enum Ask {
+    AnyNode,
+    Leader,
 }
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -61,13 +76,17 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    let pids: Vec<u32> = nodes.iter().map(|node| node.pid).collect();
-    let sides = [("reads", READS_FLOOR), ("writes", WRITES_FLOOR)];
-    for (what, floor) in sides {
+    for (what, reads, ask) in [
+        ("reads at any node", true, Ask::AnyNode),
+        ("writes at any node", false, Ask::AnyNode),
+        ("reads at leaders", true, Ask::Leader),
+        ("writes at leaders", false, Ask::Leader),
+    ] {
+        let floor = if reads { READS_FLOOR } else { WRITES_FLOOR };
         let mut gains = Vec::new();
         for n in 0..setup.runs {
-            let table = format!("heat-{what}-{n}");
-            gains.push(gain(setup, &cluster, &servers, &pids, &table, what == "reads").await?);
+            let table = format!("{}-{n}", what.replace(' ', "-"));
+            gains.push(gain(setup, &cluster, &nodes, &table, reads, ask).await?);
         }
         gains.sort_by(|a, b| a.0.total_cmp(&b.0));
         let (ratio, cpu) = gains[gains.len() / 2];
@@ -105,10 +124,10 @@ async fn times(
         .filter(|p| p.leader == most.leader)
         .take(2)
         .collect();
-    let quarters = hot.iter().filter_map(|part| part.quarter);
+    let quarters = hot.iter().map(|part| quarter_of(part.start));
     let begin = Instant::now();
     let loads: Vec<OpenLoop> = quarters
-        .map(|quarter| hammer(setup, servers, table, &keys[quarter], true))
+        .map(|quarter| hammer(setup, servers, &requests(table, &keys[quarter], true)))
         .collect();
     let (mut relief, mut split) = (None, None);
     while (relief.is_none() || split.is_none()) && begin.elapsed() < PATIENCE {
@@ -155,15 +174,26 @@ async fn times(
 async fn gain(
     setup: &Setup,
     cluster: &Local,
-    servers: &[SocketAddr],
-    pids: &[u32],
+    nodes: &[Node],
     table: &str,
     reads: bool,
+    ask: Ask,
 ) -> anyhow::Result<(f64, f64)> {
-    let keys = filled(setup, servers, table).await?;
+    let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
+    let keys = filled(setup, &servers, table).await?.swap_remove(0);
+    let requests = requests(table, &keys, reads);
+    let routes: Routes = keys.iter().map(|_| AtomicUsize::default()).collect();
+    route(&routes, &keys, &parts(cluster, table)?, nodes);
     let begin = Instant::now();
-    let load = hammer(setup, servers, table, &keys[0], reads);
-    let cpu = || -> anyhow::Result<Vec<f64>> { pids.iter().map(|pid| cpu_seconds(*pid)).collect() };
+    let load = match ask {
+        Ask::AnyNode => hammer(setup, &servers, &requests),
+        Ask::Leader => {
+            let clients = (0..setup.connections).map(|_| Routed::new(&servers, &routes, &requests));
+            OpenLoop::start(clients.collect(), KEYS_EACH as u64, Duration::ZERO)
+        }
+    };
+    let cpu =
+        || -> anyhow::Result<Vec<f64>> { nodes.iter().map(|node| cpu_seconds(node.pid)).collect() };
     sleep_until((begin + BEFORE[0]).into()).await;
     let cpu_first = cpu();
     sleep_until((begin + BEFORE[1]).into()).await;
@@ -171,7 +201,15 @@ async fn gain(
     // Nodes with so little time may not answer in time; what is only shown must not end everything.
     let count = || parts(cluster, table).map_or("?".to_owned(), |parts| parts.len().to_string());
     let parts_before = count();
-    sleep_until((begin + AFTER).into()).await;
+    while begin.elapsed() < AFTER {
+        sleep(ROUTES_EVERY).await;
+        route(
+            &routes,
+            &keys,
+            &parts(cluster, table).unwrap_or_default(),
+            nodes,
+        );
+    }
     let (from, cpu_from) = (Instant::now(), cpu());
     sleep(setup.time()).await;
     let (to, cpu_to) = (Instant::now(), cpu());
@@ -185,10 +223,23 @@ async fn gain(
         answers.failed, answers.error
     );
     println!(
-        "{:<34} before {busy_before}; after {busy}",
-        "  cores of each node"
+        "{:<34} before {busy_before}, which leaves room for {:.2} times that; after {busy}",
+        "  cores of each node",
+        busy_before.room()
     );
     Ok((after / before.max(1.0), busy.unevenness()))
+}
+
+/// Sends each key to the leader of its partition, where one is known.
+fn route(routes: &Routes, keys: &[String], parts: &[Part], nodes: &[Node]) {
+    for (key, route) in keys.iter().zip(routes.iter()) {
+        let token = token_of(key);
+        let before = parts.iter().filter(|part| part.start <= token);
+        let leader = before.max_by_key(|part| part.start).map(|part| part.leader);
+        if let Some(place) = nodes.iter().position(|node| Some(node.id) == leader) {
+            route.store(place, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Cores that each node kept busy over a time.
@@ -202,6 +253,11 @@ impl Busy {
             .zip(to)
             .map(|(from, to)| (to - from) / time.as_secs_f64());
         Busy(used.collect())
+    }
+
+    /// What all nodes may take, times what they do.
+    fn room(&self) -> f64 {
+        CORES * self.0.len() as f64 / self.0.iter().sum::<f64>()
     }
 
     /// The busiest against the mean.
@@ -236,21 +292,18 @@ async fn filled(
 }
 
 /// A closed loop that goes on after a failure: all that is sent is due at once.
-fn hammer(
-    setup: &Setup,
-    servers: &[SocketAddr],
-    table: &str,
-    keys: &[String],
-    reads: bool,
-) -> OpenLoop {
+fn hammer(setup: &Setup, servers: &[SocketAddr], requests: &Arc<Requests>) -> OpenLoop {
+    let clients = Roamer::several(servers, setup.connections, requests);
+    OpenLoop::start(clients, KEYS_EACH as u64, Duration::ZERO)
+}
+
+/// Of the keys of one partition: each was filled by itself, so its values are those of the places in its own list.
+fn requests(table: &str, keys: &[String], reads: bool) -> Arc<Requests> {
     let items = named(table, keys);
-    // Each partition was filled by itself, so its values are those of the places in its own list.
-    let requests = match reads {
+    match reads {
         true => Requests::strong_gets_of(&items, BYTES),
         false => Requests::puts_of(&items, BYTES),
-    };
-    let clients = Roamer::several(servers, setup.connections, &requests);
-    OpenLoop::start(clients, keys.len() as u64, Duration::ZERO)
+    }
 }
 
 fn named(table: &str, keys: &[String]) -> Vec<(String, String)> {
@@ -263,14 +316,18 @@ fn parts(cluster: &Local, table: &str) -> anyhow::Result<Vec<Part>> {
     let rows = rows.iter().filter(|row| row["table"] == table);
     let part = |row: &serde_json::Value| {
         let start = row["start"].as_str().context("a border")?;
-        let token = match start {
-            "" => Some(0),
-            start => u128::from_str_radix(start, 16).ok(),
+        let start = match start {
+            "" => 0,
+            key if key.starts_with('{') => {
+                let key: serde_json::Value = serde_json::from_str(key)?;
+                token_of(key["id"]["S"].as_str().context("a key")?)
+            }
+            token => u128::from_str_radix(&format!("{token:0<32}"), 16)?,
         };
         Ok(Part {
             id: row["partition"].as_u64().context("an id")?,
             leader: row["leader"].as_u64().context("a leader")?,
-            quarter: token.map(|token| (token / (u128::MAX / PARTITIONS as u128 + 1)) as usize),
+            start,
         })
     };
     rows.map(part).collect()

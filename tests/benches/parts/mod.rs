@@ -35,13 +35,22 @@ use crate::process::{Server, free_port};
 /// A table begins with so many, at evenly spaced tokens.
 pub const PARTITIONS: usize = 4;
 
+pub fn token_of(key: &str) -> u128 {
+    token(&partition_key(&[Part::S(key)]))
+}
+
+/// The partition of a new table that a token is in.
+pub fn quarter_of(token: u128) -> usize {
+    (token / (u128::MAX / PARTITIONS as u128 + 1)) as usize
+}
+
 /// So many keys of each partition of a new table, in the order of their tokens.
 pub fn keys(prefix: &str, each: usize) -> anyhow::Result<Vec<Vec<String>>> {
     let mut found: Vec<Vec<(u128, String)>> = vec![Vec::new(); PARTITIONS];
     for n in 0..10_000 * each {
         let key = format!("{prefix}-{n}");
-        let token = token(&partition_key(&[Part::S(&key)]));
-        let place = &mut found[(token / (u128::MAX / PARTITIONS as u128 + 1)) as usize];
+        let token = token_of(&key);
+        let place = &mut found[quarter_of(token)];
         if place.len() < each {
             place.push((token, key));
         }
