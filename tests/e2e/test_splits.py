@@ -8,7 +8,7 @@ from harness.load import Load
 from harness.wait import eventually
 
 TABLE = "rides"
-SPLITS = 20
+SPLITS = 100
 
 
 def failed_requests(load):
@@ -38,7 +38,7 @@ def scan(client, table, **options):
         start = {"ExclusiveStartKey": page["LastEvaluatedKey"]}
 
 
-def test_twenty_splits_under_load_fail_no_request(cluster, say):
+def test_a_hundred_splits_under_load_fail_no_request(cluster, say):
     rides = cluster()
     rides.start()
     client = rides.client()
@@ -46,7 +46,7 @@ def test_twenty_splits_under_load_fail_no_request(cluster, say):
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
     load.waits_for_acks(100)
     # A partition can't be cut at its own border, so each key is used once.
-    keys = sorted({register.name + end for register in load.registers for end in ("", "!", "~")})
+    keys = sorted({register.name + end for register in load.registers for end in ("", "!", "+", "~")})
     random.Random(7).shuffle(keys)
     made = set()
     for key in keys[:SPLITS]:
@@ -57,6 +57,7 @@ def test_twenty_splits_under_load_fail_no_request(cluster, say):
     load.waits_for_acks(200)
     load.stop()
     load.verify()
+    assert len(made) == SPLITS
     say(f"{SPLITS} splits: {load.report()}")
     assert not failed_requests(load), load.report()
     assert load.longest_gap < 2, load.report()

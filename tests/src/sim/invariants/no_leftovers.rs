@@ -16,12 +16,13 @@ const WITHIN_US: u64 = 5_000_000;
 /// Behind all keys.
 static END: Bytes = Bytes::from_static(&[0xff; 32]);
 
-type Rows = BTreeSet<(Keyspace, Bytes)>;
+type Row = (Keyspace, Bytes);
+type Rows = BTreeSet<Row>;
 
 #[derive(Debug, Default)]
 pub struct NoLeftovers {
-    /// By node: when it was first looked at, true µs, and the rows that were nobody's then and at each look since.
-    left: BTreeMap<u64, (u64, Rows)>,
+    /// By node: the rows that are nobody's, each with since when it was so at every look, true µs.
+    left: BTreeMap<u64, BTreeMap<Row, u64>>,
 }
 
 impl NoLeftovers {
@@ -34,11 +35,13 @@ impl NoLeftovers {
         at_us: u64,
     ) -> Result {
         let strays = strays(&owned, store)?;
-        let known = self.left.entry(node);
-        let (since, left) = known.or_insert_with(|| (at_us, strays.clone()));
-        left.retain(|row| strays.contains(row));
-        match left.first() {
-            Some((keyspace, row)) if at_us >= *since + WITHIN_US => Err(format!(
+        let left = self.left.entry(node).or_default();
+        left.retain(|row, _| strays.contains(row));
+        for row in strays {
+            left.entry(row).or_insert(at_us);
+        }
+        match left.iter().find(|(_, since)| at_us >= **since + WITHIN_US) {
+            Some(((keyspace, row), _)) => Err(format!(
                 "{} rows are of no replica that is here, the first of them {row:?} in {keyspace:?}",
                 left.len()
             )),
@@ -138,5 +141,6 @@ mod tests {
         look(all(), WITHIN_US).unwrap();
         // It was somebody's meanwhile, who has just gone.
         look(vec![range("a", "n")], 2 * WITHIN_US).unwrap();
+        assert!(look(vec![range("a", "n")], 3 * WITHIN_US).is_err());
     }
 }

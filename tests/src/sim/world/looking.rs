@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::QUIET_US;
 use super::RECOVERY_US;
 use super::World;
-use crate::sim::RUN_US;
 use crate::sim::checker;
 use crate::sim::checker::Verdict;
 use crate::sim::invariants::change_log::ChangeLogs;
@@ -34,10 +32,10 @@ impl World {
         self.check(left);
     }
 
-    /// What replicas held that are gone, once clients are about to be quiet.
+    /// What replicas held that are gone, once faults have ended.
     fn nothing_is_left(&mut self) -> Result<(), String> {
         let running = self.nodes.iter().filter(|node| node.is_running());
-        for node in running.filter(|_| self.at_us > RUN_US - 2 * QUIET_US) {
+        for node in running.filter(|_| self.at_us > FAULTS_END_US + RECOVERY_US) {
             let shards = || node.cells.iter().map(|cell| &cell.shard);
             // Who has not registered yet may have replicas of the past.
             let waits = node.cells.iter().any(|cell| !cell.outputs.is_empty());
