@@ -1,3 +1,4 @@
+use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::EntryType;
 
 use super::*;
