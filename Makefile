@@ -23,7 +23,7 @@ build: setup ## Build kv-node and kv-operator
 run: build ## Run examples/cluster.yaml: three nodes on this machine, until Ctrl-C
 	$(BIN)/kv-operator local -f examples/cluster.yaml
 
-test: setup ## Every test, but for the long ones of `make kind` and the endless `make soak`
+test: setup ## Every test, but for the thousand clusters of `make kind` and the endless `make soak`
 	scripts/test
 
 lint: setup ## Formatting and clippy

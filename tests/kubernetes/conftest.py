@@ -2,31 +2,39 @@
 
 The cluster is kind's, unless `scripts/kind` was given another."""
 
+import fcntl
 import itertools
 import json
 import os
 import shutil
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from kube.cluster import KvCluster
 from kube.given import Given
-from kube.kind import CACHE, Kind
-from kube.operator import Operator, images
+from kube.kind import CACHE, HERE, Kind, run
+from kube.operator import Operator
+from rounds import ROUNDS, round_of
 
-#: Leaves the cluster up, and takes one over that is up: for who writes tests.
-KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
-IMAGES = os.environ.get("RINGKV_IMAGES") or str(Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "images")
 FAILURES = Path(os.environ.get("RINGKV_KIND_FAILURES") or CACHE / "kubernetes-failures")
 NUMBERS = itertools.count(1)
 #: The kubeconfig of another cluster. Not KUBECONFIG: that may be anybody's, also that of these very tests.
 GIVEN = os.environ.get("RINGKV_KUBECONFIG")
 #: Tests that are not run there.
 LEFT_OUT = []
+#: Other processes run tests on the same cluster.
+TOGETHER = "PYTEST_XDIST_WORKER" in os.environ
+
+
+def pytest_addoption(parser):
+    parser.addoption("--round", choices=list(ROUNDS), help="the tests of one round alone (rounds.py)")
 
 
 def pytest_collection_modifyitems(config, items):
+    if name := config.getoption("round"):
+        items[:] = [item for item in items if round_of(item) == name]
     if GIVEN:
         LEFT_OUT.extend(item for item in items if item.get_closest_marker("kind"))
         config.hook.pytest_deselected(items=LEFT_OUT)
@@ -49,27 +57,30 @@ def given(folder):
 
 
 def our_own(folder):
+    """The one that `rounds.py` has brought up."""
     missing = Kind.missing()
     assert not missing, missing
-    kind = Kind(folder)
-    archives = images(IMAGES)
-    for archive in archives:
-        assert os.path.exists(archive), f"{archive} is missing: scripts/images --next, after scripts/next"
-    if kind.exists() and not KEEP:
-        kind.delete()
-    try:
-        if kind.exists():
-            kind.attach()
-        else:
-            kind.create()
-        for archive in archives:
-            kind.load(archive)
-        # Operators of the run before are of older images.
-        kind.kubectl("delete", "pods", "-n", "ringkv-system", "--all", "--ignore-not-found", check=False)
+    with closing(Kind(folder)) as kind:
+        kind.attach()
+        if TOGETHER:
+            kind.ready_seconds *= 2
         yield kind
-    finally:
-        if not KEEP:
-            kind.delete()
+
+
+@pytest.fixture(scope="session")
+def once(tmp_path_factory):
+    """Does something for all tests of a round, in whichever process wants it first: once(name, do)."""
+    folder = tmp_path_factory.getbasetemp().parent if TOGETHER else tmp_path_factory.getbasetemp()
+
+    def once(name, do):
+        with open(folder / f"{name}.lock", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            done = folder / f"{name}.done"
+            if not done.exists():
+                do()
+                done.touch()
+
+    return once
 
 
 @pytest.fixture(scope="session")
@@ -77,16 +88,26 @@ def bare_operator(kind):
     """Not installed yet."""
     operator = Operator(kind)
     yield operator
-    if not KEEP:
+    if GIVEN:
         operator.uninstall()
 
 
 @pytest.fixture
-def operator(bare_operator):
-    """Installed by Helm, as it comes."""
-    bare_operator.install()
+def operator(bare_operator, once):
+    """Installed by Helm, as it comes: anew where the test before may have changed it."""
+    if TOGETHER:
+        once("operator", bare_operator.install)
+    else:
+        bare_operator.install()
     bare_operator.wait_up()
     return bare_operator
+
+
+@pytest.fixture
+def loop(kind, once):
+    """A StorageClass whose volumes have a real size, and can grow."""
+    once("loop", lambda: run(HERE / "kind/csi-loop/install", kind.name, kind.kubeconfig, seconds=300))
+    return "loop"
 
 
 @pytest.fixture

@@ -79,6 +79,7 @@ def test_what_can_not_work_is_refused_with_what_to_change(kind, definitions, nam
         assert "serverside-applied" in told
 
 
+@pytest.mark.alone
 def test_changes_that_can_not_be_made_are_refused(kind, definitions, namespace, bare_operator):
     for number, (before, after, field, words) in enumerate(CHANGES):
         name = f"rides-{number}"

@@ -73,7 +73,6 @@ def offer(rides, cert, key):
     rides.kind.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "own-ca"}, "data": data}, namespace=rides.namespace)
 
 
-@pytest.mark.long
 def test_a_wrong_secret_is_refused_and_a_right_one_is_taken(operator, cluster, tmp_path, say):
     rides = cluster()
     load = loaded(rides)

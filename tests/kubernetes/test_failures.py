@@ -39,6 +39,7 @@ def test_an_image_that_does_not_exist_breaks_one_pod_and_is_mended_at_once(opera
     finish(load, say)
 
 
+@pytest.mark.alone
 def test_without_a_quorum_a_corrected_spec_takes_hold(kind, operator, cluster, say):
     rides = cluster(repair={"after": "1h"})
     load = loaded(rides)
@@ -91,6 +92,7 @@ def test_a_cluster_deleted_by_mistake_is_adopted_with_its_data(operator, cluster
     load.verify()
 
 
+@pytest.mark.alone
 def test_every_worker_stopped_and_started(kind, operator, cluster, say):
     rides = cluster().apply()
     rides.wait_ready()
@@ -145,6 +147,7 @@ def zones_of(kind):
     return {name: found["topology.kubernetes.io/zone"] for name, found in labels.items() if "topology.kubernetes.io/zone" in found}
 
 
+@pytest.mark.alone
 def test_a_worker_that_dies_is_served_without_and_its_node_replaced(kind, operator, cluster, say):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -153,7 +156,7 @@ def test_a_worker_that_dies_is_served_without_and_its_node_replaced(kind, operat
     load.verify()
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_operators_that_die_meanwhile_replace_a_dead_workers_node_too(kind, operator, cluster, say):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -166,7 +169,7 @@ def test_operators_that_die_meanwhile_replace_a_dead_workers_node_too(kind, oper
     operator.wait_up()
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_zone_lost_whole_is_served_without(kind, operator, cluster, say):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -194,6 +197,7 @@ def test_a_zone_lost_whole_is_served_without(kind, operator, cluster, say):
     operator.wait_up()
 
 
+@pytest.mark.alone
 def test_a_leader_that_is_cut_off_from_the_api_server_does_no_harm(operator, cluster, say):
     rides = cluster()
     load = loaded(rides)
@@ -212,6 +216,7 @@ def test_a_leader_that_is_cut_off_from_the_api_server_does_no_harm(operator, clu
     operator.wait_up()
 
 
+@pytest.mark.alone
 def test_two_drains_at_once_take_one_node_after_the_other(kind, operator, cluster, say):
     rides = cluster()
     load = loaded(rides)

@@ -33,6 +33,7 @@ def usage(pod):
     return int(told[0]), int(told[1])
 
 
+@pytest.mark.alone
 def test_a_cluster_in_calm_is_not_written_to(operator, cluster, say):
     rides = cluster().apply()
     rides.wait_ready()

@@ -18,6 +18,7 @@ def use(rides):
         dynamodb(rides.url(), access_key="RKVOTHER", secret_key="other").list_tables()
 
 
+@pytest.mark.alone
 def test_plain_manifests_and_volumes_that_stay(kind, bare_operator, cluster, say):
     bare_operator.uninstall()
     bare_operator.apply()
@@ -37,6 +38,7 @@ def test_plain_manifests_and_volumes_that_stay(kind, bare_operator, cluster, say
         bare_operator.remove()
 
 
+@pytest.mark.alone
 def test_helm_and_volumes_that_go(kind, operator, cluster, say):
     rides = cluster(auth=None, storage={"size": "1Gi", "policy": "Delete"}).apply()
     seconds = rides.wait_ready()

@@ -42,7 +42,7 @@ def test_changed_resources_roll_one_pod_at_a_time_without_a_failed_request(opera
     finish(load, say)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_operators_that_die_on_the_way_roll_them_one_by_one_too(operator, cluster, say):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
     load = loaded(rides)
@@ -54,6 +54,7 @@ def test_operators_that_die_on_the_way_roll_them_one_by_one_too(operator, cluste
     operator.wait_up()
 
 
+@pytest.mark.alone
 def test_an_upgrade_of_the_operator_leaves_pods_alone(kind, operator, cluster, say):
     rides = cluster()
     load = loaded(rides)
@@ -109,7 +110,6 @@ def credentials(name, key):
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
 
 
-@pytest.mark.long
 def test_changed_keys_take_hold_and_those_before_are_refused_by_nobody_on_the_way(kind, operator, cluster, say):
     rides = cluster(auth={"mode": "Secret", "secretName": "keys"})
     kind.apply(credentials("keys", "FIRST"), namespace=rides.namespace)

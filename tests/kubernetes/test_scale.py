@@ -53,6 +53,7 @@ def test_a_growth_that_is_called_off_leaves_three_nodes_and_no_failed_request(op
     finish(load, say)
 
 
+@pytest.mark.alone
 def test_an_operator_that_is_killed_every_few_seconds_scales_all_the_same(operator, cluster, say):
     rides = cluster()
     load = loaded(rides)

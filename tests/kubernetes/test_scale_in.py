@@ -12,7 +12,6 @@ from harness.wait import eventually
 from kube.volume import Volume
 from test_failures import docker, workers_up
 from test_scale import TABLE, loaded
-from test_volumes import loop  # noqa: F401 - a fixture
 
 NAMES = {f"rides-{n}-0" for n in (1, 2, 3)}
 MEBIBYTE = 1 << 20
@@ -33,7 +32,7 @@ def waits(rides, words):
 
 
 @pytest.mark.kind
-@pytest.mark.long
+@pytest.mark.alone
 def test_with_a_node_down_nobody_is_drained_until_it_is_back(kind, operator, cluster, say):
     rides = cluster(nodes=4, repair={"after": "1h"})
     load = loaded(rides)
@@ -68,8 +67,7 @@ def test_with_a_node_down_nobody_is_drained_until_it_is_back(kind, operator, clu
 
 
 @pytest.mark.kind
-@pytest.mark.long
-def test_without_room_for_what_a_node_holds_it_is_not_drained(loop, operator, cluster, say):  # noqa: F811
+def test_without_room_for_what_a_node_holds_it_is_not_drained(loop, operator, cluster, say):
     rides = cluster(nodes=4, storage={"size": "2Gi", "className": loop}).apply()
     rides.wait_ready()
     client = rides.client(retries=5)

@@ -42,7 +42,6 @@ def counted(rides):
     return found
 
 
-@pytest.mark.long
 def test_an_upgrade_goes_back_while_it_soaks_and_not_afterwards(operator, cluster, say):
     rides = cluster(upgrade={"soak": "1h"}, repair={"after": "1h"})
     load = loaded(rides)

@@ -10,7 +10,6 @@ import time
 import pytest
 from harness.client import create_table
 from harness.wait import eventually
-from kube.kind import HERE, run
 from kube.volume import Volume
 from test_scale import TABLE, finish, loaded
 
@@ -20,13 +19,6 @@ NODES = ["rides-1", "rides-2", "rides-3"]
 ITEMS = 40
 #: Less than a node keeps free, and enough for it to do all but take writes.
 LEAVE = 100 << 20
-
-
-@pytest.fixture(scope="module")
-def loop(kind):
-    """A StorageClass whose volumes can grow."""
-    run(HERE / "kind/csi-loop/install", kind.name, kind.kubeconfig, seconds=300)
-    return "loop"
 
 
 def capacities(rides):

@@ -21,7 +21,6 @@ def window(opens_in, duration):
     return {"windows": [{"start": opens.strftime("%H:%M"), "duration": duration}]}, opens.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-@pytest.mark.long
 def test_a_changed_spec_waits_for_its_window(operator, cluster, say):
     closed, opens = window(timedelta(hours=6), "1h")
     rides = cluster(maintenance=closed, resources={"requests": {"cpu": "20m", "memory": "64Mi"}})

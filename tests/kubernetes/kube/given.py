@@ -34,6 +34,7 @@ class Given(Kubernetes):
 
     def close(self):
         """Takes away what tests share; namespaces of their own they have deleted."""
+        super().close()
         for forward in self.forwards:
             forward.kill()
             forward.wait()

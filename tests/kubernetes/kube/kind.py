@@ -4,7 +4,10 @@ import json
 import os
 import shlex
 import subprocess
+from functools import cached_property
 from pathlib import Path
+
+from .reader import Reader
 
 HERE = Path(__file__).resolve().parent.parent
 ROOT = HERE.parent.parent
@@ -47,16 +50,22 @@ class Kubernetes:
     def helm(self, *arguments, seconds=180, check=True):
         return run(self.helm_bin, *map(str, arguments), seconds=seconds, env=self.env, check=check)
 
+    @cached_property
+    def reader(self):
+        """Begun by the first read: the kubeconfig may not be there before."""
+        return Reader(self.kubectl_bin, self.env)
+
+    def close(self):
+        if "reader" in vars(self):
+            self.reader.close()
+
     def get(self, kind, namespace=None, selector=None):
         """All objects of a kind."""
-        where = ["-n", namespace] if namespace else ["-A"]
-        told = self.kubectl("get", kind, *where, *(["-l", selector] if selector else []), "-o", "json")
-        return json.loads(told)["items"]
+        return self.reader.list(kind, namespace, selector)
 
     def find(self, kind, name, namespace):
         """One object; None if it is not there."""
-        told = self.kubectl("get", kind, name, "-n", namespace, "-o", "json", "--ignore-not-found")
-        return json.loads(told) if told.strip() else None
+        return self.reader.find(kind, name, namespace)
 
     def apply(self, *objects, namespace=None):
         where = ["-n", namespace] if namespace else []
