@@ -28,6 +28,9 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Vec<String>, Error>> + Send;
 
+    /// The account's deleted tables whose streams can still be read, as known here; only those that had `name`, if that is given.
+    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>>;
+
     /// Returns the table as it is recorded at first (`Creating`), a moment later: once it can be used, unless that takes seconds.
     fn create_table(
         &self,

@@ -69,6 +69,8 @@ mutants! {
     RequestIdsLostAtSplit,
     /// Closes a stream's shard at a split where it was trimmed last, instead of behind its last change.
     StreamShardClosedEarly,
+    /// Takes writes for a deleted table though its stream has ended.
+    WritesBehindTheLastStream,
     /// Replaying a split begins the log of the partition that it made anew.
     SplitReplayedOverChild,
     /// A replica that voted before its parent was split here forgets its vote.

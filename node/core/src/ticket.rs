@@ -15,7 +15,7 @@ use crate::time::{EVENTUAL_US, Now};
 pub struct Ticket {
     /// Monotonic µs until which this node may serve strong reads alone; 0: not at all.
     lease_until: AtomicU64,
-    /// Range version of the replica that is here; 0: none is.
+    /// Range version of the replica that is here; 0: none is that has items.
     range_version: AtomicU64,
     /// Grows whenever the replica's role, range or existence changes.
     generation: AtomicU64,

@@ -156,6 +156,7 @@ fn a_replica_knows_itself_again() {
         feeds: state.feeds.clone(),
         logged: 61,
         cut: Bytes::new(),
+        emptied: false,
         newest_replica: 62,
         counts: state.counts.clone(),
         born: 69,

@@ -182,7 +182,8 @@ impl Client {
             let revision = {
                 let view = self.mailboxes.view.load();
                 let table = view.state.tables.get(&id);
-                if table.is_none_or(|table| table.state() == TableState::Active) {
+                let state = table.map(|table| table.state());
+                if matches!(state, None | Some(TableState::Active | TableState::Deleted)) {
                     return;
                 }
                 view.state.revision()
@@ -313,6 +314,15 @@ impl Database for Client {
             .take(limit)
             .map(str::to_owned)
             .collect())
+    }
+
+    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {
+        let view = self.mailboxes.view.load();
+        let deleted = view.state.deleted_tables();
+        deleted
+            .filter(|table| table.account == account && name.is_none_or(|name| table.name == name))
+            .map(|table| Arc::new(tables::table_of(table)))
+            .collect()
     }
 
     async fn create_table(

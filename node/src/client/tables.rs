@@ -214,7 +214,7 @@ fn status_of(state: records::TableState) -> TableStatus {
         records::TableState::Creating => TableStatus::Creating,
         records::TableState::Active => TableStatus::Active,
         records::TableState::Updating => TableStatus::Updating,
-        records::TableState::Deleting => TableStatus::Deleting,
+        records::TableState::Deleting | records::TableState::Deleted => TableStatus::Deleting,
     }
 }
 

@@ -284,7 +284,7 @@ impl Control for NodeControl {
                 .map(|n| self.with_hints(node_of(n, share(n.id))))
                 .collect(),
             meta_leader: view.meta_leader.map_or(0, |n| n.0),
-            tables: state.tables.len() as u64,
+            tables: state.table_count() as u64,
             partitions: view.routes().count() as u64,
             meta_voters: view.meta_voters().iter().map(|n| n.0).collect(),
             ..Default::default()

@@ -29,7 +29,7 @@ counts! {
     elections, snapshots_sent, snapshots_installed, pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, votes_held, beats,
     flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bits_flipped_and_refused, blocks_spoilt_and_met,
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, hand_overs, leaders_isolated, forgetful_followers,
-    tables_created, tables_deleted, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
+    tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
     replicas_left, leads_moved, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
     transactions_unknown, transactions_repeated, transactional_reads, intents_resolved,
     splits_asked, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,

@@ -336,34 +336,10 @@ fn forget_policies(table: &mut Table) {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
-    use super::super::records::{Node, NodeState, SearchElement, Vector};
-    use super::super::wire::{
-        Change, CreateTable, MetaRequest, Outcome, StreamChange, TableName, UpdateTable,
-    };
+    use super::super::example::{apply, attribute, cluster_of_one, named};
+    use super::super::records::{SearchElement, Vector};
+    use super::super::wire::{Change, CreateTable, StreamChange, UpdateTable};
     use super::*;
-    use crate::wire::RequestId;
-
-    fn apply(state: &mut MetaState, change: Change) -> Outcome {
-        let id = RequestId {
-            origin: 1,
-            number: state.cluster.next_reply,
-        };
-        let request = MetaRequest {
-            id,
-            change: Some(change),
-            ..Default::default()
-        };
-        state.apply(&request).0
-    }
-
-    fn attribute(name: &str) -> records::KeyAttribute {
-        records::KeyAttribute {
-            name: name.into(),
-            kind: "S".into(),
-        }
-    }
 
     fn vector(name: &str) -> Index {
         Index {
@@ -390,25 +366,9 @@ mod tests {
         }
     }
 
-    fn named() -> TableName {
-        TableName {
-            account: "a".into(),
-            name: "t".into(),
-        }
-    }
-
     /// A cluster of one node with an active table with these indexes.
     fn with_table(indexes: Vec<Index>) -> MetaState {
-        let node = Node {
-            id: 1,
-            weight: 1,
-            state: NodeState::Up as i32,
-            tokens: vec![Bytes::copy_from_slice(&1u128.to_be_bytes())],
-            zone: "a".into(),
-            host: "h".into(),
-            ..Default::default()
-        };
-        let mut state = MetaState::bootstrap("c".into(), vec![node], 1, 1);
+        let mut state = cluster_of_one();
         let made = apply(
             &mut state,
             Change::CreateTable(CreateTable {

@@ -172,6 +172,8 @@ pub enum TableState {
     Active = 1,
     Updating = 2,
     Deleting = 3,
+    /// Gone, but for its streams ([`deletion`](super::deletion)).
+    Deleted = 4,
 }
 
 /// A table.

@@ -3,7 +3,7 @@
 //! Deterministic: what a command does depends on the records and the command alone. Every row goes through
 //! [`MetaState::put_row`], whether it comes from a command, a snapshot, the disk or a watch, so all nodes agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_ring::{Member as RingMember, MemberState, Ring, Token};
@@ -45,6 +45,8 @@ pub struct MetaState {
     answered: BTreeMap<RequestId, u64>,
     /// Keyspace of a global index → its table's id.
     keyspaces: BTreeMap<u64, u64>,
+    /// Tables of which streams alone are left.
+    pub(super) deleted: BTreeSet<u64>,
 }
 
 pub(super) type Result<T> = std::result::Result<T, Outcome>;
@@ -130,6 +132,11 @@ impl MetaState {
     pub fn table_named(&self, account: &str, name: &str) -> Option<&Table> {
         let id = self.names.get(&(account.to_owned(), name.to_owned()))?;
         self.tables.get(id)
+    }
+
+    /// How many tables there are, without those that are deleted.
+    pub fn table_count(&self) -> usize {
+        self.names.len()
     }
 
     /// Names of an account's tables after a name, in order.
@@ -233,8 +240,13 @@ impl MetaState {
                 self.nodes.insert(node.id, node);
             }
             Record::Table(table) => {
-                self.names
-                    .insert((table.account.clone(), table.name.clone()), table.id);
+                if table.is_deleted() {
+                    self.free_name(&table);
+                    self.deleted.insert(table.id);
+                } else {
+                    let name = (table.account.clone(), table.name.clone());
+                    self.names.insert(name, table.id);
+                }
                 self.keyspaces.retain(|_, of| *of != table.id);
                 let global = table.indexes.iter().filter(|index| !index.local);
                 self.keyspaces
@@ -251,16 +263,22 @@ impl MetaState {
         }
     }
 
+    /// Unless a later table has it already.
+    fn free_name(&mut self, table: &Table) {
+        let name = (table.account.clone(), table.name.clone());
+        if self.names.get(&name) == Some(&table.id) {
+            self.names.remove(&name);
+        }
+    }
+
     fn remove(&mut self, key: Key) {
         match key.kind {
             b'n' => drop(self.nodes.remove(&key.id)),
             b't' => {
                 if let Some(table) = self.tables.remove(&key.id) {
                     self.keyspaces.retain(|_, of| *of != key.id);
-                    let name = (table.account, table.name);
-                    if self.names.get(&name) == Some(&key.id) {
-                        self.names.remove(&name);
-                    }
+                    self.deleted.remove(&key.id);
+                    self.free_name(&table);
                 }
             }
             b'g' => drop(self.groups.remove(&key.id)),
@@ -294,6 +312,7 @@ impl MetaState {
             Some(Change::UpdateTable(c)) => edit.update_table(c),
             Some(Change::DeleteTable(c)) => edit.delete_table(c),
             Some(Change::TableReady(id)) => edit.table_ready(*id),
+            Some(Change::EndTable(c)) => edit.end_table(c),
             Some(Change::DropTable(id)) => edit.drop_table(*id),
             Some(Change::Barrier(_)) => Ok(0),
             Some(Change::IndexReady(c)) => edit.index_ready(c),
@@ -460,7 +479,7 @@ impl Edit<'_> {
                 format!("Table already exists: {}", table.name),
             );
         }
-        if self.state.tables.len() >= TABLES_MAX {
+        if self.state.table_count() >= TABLES_MAX {
             return refuse(
                 MetaRefusal::Limit,
                 "Subscriber limit exceeded: the cluster has as many tables as it can",
@@ -521,7 +540,7 @@ impl Edit<'_> {
         wanted.max(self.state.cluster.partitions_per_table)
     }
 
-    fn named(&self, name: &TableName) -> Result<Table> {
+    pub(super) fn named(&self, name: &TableName) -> Result<Table> {
         match self.state.table_named(&name.account, &name.name) {
             Some(table) => Ok(table.clone()),
             None => refuse(MetaRefusal::NotFound, name.name.clone()),
@@ -578,25 +597,6 @@ impl Edit<'_> {
         Ok(id)
     }
 
-    fn delete_table(&mut self, name: &TableName) -> Result<u64> {
-        let mut table = self.named(name)?;
-        if table.state() != TableState::Active {
-            return refuse(MetaRefusal::InUse, table.name);
-        }
-        // An index is filled while its table is active.
-        let settled = |index: &super::records::Index| index.state() == TableState::Active;
-        if !table.indexes.iter().all(settled) {
-            return refuse(MetaRefusal::InUse, INDEXES_CHANGE);
-        }
-        if table.deletion_protection {
-            return refuse(MetaRefusal::Invalid, table.name);
-        }
-        table.set_state(TableState::Deleting);
-        let id = table.id;
-        self.set(Record::Table(table));
-        Ok(id)
-    }
-
     fn table_ready(&mut self, id: u64) -> Result<u64> {
         if let Some(table) = self
             .state
@@ -620,27 +620,6 @@ impl Edit<'_> {
         }
         Ok(id)
     }
-
-    fn drop_table(&mut self, id: u64) -> Result<u64> {
-        if self
-            .state
-            .tables
-            .get(&id)
-            .is_some_and(|t| t.state() == TableState::Deleting)
-        {
-            let indexes = self.state.tables.get(&id).map(|t| t.indexes.clone());
-            let keyspaces = indexes
-                .into_iter()
-                .flatten()
-                .filter(|i| !i.local)
-                .map(|i| i.id);
-            for keyspace in keyspaces.chain([id]) {
-                self.drop_keyspace(keyspace);
-            }
-            self.unset(Key::table(id));
-        }
-        Ok(id)
-    }
 }
 
 /// A change that expects another policy is refused, with the revision of the one that is there.
@@ -652,10 +631,6 @@ fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
         ..Default::default()
     })
 }
-
-/// Why a table stays as long as an index of it changes, in the service's words.
-const INDEXES_CHANGE: &str = "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, \
-     updated, or deleted.";
 
 /// The first row that a table can have.
 pub fn table_start(table: u64) -> Bytes {

@@ -40,6 +40,9 @@ pub enum Change {
     /// The partitions of an index that was added are ready to be filled: its table can be used for all else again.
     #[prost(message, tag = "43")]
     IndexAllocated(IndexId),
+    /// A table that is being deleted goes, but for its streams.
+    #[prost(message, tag = "44")]
+    EndTable(EndTable),
     #[prost(message, tag = "50")]
     DescribeNode(super::records::Node),
     #[prost(message, tag = "51")]
@@ -189,6 +192,15 @@ pub struct IndexId {
     pub index: u64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct EndTable {
+    #[prost(uint64, tag = "1")]
+    pub table: u64,
+    /// When its stream ends: wall clock of the metadata leader, ms.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+}
+
 /// What the leader of a partition has set up for the readers of its change log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FeedReport {
@@ -229,7 +241,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70"
     )]
     pub change: Option<Change>,
 }

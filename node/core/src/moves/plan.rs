@@ -131,9 +131,8 @@ pub fn under_way(state: &MetaState) -> impl Iterator<Item = &Group> {
 
 /// Whether a group has too few replicas, or some on a node that is gone.
 pub fn is_repaired(state: &MetaState, group: &Group) -> bool {
-    let rf = state.cluster.replication_factor as usize;
-    let gone = |member: &Member| urgency(state.nodes.get(&member.node)) == 1;
-    voters_of(group).len() < rf || group.members.iter().any(gone)
+    let nodes: Vec<u64> = group.members.iter().map(|member| member.node).collect();
+    need(state, &voters_of(group), &nodes) == 1
 }
 
 /// Replicas of a target that do not vote yet.

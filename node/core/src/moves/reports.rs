@@ -118,7 +118,11 @@ impl Reports {
         self.heard(node).is_some_and(|heard| heard.crowded)
     }
 
-    /// Whether it takes none at all.
+    pub fn any_crowded(&self) -> bool {
+        self.nodes.values().any(|heard| heard.crowded)
+    }
+
+    /// Whether a node takes none at all.
     pub fn full(&self, node: u64) -> bool {
         self.heard(node).is_some_and(|heard| heard.full)
     }

@@ -122,6 +122,7 @@ impl Partition {
         if stale
             || command.range_version != self.state.range_version
             || command.stamp > command.deadline
+            || self.is_emptied()
         {
             self.not_applied += 1;
             return Applied::Nothing;

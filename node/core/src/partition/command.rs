@@ -205,6 +205,9 @@ pub struct ReplicaState {
     /// Position up to which the change log is cut.
     #[prost(bytes = "bytes", tag = "32")]
     pub cut: Bytes,
+    /// Its table was deleted: it has no items and takes none, and stays for its change log.
+    #[prost(bool, tag = "33")]
+    pub emptied: bool,
     /// The greatest replica id that the group ever had, if it is none of those now.
     #[prost(uint64, tag = "40")]
     pub newest_replica: u64,

@@ -8,6 +8,7 @@
 //! - A position moves only after what lies before it has reached its reader; nothing behind the least position is cut.
 //! - A reader begins where the command that names it is applied: all later changes are logged for it. A stream ends in the same way: all
 //!   that was acknowledged before it was disabled is in it, whatever clocks say.
+//! - The stream of a deleted table has every write that was ever acknowledged: the command that ends it is the one behind which none is applied.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -167,6 +168,10 @@ pub struct FeedsChange {
     /// Streams that end here.
     #[prost(uint64, repeated, tag = "5")]
     pub end: Vec<u64>,
+    /// The table was deleted: all items go, where its stream ends. The whole change is void while a transaction has prepared a row, since what
+    /// that has committed belongs into the stream.
+    #[prost(bool, tag = "6")]
+    pub empty: bool,
 }
 
 /// A change's place in its partition's log: what its key is behind the group.
@@ -217,8 +222,14 @@ impl Partition {
         !self.state.feeds.is_empty()
             || self.definition().is_some_and(|definition| {
                 let expiry = definition.record.expiry.as_ref();
-                definition.is_read() || expiry.is_some_and(|expiry| expiry.enabled)
+                definition.is_read()
+                    || expiry.is_some_and(|expiry| expiry.enabled)
+                    || self.is_to_empty(definition)
             })
+    }
+
+    fn is_to_empty(&self, definition: &Definition) -> bool {
+        definition.record.is_deleted() && !self.state.emptied
     }
 
     /// Whether the log holds changes that all readers are done with.
@@ -235,6 +246,10 @@ impl Partition {
     /// heard of some of them: those with ids from `next_id` on, which the metadata have yet to give away.
     pub fn wanted_feeds(&self, definition: &Definition, next_id: u64) -> Option<FeedsChange> {
         let (record, feeds) = (&definition.record, &self.state.feeds);
+        let empty = self.is_to_empty(definition);
+        if empty && self.has_intents() {
+            return None;
+        }
         let of_reader = |(id, reader)| match reader {
             Reader::Index => (id, FeedKind::Index),
             Reader::Stream => (id, FeedKind::Stream),
@@ -264,6 +279,7 @@ impl Partition {
             set: new.collect(),
             drop: feeds.iter().filter(is_gone).map(|feed| feed.id).collect(),
             end: feeds.iter().filter(ends).map(|feed| feed.id).collect(),
+            empty,
             ..Default::default()
         };
         (change != FeedsChange::default()).then_some(change)
@@ -289,11 +305,17 @@ impl Partition {
         let Some(Do::Feeds(change)) = command.what else {
             return;
         };
-        if command.term != entry.term || command.range_version != self.state.range_version {
+        if command.term != entry.term
+            || command.range_version != self.state.range_version
+            || change.empty && self.has_intents()
+        {
             self.not_applied += 1;
             return;
         }
         self.state.stamp = self.state.stamp.max(command.stamp);
+        if change.empty {
+            self.empty(fx);
+        }
         let here = position(self.state.range_version, entry.index, 0);
         for mut feed in change.set {
             match self.state.feeds.iter_mut().find(|old| old.id == feed.id) {
@@ -327,6 +349,21 @@ impl Partition {
         if change.trim || !change.drop.is_empty() {
             self.trim(fx);
         }
+    }
+
+    fn empty(&mut self, fx: &mut Effects) {
+        self.state.emptied = true;
+        self.state.counts.clear();
+        fx.batch.delete_range(KeyRange {
+            keyspace: Keyspace::Data,
+            start: self.state.start.clone(),
+            end: self.state.end.clone(),
+        });
+    }
+
+    /// Whether its items are gone for good.
+    pub fn is_emptied(&self) -> bool {
+        self.state.emptied && !active(Mutant::WritesBehindTheLastStream)
     }
 
     /// Cuts the log behind the slowest reader.
@@ -398,7 +435,7 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::records::{Index, Stream, Table};
+    use crate::meta::records::{Index, Stream, Table, TableState};
     use crate::store::Op;
 
     fn feed(id: u64, kind: FeedKind) -> Feed {
@@ -457,6 +494,27 @@ mod tests {
         partition.apply_feeds(command, &entry, &mut fx);
         let cuts = |op: &&Op| matches!(op, Op::DeleteRange(_));
         fx.batch.ops.iter().filter(cuts).count()
+    }
+
+    #[test]
+    fn a_deleted_table_is_emptied_where_its_stream_ends_and_not_before_its_transactions() {
+        let mut partition = partition(vec![feed(9, FeedKind::Stream)]);
+        let mut deleted = definition(&[], &[(9, 5)]);
+        deleted.record.set_state(TableState::Deleted);
+        let change = partition.wanted_feeds(&deleted, 10).unwrap();
+        assert_eq!((change.empty, &change.end[..]), (true, &[9][..]));
+
+        // One was prepared between the proposal and its turn.
+        let row = Bytes::from_static(b"row");
+        partition.intents.load(row, Default::default());
+        assert_eq!(partition.wanted_feeds(&deleted, 10), None);
+        assert_eq!(apply(&mut partition, change.clone(), 20), 0);
+        assert!(!partition.is_emptied() && partition.is_logged());
+
+        partition.intents = Default::default();
+        assert_eq!(apply(&mut partition, change, 21), 1);
+        assert!(partition.is_emptied() && !partition.is_logged());
+        assert_eq!(partition.wanted_feeds(&deleted, 10), None);
     }
 
     #[test]

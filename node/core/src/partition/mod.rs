@@ -355,7 +355,7 @@ impl Partition {
             Some(Operation::Rows(rows)) => return rows.group == self.state.group,
             None => false,
         };
-        range && forward.range_version == self.state.range_version
+        range && forward.range_version == self.state.range_version && !self.is_emptied()
     }
 
     fn refuse_route(

@@ -259,6 +259,7 @@ impl Partition {
             applied_term: entry.term,
             stamp: parent.stamp,
             consumers: parent.consumers.clone(),
+            emptied: parent.emptied,
             born: entry.index,
             parent: parent.group,
             ..Default::default()

@@ -183,11 +183,13 @@ impl Gateway {
             },
             None => return,
         };
-        let Some(Way { group, leader }) = self.learned.way(view, table, row, back) else {
-            if view.state.is_known()
-                && view.state.table_of_keyspace(table).is_none()
-                && !pending.uncertain
-            {
+        // Of a deleted table the change logs alone are left.
+        let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
+        let is_deleted = is_of_items && view.state.is_deleted(table);
+        let way = self.learned.way(view, table, row, back);
+        let Some(Way { group, leader }) = way.filter(|_| !is_deleted) else {
+            let is_gone = is_deleted || view.state.table_of_keyspace(table).is_none();
+            if view.state.is_known() && is_gone && !pending.uncertain {
                 return self.end(id, Err(Error::TableNotFound(String::new())), acts);
             }
             pending.last = "the partition is not known here yet";

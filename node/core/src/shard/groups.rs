@@ -517,7 +517,11 @@ impl Shard {
         let guarded = partition.has_intents() || replica.guarded_at == Some(self.steps);
         ticket.set_guarded(guarded);
         ticket.set_unfed(unfed);
-        ticket.set_range(partition.state.range_version);
+        // Who has yet to hear that a table was deleted must not find it empty: there may be another of its name.
+        ticket.set_range(match partition.is_emptied() {
+            true => 0,
+            false => partition.state.range_version,
+        });
         ticket.set_lease(until);
         ticket.set_fresh(replica.group.fresh_at(self.now));
         if !guarded {

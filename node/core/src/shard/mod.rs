@@ -590,6 +590,7 @@ impl Shard {
         Pace {
             now: self.now,
             phases: self.config.index_phases,
+            stream_ms: self.stream_ms(),
         }
     }
 

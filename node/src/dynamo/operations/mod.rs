@@ -15,13 +15,13 @@ mod get_item;
 mod indexes;
 mod insights;
 mod list_tables;
+mod not_offered;
 mod pages;
 mod policies;
 mod put_item;
 mod query;
 mod recovery;
 mod replicas;
-mod rest;
 mod scan;
 mod search_vectors;
 mod statements;
@@ -265,7 +265,7 @@ impl Operation {
             Operation::DescribeEndpoints => {
                 ready(environment::endpoints(context, body, out)).boxed()
             }
-            other => rest::run(other, context, body, out).boxed(),
+            other => not_offered::run(other, context, body, out).boxed(),
         }
     }
 }
@@ -342,12 +342,8 @@ impl<D: Database> Context<'_, D> {
         action: &'static str,
         absent: fn(&str) -> Error,
     ) -> Result<Arc<Table>, Error> {
-        self.check_region(name)?;
-        let other = self.other_account(name);
+        let other = self.other_owner(name, action)?;
         let name = table_name_of(name);
-        if other.is_some() {
-            self.asking(action).check_across_accounts()?;
-        }
         let account = other.unwrap_or(&self.caller.account);
         let found = self.database.table(account, name, self.deadline).await;
         found.map_err(|error| match (error, other) {
@@ -357,6 +353,16 @@ impl<D: Database> Context<'_, D> {
             (api::Error::TableNotFound(_), None) => absent(name),
             (error, _) => error.into(),
         })
+    }
+
+    /// As [`Context::other_account`], of a name or an ARN that an action may be asked with.
+    fn other_owner<'n>(&self, name: &'n str, action: &str) -> Result<Option<&'n str>, Error> {
+        self.check_region(name)?;
+        let other = self.other_account(name);
+        if other.is_some() {
+            self.asking(action).check_across_accounts()?;
+        }
+        Ok(other)
     }
 
     /// An ARN of another region names no table of this one (ack-api-quirks, DDB-TABLE-011).

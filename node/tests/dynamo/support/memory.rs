@@ -222,6 +222,11 @@ impl Database for Memory {
         Ok(later.take(limit).cloned().collect())
     }
 
+    /// Streams go with their tables here.
+    fn deleted_tables(&self, _: &str, _: Option<&str>) -> Vec<Arc<Table>> {
+        Vec::new()
+    }
+
     async fn create_table(
         &self,
         _: &Caller,

@@ -9,6 +9,7 @@ pub mod change_log;
 mod copies_restored;
 pub mod coverage;
 mod durable_majority;
+mod emptied;
 mod epochs_grow;
 mod expiry;
 mod fresh_ids;
@@ -253,6 +254,7 @@ impl Invariants {
 
     /// The engine of a node as its shards' outputs left it, at a true moment.
     pub fn sample(&mut self, shard: &Shard, store: &MemoryStore, at_us: u64) -> Result {
+        emptied::check(shard, store)?;
         expiry::check(shard, store)?;
         stream_shards::check(shard, store)?;
         self.short_logs.check(shard, store, at_us)?;

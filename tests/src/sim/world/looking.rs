@@ -23,6 +23,8 @@ impl World {
             // The engine lacks what a shard waits to write.
             for cell in node.cells.iter().filter(|c| c.outputs.is_empty()) {
                 let (shard, store) = (&cell.shard, &node.disk.store);
+                let emptied = shard.inspect().filter(|(_, state)| state.emptied);
+                self.counts.seen_emptied += emptied.count() as u64;
                 if let Err(why) = self.invariants.sample(shard, store, self.at_us) {
                     return self.fail(format!("node {}: {why}", node.id));
                 }

@@ -382,7 +382,7 @@ impl Shard {
         }
     }
 
-    fn stream_ms(&self) -> u64 {
+    pub(super) fn stream_ms(&self) -> u64 {
         match self.config.stream_ms {
             0 => STREAM_KEPT_MS,
             set => set,

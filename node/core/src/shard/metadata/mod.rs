@@ -14,8 +14,8 @@ use crate::meta::MetaState;
 use crate::meta::records::{Index, Stream, Table, TableState};
 use crate::meta::watch::History;
 use crate::meta::wire::{
-    Change, FeedReport, Follow, Heat, IndexId, MetaEvents, MetaRefusal, MetaReply, MetaRequest,
-    NodeEvent, NodeReport, Outcome, ReturnPermit,
+    Change, EndTable, FeedReport, Follow, Heat, IndexId, MetaEvents, MetaRefusal, MetaReply,
+    MetaRequest, NodeEvent, NodeReport, Outcome, ReturnPermit,
 };
 use crate::moves::balance::Balance;
 use crate::moves::permit;
@@ -25,7 +25,6 @@ use crate::moves::reports::{Health, Reports};
 use crate::mutants::{Mutant, active};
 use crate::partition::ReplyTo;
 use crate::partition::command::{Command, Do, ReplicaState, replica_key};
-use crate::partition::feeds::STREAM_KEPT_MS;
 use crate::store::{Batch, Keyspace};
 use crate::time::Now;
 use crate::wire::{Kind, RequestId};
@@ -79,6 +78,18 @@ pub struct Governed {
 pub struct Pace {
     pub now: Now,
     pub phases: IndexPhases,
+    /// Changes are kept for streams so long, ms.
+    pub stream_ms: u64,
+}
+
+impl Pace {
+    /// When a stream goes, wall clock, ms: a while after it has ended; never as long as it runs.
+    fn goes_at(&self, stream: &Stream) -> u64 {
+        match stream.ended_ms {
+            0 => u64::MAX,
+            ended => ended.saturating_add(self.stream_ms),
+        }
+    }
 }
 
 /// How long the phases of an index that is added to a table last at least, µs; but one that is no vector index ends them once it is filled.
@@ -104,14 +115,6 @@ impl Default for IndexPhases {
 /// Whether an index was added to a table and is not ready.
 fn is_phased(index: &Index) -> bool {
     index.backfilling && index.state() == TableState::Creating
-}
-
-/// When a stream goes, wall clock, ms: a while after it was disabled; never as long as it runs.
-fn goes_at(stream: &Stream) -> u64 {
-    match stream.ended_ms {
-        0 => u64::MAX,
-        ended => ended.saturating_add(STREAM_KEPT_MS),
-    }
 }
 
 #[derive(Debug)]
@@ -414,6 +417,9 @@ impl Metadata {
         if !self.serving {
             return;
         }
+        if report.crowded && !self.reports.crowded(report.node) {
+            self.kept_at = None;
+        }
         for group in &report.leads {
             if self.state.groups.contains_key(group) {
                 self.kept_at = None;
@@ -504,9 +510,23 @@ impl Metadata {
             changes.push(Change::TableReady(table.id));
         }
         changes.extend(filled);
-        let is_over = |stream: &&Stream| goes_at(stream) <= pace.now.wall_ms;
-        let over = table.streams.iter().filter(is_over);
-        changes.extend(over.map(|stream| Change::DropStream(id(stream.id))));
+        changes.extend(drop_streams(table, pace));
+    }
+
+    /// What becomes of a table that is being deleted, or was: its streams stay for their time, unless a disk that holds them is nearly full.
+    /// To delete a table is how people make room, and there a partition could not even commit that it drops its items.
+    fn keep_deleted(&self, table: &Table, pace: &Pace, changes: &mut Vec<Change>) {
+        let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
+        let is_in_the_way =
+            self.reports.any_crowded() && members.any(|member| self.reports.crowded(member.node));
+        if table.streams.is_empty() || is_in_the_way {
+            changes.push(Change::DropTable(table.id));
+        } else if table.is_deleted() {
+            changes.extend(drop_streams(table, pace));
+        } else {
+            let (table, at_ms) = (table.id, pace.now.wall_ms);
+            changes.push(Change::EndTable(EndTable { table, at_ms }));
+        }
     }
 
     /// Whether the phase of an index that was added to a table has lasted as long as it has to.
@@ -573,7 +593,9 @@ impl Metadata {
                 TableState::Active | TableState::Updating => {
                     self.keep_readers(table, drop_tables, pace, &mut changes);
                 }
-                TableState::Deleting if drop_tables => changes.push(Change::DropTable(table.id)),
+                TableState::Deleting | TableState::Deleted if drop_tables => {
+                    self.keep_deleted(table, pace, &mut changes);
+                }
                 _ => {}
             }
         }
@@ -583,7 +605,7 @@ impl Metadata {
         // A phase ends by time alone.
         if changes.is_empty() && drop_tables && self.phases.is_empty() {
             let streams = self.state.tables.values().flat_map(|table| &table.streams);
-            let until_ms = streams.map(goes_at).min().unwrap_or(u64::MAX);
+            let until_ms = streams.map(|s| pace.goes_at(s)).min().unwrap_or(u64::MAX);
             self.kept_at = Some((revision, until_ms));
         }
         for change in changes {
@@ -606,6 +628,16 @@ impl Metadata {
         self.history.clear();
         self.serving = false;
     }
+}
+
+/// Drops the streams of a table of which nothing is shown any more.
+fn drop_streams(table: &Table, pace: &Pace) -> impl Iterator<Item = Change> {
+    let is_over = |stream: &&Stream| pace.goes_at(stream) <= pace.now.wall_ms;
+    let over = table.streams.iter().filter(is_over);
+    over.map(|stream| {
+        let (table, index) = (table.id, stream.id);
+        Change::DropStream(IndexId { table, index })
+    })
 }
 
 fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
@@ -647,6 +679,7 @@ mod tests {
     use super::*;
     use crate::consensus::GroupLog;
     use crate::meta::records::{self, Vector};
+    use crate::partition::feeds::STREAM_KEPT_MS;
 
     fn pace(mono_us: u64) -> Pace {
         Pace {
@@ -658,6 +691,7 @@ mod tests {
                 allocation_us: 10,
                 filling_us: 100,
             },
+            stream_ms: STREAM_KEPT_MS,
         }
     }
 
@@ -757,6 +791,42 @@ mod tests {
         metadata.keep_readers(&metadata.state.tables[&1], true, &at(end), &mut changes);
         let gone = IndexId { table: 1, index: 5 };
         assert_eq!(changes, [Change::DropStream(gone)]);
+    }
+
+    #[test]
+    fn streams_of_a_deleted_table_stay_unless_their_disk_is_nearly_full() {
+        let (mut metadata, mut group) = leading(Table {
+            id: 1,
+            state: TableState::Deleted as i32,
+            streams: vec![Stream {
+                ended_ms: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let member = records::Member {
+            node: 2,
+            ..Default::default()
+        };
+        let partition = records::Group {
+            table: 1,
+            members: vec![member],
+            ..Default::default()
+        };
+        metadata.state.groups.insert(7, partition);
+        let mut wants = |node, crowded| {
+            metadata.state.nodes.insert(node, records::Node::default());
+            let report = NodeReport {
+                node,
+                crowded,
+                ..Default::default()
+            };
+            metadata.on_report(&mut group, report, Now::default());
+            let before = group.last_index();
+            metadata.housekeeping(&mut group, true, &pace(0));
+            group.last_index() - before
+        };
+        assert_eq!([wants(2, false), wants(3, true), wants(2, true)], [0, 0, 1]);
     }
 
     #[test]

@@ -1,5 +1,10 @@
 //! `ListStreams`.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kv_core::api;
 use kv_core::tables::{Stream, Table};
 use serde::Deserialize;
 
@@ -35,38 +40,22 @@ pub async fn run<D: Database>(
         .limit
         .and_then(|limit| usize::try_from(limit.0).ok());
     let limit = limit.unwrap_or(LIMIT).min(LIMIT);
-    let names = match &request.table_name {
-        Some(name) => {
-            context.check_own(name)?;
-            vec![table_name_of(name).to_owned()]
-        }
-        None => {
-            let (database, account) = (context.database, &context.caller.account);
-            database
-                .tables(account, None, TABLES_MAX, context.deadline)
-                .await?
-        }
-    };
-    let mut streams: Vec<(String, Stream, String)> = Vec::new();
-    for name in names {
-        let table = context
-            .database
-            .table(&context.caller.account, &name, context.deadline)
-            .await;
-        let Ok(table) = table else { continue };
-        let table: &Table = &table;
+    if let Some(name) = &request.table_name {
+        context.check_own(name)?;
+    }
+    let after = request.exclusive_start_stream_arn.as_deref();
+    if after.is_some_and(|arn| !arn.starts_with("arn:") || !arn.contains("/stream/")) {
+        return Err(Error::validation("Invalid StreamArn"));
+    }
+    let tables = tables(context, request.table_name.as_deref().map(table_name_of)).await?;
+    let mut streams: Vec<(String, &Stream, &str)> = Vec::new();
+    for table in tables.values() {
         for stream in &table.streams {
-            let arn = arn_of(table, stream, context.region);
-            streams.push((arn, stream.clone(), table.name.clone()));
+            streams.push((arn_of(table, stream, context.region), stream, &table.name));
         }
     }
-    streams.sort_by(|a, b| a.0.cmp(&b.0));
-    if let Some(after) = request.exclusive_start_stream_arn.as_deref() {
-        if !after.starts_with("arn:") || !after.contains("/stream/") {
-            return Err(Error::validation("Invalid StreamArn"));
-        }
-        streams.retain(|(arn, _, _)| arn.as_str() > after);
-    }
+    streams.retain(|(arn, ..)| after.is_none_or(|after| place_of(arn) > place_of(after)));
+    streams.sort_by(|a, b| place_of(&a.0).cmp(&place_of(&b.0)));
     let more = streams.len() > limit;
     streams.truncate(limit);
     output::object(out, |o| {
@@ -82,4 +71,37 @@ pub async fn run<D: Database>(
         }
     });
     Ok(())
+}
+
+/// The newest comes first, as in the example of the service's reference: programs take the first of a table for the one that runs.
+fn place_of(arn: &str) -> (Reverse<&str>, &str) {
+    let (table, label) = arn.rsplit_once("/stream/").unwrap_or_default();
+    (Reverse(label), table)
+}
+
+/// The caller's tables by id, with those that were deleted; only those of a name, if one is given.
+async fn tables<D: Database>(
+    context: &Context<'_, D>,
+    name: Option<&str>,
+) -> Result<BTreeMap<u64, Arc<Table>>, Error> {
+    let (database, account) = (context.database, &context.caller.account);
+    let names = match name {
+        Some(name) => vec![name.to_owned()],
+        None => {
+            let all = database.tables(account, None, TABLES_MAX, context.deadline);
+            all.await?
+        }
+    };
+    let mut tables = Vec::new();
+    for name in names {
+        match database.table(account, &name, context.deadline).await {
+            Ok(table) => tables.push(table),
+            Err(api::Error::TableNotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // Behind the others: one that is deleted meanwhile is found twice rather than never.
+    tables.extend(database.deleted_tables(account, name));
+    let by_id = tables.into_iter().map(|table| (table.id.0, table));
+    Ok(by_id.collect())
 }

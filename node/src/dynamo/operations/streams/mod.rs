@@ -1,7 +1,7 @@
 //! DynamoDB Streams: what changed in a table over the last 24 hours, as `dynamodbstreams` clients read it.
 //!
 //! ```text
-//!   stream   a life of `StreamSpecification`, named by its ARN
+//!   stream   a life of `StreamSpecification`, named by its ARN; it can be read for a day after its end, also where that was its table's
 //!   shard    (partition, range version); a split closes it, and its two children name it as their parent
 //!   record   a change of the partition's log: range version, log index and ordinal make its sequence number
 //! ```
@@ -157,16 +157,26 @@ async fn find_known<D: Database>(
             .not_allowed(owner, &format!("table/{name}/stream/{wanted}")),
     };
     let of_table = stream_arn.split("/stream/").next().unwrap_or(stream_arn);
-    let found = context.found(of_table, Part::Table, action, Error::no_table_named);
-    let table = found.await.map_err(|error| match error {
-        Error::ResourceNotFound(_) | Error::AccessDenied(_) => absent(),
-        other => other,
-    })?;
-    let mut streams = table.streams.iter();
-    let stream = streams
-        .find(|stream| label(stream.created_ms) == wanted)
-        .cloned();
-    let stream = stream.ok_or_else(absent)?;
+    let with_stream = |table: Arc<Table>| {
+        let mut streams = table.streams.iter();
+        let stream = streams.find(|stream| label(stream.created_ms) == wanted)?;
+        Some((stream.clone(), table))
+    };
+    let other = context.other_owner(of_table, action)?;
+    let owner = other.unwrap_or(&context.caller.account);
+    // These first: to be told that no table has a name takes a round to the metadata's leader.
+    let deleted = context.database.deleted_tables(owner, Some(name));
+    let (stream, table) = match deleted.into_iter().find_map(with_stream) {
+        Some(found) => found,
+        None => {
+            let found = context.found(of_table, Part::Table, action, Error::no_table_named);
+            let table = found.await.map_err(|error| match error {
+                Error::ResourceNotFound(_) | Error::AccessDenied(_) => absent(),
+                other => other,
+            })?;
+            with_stream(table).ok_or_else(absent)?
+        }
+    };
     context.permit(&table, Part::Stream(&stream), action)?;
     Ok(Found {
         arn: arn_of(&table, &stream, context.region),

@@ -1,0 +1,177 @@
+//! How a table goes, and what is left of it for the readers of its streams (the service's `DeleteTable`: they have 24 hours more).
+//!
+//! ```text
+//!   DeleteTable ─► Deleting ─┬─ no stream ───────────────────────────────────────────────► DropTable: record and partitions go
+//!                            └─ EndTable ─► Deleted ─► its last stream is over, or room is short ──┘
+//! ```
+//! A `Deleted` table has no name, no indexes and no running stream. Its partitions stay for their change logs, and drop their items
+//! ([`FeedsChange::empty`](crate::partition::feeds::FeedsChange::empty)).
+
+use super::indexes::forget_parts;
+use super::records::{Index, Key, Record, Table, TableState};
+use super::state::{Edit, MetaState, Result, refuse};
+use super::wire::{EndTable, MetaRefusal, TableName};
+
+/// Deleted tables whose streams are kept; the one that was deleted first goes first.
+pub const DELETED_MAX: usize = 100;
+
+/// Why a table stays as long as an index of it changes, in the service's words.
+const INDEXES_CHANGE: &str = "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, \
+     updated, or deleted.";
+
+impl Table {
+    /// Whether nothing but its streams is left of it.
+    pub fn is_deleted(&self) -> bool {
+        self.state() == TableState::Deleted
+    }
+}
+
+impl MetaState {
+    /// As [`Table::is_deleted`], by a table's id.
+    pub fn is_deleted(&self, table: u64) -> bool {
+        self.deleted.contains(&table)
+    }
+
+    /// Tables of which streams are left; at most [`DELETED_MAX`].
+    pub fn deleted_tables(&self) -> impl Iterator<Item = &Table> {
+        self.deleted.iter().filter_map(|id| self.tables.get(id))
+    }
+}
+
+impl Edit<'_> {
+    pub(super) fn delete_table(&mut self, name: &TableName) -> Result<u64> {
+        let mut table = self.named(name)?;
+        if table.state() != TableState::Active {
+            return refuse(MetaRefusal::InUse, table.name);
+        }
+        // An index is filled while its table is active.
+        let settled = |index: &Index| index.state() == TableState::Active;
+        if !table.indexes.iter().all(settled) {
+            return refuse(MetaRefusal::InUse, INDEXES_CHANGE);
+        }
+        if table.deletion_protection {
+            return refuse(MetaRefusal::Invalid, table.name);
+        }
+        table.set_state(TableState::Deleting);
+        let id = table.id;
+        self.set(Record::Table(table));
+        Ok(id)
+    }
+
+    pub(super) fn end_table(&mut self, end: &EndTable) -> Result<u64> {
+        let table = self.state.tables.get(&end.table);
+        let Some(mut table) = table.filter(|t| t.state() == TableState::Deleting).cloned() else {
+            return Ok(end.table);
+        };
+        if self.state.deleted.len() >= DELETED_MAX {
+            let last_end = |table: &&Table| table.streams.iter().map(|s| s.ended_ms).max();
+            if let Some(oldest) = self.state.deleted_tables().min_by_key(last_end) {
+                self.drop_table(oldest.id)?;
+            }
+        }
+        self.drop_indexes(&std::mem::take(&mut table.indexes));
+        forget_parts(&mut table);
+        for stream in table.streams.iter_mut().filter(|s| s.ended_ms == 0) {
+            stream.ended_ms = end.at_ms.max(1);
+        }
+        table.expiry = None;
+        table.set_state(TableState::Deleted);
+        self.set(Record::Table(table));
+        Ok(end.table)
+    }
+
+    pub(super) fn drop_table(&mut self, id: u64) -> Result<u64> {
+        let goes = |t: &&Table| matches!(t.state(), TableState::Deleting | TableState::Deleted);
+        if let Some(table) = self.state.tables.get(&id).filter(goes) {
+            self.drop_indexes(&table.indexes.clone());
+            self.drop_keyspace(id);
+            self.unset(Key::table(id));
+        }
+        Ok(id)
+    }
+
+    fn drop_indexes(&mut self, indexes: &[Index]) {
+        for index in indexes.iter().filter(|index| !index.local) {
+            self.drop_keyspace(index.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::example::{apply, attribute, cluster_of_one, named};
+    use super::super::records::Stream;
+    use super::super::wire::{Change, CreateTable};
+    use super::*;
+
+    /// An active table with a global index and a stream; its id.
+    fn make(state: &mut MetaState) -> u64 {
+        let index = Index {
+            name: "g".into(),
+            hash: vec![attribute("g")],
+            ..Default::default()
+        };
+        let create = CreateTable {
+            table: named(),
+            hash: attribute("pk"),
+            indexes: vec![index],
+            stream: Some(Stream::default()),
+            ..Default::default()
+        };
+        let made = apply(state, Change::CreateTable(create));
+        assert_eq!(made.refusal(), MetaRefusal::None, "{}", made.message);
+        apply(state, Change::TableReady(made.value));
+        made.value
+    }
+
+    fn delete(state: &mut MetaState, at_ms: u64) {
+        let table = apply(state, Change::DeleteTable(named())).value;
+        apply(state, Change::EndTable(EndTable { table, at_ms }));
+    }
+
+    fn id_of_name(state: &MetaState) -> Option<u64> {
+        let TableName { account, name } = named();
+        state.table_named(&account, &name).map(|table| table.id)
+    }
+
+    #[test]
+    fn a_deleted_table_leaves_its_stream_and_frees_its_name() {
+        let mut state = cluster_of_one();
+        let old = make(&mut state);
+        let index = state.tables[&old].indexes[0].id;
+        delete(&mut state, 500);
+        assert_eq!(id_of_name(&state), None);
+        let left = state.tables[&old].clone();
+        assert_eq!((left.streams[0].ended_ms, left.indexes.len()), (500, 0));
+        let partitions = [old, index].map(|keyspace| state.groups_of(keyspace).count());
+        assert_eq!(partitions, [1, 0]);
+
+        // What is said of the old one, also twice, does nothing to the next of its name.
+        let new = make(&mut state);
+        for table in [old, new] {
+            apply(&mut state, Change::EndTable(EndTable { table, at_ms: 900 }));
+        }
+        assert_eq!(Vec::from_iter(state.deleted_tables()), [&left]);
+        let mut copy = MetaState::default();
+        for row in state.rows().into_iter().rev() {
+            copy.put_row(&row.key, row.value).unwrap();
+        }
+        assert_eq!(copy, state);
+        apply(&mut state, Change::DropTable(old));
+        assert_eq!(id_of_name(&state), Some(new));
+        assert_eq!(state.groups_of(old).count() + state.deleted.len(), 0);
+    }
+
+    #[test]
+    fn of_too_many_the_one_goes_that_was_deleted_first() {
+        let mut state = cluster_of_one();
+        let ids = Vec::from_iter((0..=DELETED_MAX as u64).map(|n| {
+            let id = make(&mut state);
+            delete(&mut state, if n == 7 { 10 } else { 20 + n });
+            id
+        }));
+        let gone = ids.iter().filter(|id| !state.tables.contains_key(id));
+        assert_eq!(Vec::from_iter(gone), [&ids[7]]);
+        assert_eq!(state.groups_of(ids[7]).count(), 0);
+    }
+}
