@@ -100,7 +100,7 @@ def test_every_worker_stopped_and_started(kind, operator, cluster, say):
     load = Load([rides.url()], TABLE, workers=2, think=0.01).start()
     load.waits_for_acks(200)
     workers = [node["metadata"]["name"] for node in kind.get("nodes") if "control-plane" not in node["metadata"]["name"]]
-    docker("kill", *workers)
+    kind.kill(*workers)
     load.go_on(5)
     begin = time.monotonic()
     docker("start", *workers)
@@ -122,7 +122,7 @@ def lose_a_worker(kind, rides, load, say):
     dead = next(worker for worker in at if list(zones.values()).count(zones[worker]) == 2)
     pod, name = at[dead], at[dead].removesuffix("-0")
     begin = time.monotonic()
-    docker("kill", dead)
+    kind.kill(dead)
     try:
 
         def replaced():
@@ -175,7 +175,7 @@ def test_a_zone_lost_whole_is_served_without(kind, operator, cluster, say):
     load = loaded(rides)
     lost = [worker for worker, zone in zones_of(kind).items() if zone == "zone-b"]
     begin = time.monotonic()
-    docker("kill", *lost)
+    kind.kill(*lost)
     try:
         load.waits_for_acks(200)
         say(f"served on after {time.monotonic() - begin:.0f} s")

@@ -40,7 +40,7 @@ def test_with_a_node_down_nobody_is_drained_until_it_is_back(kind, operator, clu
     assert zones["rides-4"] == "zone-a", "the youngest of the fullest zone goes"
     worker = rides.pods()["rides-2-0"]["spec"]["nodeName"]
     assert rides.pods()["rides-4-0"]["spec"]["nodeName"] != worker
-    docker("kill", worker)
+    kind.kill(worker)
     try:
         eventually("rides-2 to be missed", lambda: states(rides).get("rides-2") != "Up", 120, every=0.5)
         # The nodes miss one another after five seconds, an operator that was on that worker is replaced after some more.

@@ -110,7 +110,12 @@ class Kind(Kubernetes):
             if "node-role.kubernetes.io/control-plane" in node["metadata"]["labels"]:
                 run("ip", "route", "replace", SERVICES, "via", address)
 
+    def kill(self, *workers):
+        """Pulls their plugs; of all nodes if none is named."""
+        run(HERE / "kind/dockerd", "kill", *workers, seconds=120)
+
     def delete(self):
+        self.kill()
         run(self.kind, "delete", "cluster", "--name", self.name, "--kubeconfig", self.kubeconfig, seconds=120)
 
     def load(self, archive):
