@@ -9,8 +9,8 @@ use kv_tests::sim::{Counts, Options, run, run_with_growth, run_with_lying_gossip
 
 /// Seeds by default, unless they take longer than [`SHARE`]: what CI runs.
 const SEEDS: u64 = 1000;
-/// A slow machine runs fewer seeds rather than no other test any more.
-const SHARE: Duration = Duration::from_secs(300);
+/// A slow machine runs fewer seeds rather than end too late. In CI they have what the tests on Kubernetes leave of the machine, for as long as those take.
+const SHARE: Duration = Duration::from_secs(30 * 60);
 /// Fewer seeds need not have seen everything.
 const SEEDS_THAT_SEE_ALL: u64 = 200;
 const FAILURES_MAX: usize = 5;
@@ -41,7 +41,7 @@ fn write_trace(seed: u64) -> String {
 }
 
 #[test]
-fn all_seeds_hold_and_everything_happened() {
+fn all_seeds_of_the_nodes_hold_and_everything_happened() {
     let (seeds, first) = (number("SEEDS", SEEDS), number("FIRST_SEED", 1));
     let (begin, is_asked) = (Instant::now(), std::env::var_os("SEEDS").is_some());
     let is_over = |seed| {
