@@ -92,7 +92,8 @@ def test_without_room_for_what_a_node_holds_it_is_not_drained(loop, operator, cl
     say(rides.condition("Progressing")[2])
     begin = time.monotonic()
     rides.apply(nodes=3, storage={"size": "3Gi", "className": loop})
-    rides.settle(3, 400)
+    # Less than the five minutes that a disk is spared for if it has not grown.
+    rides.settle(3, 270)
     say(f"three nodes {time.monotonic() - begin:.0f} s after there was room")
     assert set(rides.pods()) == NAMES
     load.waits_for_acks(100)

@@ -21,7 +21,7 @@ use crate::control::NodeControl;
 use crate::exit::ExitStatus;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
-use crate::storage::{DataDir, MemoryDir};
+use crate::storage::{DataDir, MemoryDir, VolumeSize};
 use crate::telemetry::{Metrics, NodeMetrics, Telemetry};
 use crate::transport::{self, Hint, Transport};
 use crate::{dynamo, kv};
@@ -238,7 +238,12 @@ async fn watch(
     clock: Arc<dynamo::WallClock>,
 ) {
     let mut counts = Vec::new();
+    let mut size = VolumeSize::default();
     loop {
+        let space = control.space.space();
+        if space.is_ok_and(|space| size.has_grown(space.total)) {
+            mailboxes.disk_grew();
+        }
         match control.space.check() {
             Ok(mode) => heed(&mailboxes, mode),
             Err(error) => tracing::warn!(%error, "free space can't be measured"),

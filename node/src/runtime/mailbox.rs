@@ -154,6 +154,11 @@ impl Mailboxes {
         self.tell_all(&self.refuse_entries, refuse, Input::RefuseEntries);
     }
 
+    /// Tells all shards that the volume was made larger.
+    pub fn disk_grew(&self) {
+        (0..self.shards()).for_each(|shard| self.tell(shard, Input::DiskGrew));
+    }
+
     fn tell_all(&self, told: &AtomicBool, refuse: bool, input: fn(bool) -> Input) {
         if told.swap(refuse, Ordering::Relaxed) == refuse {
             return;

@@ -16,7 +16,7 @@ pub use identity::Identity;
 pub use log::{EngineLog, LogConfig};
 pub use memory_dir::MemoryDir;
 pub use rocks::{RocksConfig, RocksStore};
-pub use space::{SpaceConfig, SpaceMonitor, WriteMode};
+pub use space::{SpaceConfig, SpaceMonitor, VolumeSize, WriteMode};
 
 use std::fs::File;
 use std::io;

@@ -65,6 +65,18 @@ impl WriteMode {
     }
 }
 
+/// The largest that a file system was seen to be, bytes; 0 before the first look.
+#[derive(Debug, Default)]
+pub struct VolumeSize(u64);
+
+impl VolumeSize {
+    /// Whether it was made larger since the last look: by a hundredth at least, as file systems that share a pool waver.
+    pub fn has_grown(&mut self, total: u64) -> bool {
+        let is_larger = total > self.0 + self.0 / 100;
+        is_larger && std::mem::replace(&mut self.0, total) > 0
+    }
+}
+
 /// Watches the file system of a data directory and owns its ballast.
 #[derive(Debug)]
 pub struct SpaceMonitor {
@@ -215,6 +227,13 @@ pub fn file_system_space(dir: &Path) -> Result<Space> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_volume_that_wavers_has_not_grown() {
+        let mut size = VolumeSize::default();
+        let grown = [1000, 1010, 700, 1000, 1500, 1500].map(|total| size.has_grown(total));
+        assert_eq!(grown, [false, false, false, false, true, false]);
+    }
 
     #[test]
     fn the_policy_as_a_table() {

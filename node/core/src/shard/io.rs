@@ -134,6 +134,8 @@ pub enum Input {
     Suspects(BTreeSet<NodeId>),
     /// The disk is full up to what recovery needs, or no longer: followers here take no entries and no snapshots of partitions.
     RefuseEntries(bool),
+    /// The volume was made larger: what filled it before may fit now.
+    DiskGrew,
     /// Give up leadership of everything, for a planned stop.
     HandOver,
     /// The processor time that the node took in the last second, µs.

@@ -491,6 +491,10 @@ impl Shard {
                     self.hand_over();
                 }
             }
+            Input::DiskGrew => {
+                self.crowded.forget();
+                self.full.forget();
+            }
             Input::RefuseEntries(refuse) => {
                 self.mood.refuse_entries = refuse;
                 let (first_us, now_us) = (self.config.crowded_us, self.now.mono_us);

@@ -1,5 +1,5 @@
 //! Room on the disk that ran out. Newcomers would use it up again, so they are kept waiting once there is some again: twice as long where they came and
-//! it ran out again, but never for good, since the volume may have grown.
+//! it ran out again, but never for good, since something else may have gone. Where the volume has grown they come at once.
 
 /// They wait for so long the first time, unless set, µs.
 const PAUSE_US: u64 = 300_000_000;
@@ -34,6 +34,11 @@ impl Shortage {
         self.is_there = is_there;
     }
 
+    /// What ran out so far says nothing of what fits from now on: no pause follows it.
+    pub fn forget(&mut self) {
+        (self.until, self.pause_us) = (0, 0);
+    }
+
     /// Whether newcomers are to wait.
     pub fn lasts(&self, now_us: u64) -> bool {
         self.is_there || now_us < self.until
@@ -65,6 +70,26 @@ mod tests {
         assert_eq!([0; 6].map(&mut pause), [10, 20, 40, 80, 120, 120]);
         assert_eq!(pause(119), 120);
         assert_eq!(pause(120), 10, "that was something else");
+    }
+
+    #[test]
+    fn nobody_waits_for_a_volume_that_has_grown_whichever_is_told_first() {
+        for grew_first in [true, false] {
+            let mut shortage = Shortage::default();
+            shortage.note(true, 10, 100);
+            if grew_first {
+                shortage.forget();
+                assert!(shortage.lasts(100), "there is no room yet");
+            }
+            shortage.note(false, 10, 101);
+            if !grew_first {
+                shortage.forget();
+            }
+            assert!(!shortage.lasts(101));
+            shortage.note(true, 10, 102);
+            shortage.note(false, 10, 103);
+            assert!(shortage.lasts(112) && !shortage.lasts(113));
+        }
     }
 
     #[test]
