@@ -4,8 +4,11 @@ import re
 import shutil
 import socket
 import subprocess
+from contextlib import closing
+from http.client import HTTPException
 
 from harness.binaries import REPOSITORY
+from harness.client import Bare
 from harness.process import Process
 from harness.wait import eventually
 
@@ -23,9 +26,13 @@ def free_port():
         return taken.getsockname()[1]
 
 
-def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+def answers(address):
+    """That its port takes a connection is not enough: the next one was seen to be refused."""
+    with closing(Bare(address)) as probe:
+        try:
+            return "TableNames" in probe.call("ListTables")
+        except (OSError, HTTPException):
+            return False
 
 
 def told(refused):
@@ -45,7 +52,7 @@ def told(refused):
 
 
 class Local:
-    """A server in memory; listens when the constructor returns."""
+    """A server in memory; serves when the constructor returns."""
 
     def __init__(self, tmp_path):
         java = shutil.which("java")
@@ -56,4 +63,4 @@ class Local:
         self.process = Process(command, tmp_path / "dynamodb-local.log", cwd=tmp_path)
         self.process.hears("CorsParams")
         self.address = f"127.0.0.1:{port}"
-        eventually("DynamoDB Local listens", lambda: listens(port))
+        eventually("DynamoDB Local answers", lambda: answers(self.address))
