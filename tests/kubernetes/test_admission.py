@@ -63,7 +63,7 @@ def said(kind, namespace, spec, name="rides"):
 @pytest.fixture
 def definitions(kind):
     kind.kubectl("apply", "--server-side", "--force-conflicts", "-f", ROOT / "crds")
-    kind.kubectl("wait", "--for=condition=Established", "crd/kvclusters.ringkv.dev", "crd/kvtables.ringkv.dev", "--timeout=30s")
+    kind.wait_for_definitions()
 
 
 def test_what_can_not_work_is_refused_with_what_to_change(kind, definitions, namespace):

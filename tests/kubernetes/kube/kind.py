@@ -7,6 +7,8 @@ import subprocess
 from functools import cached_property
 from pathlib import Path
 
+from harness.wait import eventually
+
 from .reader import Reader
 
 HERE = Path(__file__).resolve().parent.parent
@@ -66,6 +68,15 @@ class Kubernetes:
     def find(self, kind, name, namespace):
         """One object; None if it is not there."""
         return self.reader.find(kind, name, namespace)
+
+    def wait_for_definitions(self):
+        """Until KvClusters and KvTables are served. `kubectl wait` fails on a definition that has no conditions yet."""
+
+        def is_established(name):
+            conditions = self.find("customresourcedefinition", name, None)["status"].get("conditions") or []
+            return any((one["type"], one["status"]) == ("Established", "True") for one in conditions)
+
+        eventually("the definitions", lambda: all(map(is_established, ("kvclusters.ringkv.dev", "kvtables.ringkv.dev"))), 60)
 
     def apply(self, *objects, namespace=None):
         where = ["-n", namespace] if namespace else []

@@ -13,6 +13,7 @@ from harness.wait import eventually
 #: Resources that tests read, by the path of their API group.
 GROUPS = {
     "api/v1": ("events", "nodes", "persistentvolumeclaims", "pods", "secrets", "serviceaccounts", "services"),
+    "apis/apiextensions.k8s.io/v1": ("customresourcedefinitions",),
     "apis/apps/v1": ("deployments", "statefulsets"),
     "apis/coordination.k8s.io/v1": ("leases",),
     "apis/policy/v1": ("poddisruptionbudgets",),
