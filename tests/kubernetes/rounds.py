@@ -16,8 +16,9 @@ from kube.operator import NAMESPACE, images
 #: Leaves the cluster up, and takes one over that is up: for who writes tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
 IMAGES = os.environ.get("RINGKV_IMAGES") or str(Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "images")
-#: In their order, with the options of each. What is `long` leaves a control plane behind that is busy for minutes.
-ROUNDS = {"alone": (), "together": ("-n", "4", "--dist", "worksteal"), "long": ()}
+#: In their order, with the options of each. With four at a time two cores are too few for kube-proxy to keep up.
+#: What is `long` leaves a control plane behind that is busy for minutes.
+ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal"), "long": ()}
 
 
 def round_of(test):

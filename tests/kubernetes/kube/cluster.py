@@ -2,6 +2,10 @@
 
 import base64
 import json
+import socket
+import time
+from contextlib import suppress
+from urllib.parse import urlsplit
 
 from harness.client import dynamodb
 from harness.wait import eventually
@@ -37,11 +41,26 @@ class KvCluster:
 
     def wait_ready(self, seconds=None):
         """Answers after how many seconds it is Ready."""
-        import time
-
         begin = time.monotonic()
         eventually(f"{self.name} to be Ready, {self.told()}", lambda: self.condition("Ready")[0] == "True", seconds or self.kind.ready_seconds, every=0.2)
-        return time.monotonic() - begin
+        took = time.monotonic() - begin
+        self._wait_for_service()
+        return took
+
+    def _wait_for_service(self):
+        """On a busy machine kube-proxy hears of ready pods seconds after the operator. Where it never does, the test's own request says so."""
+
+        def connects():
+            try:
+                address = urlsplit(self.url())
+                for _ in range(5):
+                    socket.create_connection((address.hostname, address.port), timeout=2).close()
+            except OSError:
+                return False
+            return True
+
+        with suppress(AssertionError):
+            eventually(f"the Service of {self.name}", connects, 30, every=0.5)
 
     def settle(self, nodes, seconds=240):
         """Waits until there are so many nodes, all up, and nothing more to do."""
