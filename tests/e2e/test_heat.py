@@ -1,10 +1,15 @@
-"""Load that one node can't spread by itself: leaders go to colder nodes, a partition that is too much for its node is split, a key is named."""
+"""Load that one node can't spread by itself: leaders go to colder nodes, a partition that is too much for its node is split, a key is named, and followers
+serve what is only read."""
 
 import json
+import re
+import signal
 import threading
 import time
+from contextlib import ExitStack
 
 from harness.client import Bare, create_table
+from harness.metrics import scrape
 from harness.wait import eventually
 
 TABLE = "rides"
@@ -103,3 +108,38 @@ def test_a_key_that_no_split_helps_is_named(cluster, say):
         say(f"{hammer.served} reads; {message}")
     assert not hammer.failed, hammer.failed[:3]
     rides.waits_for("HotKey", "False", seconds=60)
+
+
+def loans(rides):
+    """How often each node has lent a lease."""
+    return {name: int(re.search(r"^ringkv_raft_loans_total (\d+)", scrape(rides, name), re.M)[1]) for name in rides.names}
+
+
+def test_followers_serve_an_item_that_is_read_much_and_never_an_old_one(cluster, say):
+    rides = cluster()
+    rides.start()
+    create_table(rides.client(), TABLE)
+    nodes = {name: Bare(rides.url(name)) for name in rides.names}
+
+    def lender():
+        before = loans(rides)
+        return eventually("a leader to lend", lambda: next((name for name, count in loans(rides).items() if count > before[name] + 2), None), every=0.2)
+
+    with ExitStack() as stack:
+        hammers = [stack.enter_context(Hammer(url, [{"id": {"S": "the one"}}], workers=1)) for url in rides.urls()]
+        for value in range(3):
+            nodes[lender()].put(TABLE, "the one", value)
+            assert [node.get(TABLE, "the one") for node in nodes.values()] == [value] * 3
+
+        # One that stands still holds a write up for a moment only, and knows better when it goes on.
+        leader = lender()
+        follower = next(name for name in rides.names if name != leader)
+        rides.send(follower, signal.SIGSTOP)
+        try:
+            begin = time.monotonic()
+            nodes[leader].put(TABLE, "the one", 3)
+            say(f"a write waited {time.monotonic() - begin:.2f} s for a borrower that stood still")
+        finally:
+            rides.send(follower, signal.SIGCONT)
+        assert nodes[follower].get(TABLE, "the one") == 3
+    assert not any(hammer.failed for hammer in hammers), [hammer.failed[:3] for hammer in hammers]

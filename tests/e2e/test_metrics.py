@@ -1,11 +1,9 @@
 """What the chart's alerts and dashboards ask of nodes is what nodes tell."""
 
-import urllib.request
-
 import pytest
 from botocore.exceptions import ClientError
 from harness.client import create_table
-from harness.metrics import expressions, family, selectors, told
+from harness.metrics import expressions, family, scrape, selectors, told
 
 #: Told once it has happened: by the kind of trouble.
 TROUBLE = {"ringkv_peer_dropped_messages", "ringkv_peer_refusals", "ringkv_peer_refused_by_peers", "ringkv_kv_errors"}
@@ -13,11 +11,6 @@ TROUBLE = {"ringkv_peer_dropped_messages", "ringkv_peer_refusals", "ringkv_peer_
 TARGETS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: How names of samples end, by the kind of metric.
 ENDINGS = {"counter": ("_total",), "histogram": ("_bucket", "_sum", "_count"), "gauge": ("",)}
-
-
-def scrape(rides, name):
-    with urllib.request.urlopen(f"http://{rides.config(name)['listen']['metrics']}/metrics", timeout=10) as answer:
-        return answer.read().decode()
 
 
 def test_alerts_and_dashboards_ask_for_what_nodes_tell(cluster):

@@ -66,7 +66,29 @@ impl Meter {
         if number.is_multiple_of(SAMPLE)
             && let Some(mut rows) = self.rows.try_lock()
         {
-            rows.add(row);
+            rows.add(row, 1);
+        }
+    }
+
+    /// What a follower has served since it was asked last.
+    pub fn take_reads(&self) -> Reads {
+        let sampled = std::mem::take(&mut self.rows.lock().rows).into_iter();
+        let (rows, weights) = sampled.map(|(row, weight)| (row, weight as u32)).unzip();
+        Reads {
+            count: self.reads.swap(0, Ordering::Relaxed) as u32,
+            bytes: self.bytes.swap(0, Ordering::Relaxed),
+            rows,
+            weights,
+        }
+    }
+
+    /// What a follower has served counts at its leader.
+    pub fn add_reads(&self, reads: &Reads) {
+        self.reads.fetch_add(reads.count.into(), Ordering::Relaxed);
+        self.bytes.fetch_add(reads.bytes, Ordering::Relaxed);
+        let mut rows = self.rows.lock();
+        for (row, weight) in reads.rows.iter().zip(&reads.weights).take(ROWS_MAX) {
+            rows.add(row, u64::from(*weight));
         }
     }
 
@@ -87,6 +109,20 @@ impl Meter {
     }
 }
 
+/// What a [`Meter`] has counted of reads, on its way to another.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Reads {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The sample: rows, and the weight of each.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub rows: Vec<Bytes>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub weights: Vec<u32>,
+}
+
 /// The rows that were met most often.
 #[derive(Debug, Default)]
 struct TopRows {
@@ -94,17 +130,17 @@ struct TopRows {
 }
 
 impl TopRows {
-    fn add(&mut self, row: &[u8]) {
+    fn add(&mut self, row: &[u8], weight: u64) {
         if let Some((_, count)) = self.rows.iter_mut().find(|(known, _)| *known == row) {
-            *count += 1;
+            *count += weight;
             return;
         }
         let row = Bytes::copy_from_slice(row);
         if self.rows.len() < ROWS_MAX {
-            return self.rows.push((row, 1));
+            return self.rows.push((row, weight));
         }
         if let Some(least) = self.rows.iter_mut().min_by_key(|(_, count)| *count) {
-            *least = (row, least.1 + 1);
+            *least = (row, least.1 + weight);
         }
     }
 
@@ -227,6 +263,16 @@ mod tests {
 
     fn shape(meter: &Meter) -> Shape {
         Shape::of(&meter.rows(), |row| Some(row.clone()))
+    }
+
+    #[test]
+    fn what_a_follower_has_served_counts_once_at_its_leader() {
+        let (follower, leader) = (Meter::default(), Meter::default());
+        (0..80).for_each(|_| follower.read(&row(1), 10));
+        leader.add_reads(&follower.take_reads());
+        leader.add_reads(&follower.take_reads());
+        assert_eq!(leader.totals(), [80, 0, 800]);
+        assert_eq!(leader.rows(), [(row(1), 80 / SAMPLE)]);
     }
 
     #[test]

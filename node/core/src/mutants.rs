@@ -35,6 +35,10 @@ mutants! {
     KeepsNoTail,
     /// Serves under its lease again after a transfer was aborted.
     LeaseAfterAbortedTransfer,
+    /// Commits what a majority has, though a follower that lacks it reads by a loan.
+    CommitsPastLoans,
+    /// Hands over while followers read by loans.
+    HandsOverWithLoans,
     /// Forgets request ids at once.
     ForgetsRequestIds,
     /// Takes no more writes as long as it remembers too many requests, though only a write makes it forget them.

@@ -13,8 +13,10 @@ use crate::time::{EVENTUAL_US, Now};
 /// One partition's ticket on one node. Written by the shard that owns the replica, read by anyone.
 #[derive(Debug, Default)]
 pub struct Ticket {
-    /// Monotonic µs until which this node may serve strong reads alone; 0: not at all.
+    /// Monotonic µs until which this node may serve strong reads alone, by its lease or by a loan of its leader's; 0: not at all.
     lease_until: AtomicU64,
+    /// Times that leave for a strong read was asked for since the shard last looked.
+    strong_reads: AtomicU64,
     /// Range version of the replica that is here; 0: none is that has items.
     range_version: AtomicU64,
     /// Grows whenever the replica's role, range or existence changes.
@@ -38,6 +40,7 @@ pub struct Pass(u64);
 impl Ticket {
     /// Leave for a strong read by a route of that range version.
     pub fn strong(&self, range_version: u64, now: Now) -> Option<Pass> {
+        self.strong_reads.fetch_add(1, Ordering::Relaxed);
         let pass = Pass(self.generation.load(Ordering::Acquire));
         // The guard comes last: it is set before a lease is, and a reader may stand still between any two of these.
         let may =
@@ -82,6 +85,10 @@ impl Ticket {
         Some(self.leader.load(Ordering::Relaxed))
             .filter(|&id| id > 0)
             .map(NodeId)
+    }
+
+    pub(crate) fn take_strong_reads(&self) -> u64 {
+        self.strong_reads.swap(0, Ordering::Relaxed)
     }
 
     pub(crate) fn set_leader(&self, leader: Option<NodeId>) {

@@ -281,6 +281,10 @@ pub enum Kind {
     NodeReport(NodeReport),
     #[prost(message, tag = "10")]
     Lead(Lead),
+    #[prost(message, tag = "11")]
+    Borrow(Borrow),
+    #[prost(message, tag = "12")]
+    Loan(Loan),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -288,7 +292,7 @@ struct Body {
     /// The sender's wall clock, milliseconds.
     #[prost(uint64, tag = "30")]
     wall_ms: u64,
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     kind: Option<Kind>,
 }
 
@@ -302,6 +306,39 @@ pub struct Lead {
     pub term: u64,
     #[prost(uint64, tag = "3")]
     pub replica: u64,
+}
+
+/// A follower wants to serve strong reads by itself ([`loans`](crate::consensus::group::loans)).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Borrow {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, tag = "2")]
+    pub replica: u64,
+    /// Names the question.
+    #[prost(fixed64, tag = "3")]
+    pub number: u64,
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// Where its log ends; all of it is applied.
+    #[prost(uint64, tag = "5")]
+    pub index: u64,
+    /// What it has served since the tick before.
+    #[prost(message, optional, tag = "6")]
+    pub served: Option<crate::heat::Reads>,
+}
+
+/// The leader's yes to a [`Borrow`]; a no is not sent.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Loan {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// Of the question.
+    #[prost(fixed64, tag = "2")]
+    pub number: u64,
+    /// So long after the question came nothing is committed that its sender lacks, µs.
+    #[prost(uint64, tag = "3")]
+    pub for_us: u64,
 }
 
 /// A frame, decoded.

@@ -101,13 +101,13 @@ impl Node {
         }
         if transport.is_some() {
             loop {
-                let led: u64 = runtime
+                let relied_on: u64 = runtime
                     .mailboxes
-                    .inspect(|shard| shard.led_with_others())
+                    .inspect(|shard| shard.relied_on())
                     .await
                     .iter()
                     .sum();
-                if led == 0 || Instant::now() >= until {
+                if relied_on == 0 || Instant::now() >= until {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -24,6 +24,7 @@ pub struct NodeMetrics {
     truncations: Total,
     read_indexes: Total,
     expired_leases: Total,
+    loans: Total,
     stale_routes: Total,
     bad_frames: Total,
     replays: Total,
@@ -122,6 +123,11 @@ impl NodeMetrics {
             "raft_read_indexes",
             "Reads confirmed by a majority instead of a lease",
             &self.read_indexes,
+        );
+        count(
+            "raft_loans",
+            "Leases lent to followers, ten times a second to each that serves strong reads by itself",
+            &self.loans,
         );
         count(
             "raft_expired_leases",
@@ -288,6 +294,7 @@ impl NodeMetrics {
         take(&self.snapshots_installed, sum(&|r| r.0.snapshots_installed));
         take(&self.truncations, sum(&|r| r.0.truncations));
         take(&self.read_indexes, sum(&|r| r.0.read_indexes));
+        take(&self.loans, sum(&|r| r.0.loans));
         take(&self.expired_leases, sum(&|r| r.0.expired_leases));
         take(&self.stale_routes, sum(&|r| r.0.stale_routes));
         take(&self.bad_frames, sum(&|r| r.0.bad_frames));

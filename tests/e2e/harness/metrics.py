@@ -2,6 +2,7 @@
 
 import json
 import re
+import urllib.request
 
 import promql_parser
 import yaml
@@ -82,3 +83,9 @@ def told(text):
     for name, inside in re.findall(r"^([a-z]\w*)(?:\{(.*)\})? \S+", text, re.M):
         labels.setdefault(family(name), set()).update(re.findall(r'(\w+)="', inside))
     return kinds, labels
+
+
+def scrape(rides, name):
+    """What a node of a cluster tells."""
+    with urllib.request.urlopen(f"http://{rides.config(name)['listen']['metrics']}/metrics", timeout=10) as answer:
+        return answer.read().decode()

@@ -26,7 +26,7 @@ macro_rules! counts {
 
 counts! {
     events, writes_acknowledged, conditions_refused, outcomes_unknown, unavailable, strong_reads, ticket_reads, eventual_reads,
-    elections, snapshots_sent, snapshots_installed, pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, votes_held, beats,
+    elections, snapshots_sent, snapshots_installed, pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, loans, votes_held, beats,
     flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bits_flipped_and_refused, blocks_spoilt_and_met,
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, hand_overs, leaders_isolated, forgetful_followers,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
@@ -53,6 +53,7 @@ impl Counts {
             ids_full,
             expired_leases,
             read_indexes,
+            loans,
             votes_held,
             beats,
             applied: _,
@@ -95,6 +96,7 @@ impl Counts {
         self.ids_full += ids_full;
         self.expired_leases += expired_leases;
         self.read_indexes += read_indexes;
+        self.loans += loans;
         self.votes_held += votes_held;
         self.beats += beats;
         self.flushes += flushes;

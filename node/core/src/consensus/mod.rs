@@ -6,7 +6,7 @@
 //!   command ─► propose ─────┘                         └─► committed entries ─► the group's state machine
 //! ```
 //! Invariants: nothing that promises durability leaves before the append that it rests on is synced; a lease ends before anyone else
-//! could have been elected ([`lease`]).
+//! could have been elected ([`lease`]), and nothing is committed that a follower lacks which has borrowed it ([`group::loans`]).
 
 pub mod group;
 pub mod lease;

@@ -125,6 +125,8 @@ impl Shard {
             }
             Kind::MetaEvents(events) => self.on_meta_events(events),
             Kind::Lead(lead) => self.on_lead(&lead),
+            Kind::Borrow(borrow) => self.on_borrow(from, &borrow),
+            Kind::Loan(loan) => self.on_loan(&loan),
             Kind::NodeReport(report) => {
                 let now = self.now;
                 let pace = self.pace();

@@ -522,7 +522,7 @@ impl Shard {
             true => 0,
             false => partition.state.range_version,
         });
-        ticket.set_lease(until);
+        ticket.set_lease(until.max(replica.group.borrowed_until()));
         ticket.set_fresh(replica.group.fresh_at(self.now));
         if !guarded {
             replica.guarded_at = None;

@@ -20,6 +20,7 @@ mod install;
 pub mod io;
 mod learned;
 mod lives;
+mod loans;
 mod members;
 mod metadata;
 mod piggyback;
@@ -126,6 +127,8 @@ pub struct Counts {
     pub ids_full: u64,
     pub expired_leases: u64,
     pub read_indexes: u64,
+    /// Leases that were lent to followers, or lent again.
+    pub loans: u64,
     pub votes_held: u64,
     /// Heartbeats and answers of groups at rest that raft did not have to see.
     pub beats: u64,
@@ -247,6 +250,7 @@ pub struct Shard {
     splitting: splits::Splitting,
     sizes: sizes::Sizes,
     heats: heat::Heats,
+    borrowers: loans::Borrowers,
     rounds: rounds::Rounds,
     /// How much moves give way to requests.
     yielding: Yield,
@@ -374,11 +378,11 @@ impl Shard {
         replica.is_some_and(|replica| replica.group.is_leader())
     }
 
-    /// Groups that this node leads and that others could lead.
-    pub fn led_with_others(&self) -> u64 {
-        self.replicas
-            .values()
-            .filter(|r| r.group.is_leader() && r.group.voters().len() > 1)
+    /// Groups that would wait for this node if it ended now: it leads them and others could, or has borrowed their lease.
+    pub fn relied_on(&self) -> u64 {
+        let groups = self.replicas.values().map(|replica| &replica.group);
+        groups
+            .filter(|g| g.is_leader() && g.voters().len() > 1 || g.may_owe(self.now))
             .count() as u64
     }
 
@@ -543,6 +547,7 @@ impl Shard {
         self.drive_splits();
         self.tick_sizes();
         self.tick_heat();
+        self.tick_loans();
         let replicas = &self.replicas;
         let leads = |group: GroupId| replicas.get(&group).is_some_and(|r| r.group.is_leader());
         let sent = self.senders.tick(leads, self.now, &mut self.out);

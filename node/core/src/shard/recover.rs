@@ -80,6 +80,7 @@ impl Shard {
             splitting: Default::default(),
             sizes: Default::default(),
             heats: Default::default(),
+            borrowers: Default::default(),
             rounds: Default::default(),
             yielding: Default::default(),
             repairs: false,

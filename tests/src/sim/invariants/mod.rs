@@ -14,6 +14,7 @@ mod epochs_grow;
 mod expiry;
 mod fresh_ids;
 pub mod indexes;
+mod loans;
 mod log_matching;
 mod metadata_by_revision;
 pub mod moves_end;
@@ -82,6 +83,7 @@ pub struct Invariants {
     applied: applied_within_commit::AppliedWithinCommit,
     leaders: one_leader::OneLeader,
     leases: one_lease::OneLease,
+    loans: loans::Loans,
     epochs: one_epoch::OneEpoch,
     safe_number: safe_number::SafeNumber,
     votes: votes::Votes,
@@ -160,6 +162,15 @@ impl Invariants {
             if steady.leases.is_new(at, (group.id, until)) {
                 self.leases.check(place.node, group.id, at_us, until)?;
             }
+            let stands = loans::Stands {
+                group: group.id,
+                committed: group.committed(),
+                last_index: group.last_index(),
+                until_us: ends(group.borrowed_until()),
+            };
+            if steady.loans.is_new(at, stands) {
+                self.loans.check(place.node, stands, at_us)?;
+            }
         }
         for (at, (state, until)) in shard.leases().enumerate() {
             let until = ends(until);
@@ -190,6 +201,7 @@ impl Invariants {
     pub fn on_crash(&mut self, node: u64) {
         self.epochs.forget(node);
         self.leases.forget(node);
+        self.loans.forget(node);
     }
 
     /// Entries are on their way to a log.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::shard::Shard;
 
+use super::loans::Stands;
 use super::{Place, Seen};
 
 /// All that the invariants of a group look at changes with one of these.
@@ -67,6 +68,7 @@ pub struct Steady {
     pub groups: Known<Signature>,
     /// With the true moment at which each ends, 0 for none.
     pub leases: Known<(GroupId, u64)>,
+    pub loans: Known<Stands>,
     /// With the range's version and the true moment at which each ends.
     pub services: Known<(GroupId, u64, u64)>,
 }

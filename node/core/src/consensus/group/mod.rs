@@ -1,5 +1,6 @@
 //! One replica of one consensus group: raft-rs with seeded timeouts, deferred fsyncs and a lease.
 
+pub mod loans;
 mod messages;
 mod rest;
 
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Progress, RawNode, StateRole};
 
+use self::loans::{Borrowed, Lent};
 pub use self::messages::{is_hand_over, is_vote};
 use self::messages::{is_plain, join_appends};
 pub use self::rest::Tick;
@@ -65,6 +67,8 @@ pub struct Group {
     random: u64,
     timeout: usize,
     lease: Lease,
+    lent: Lent,
+    borrowed: Borrowed,
     /// The greatest `sent_at` taken from the leader of this term.
     heard: (u64, ReplicaId, u64),
     heard_at: u64,
@@ -157,6 +161,8 @@ impl Group {
             random: seed ^ replica.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
             timeout: 0,
             lease: Lease::default(),
+            lent: Lent::default(),
+            borrowed: Borrowed::default(),
             heard: (0, ReplicaId(0), 0),
             heard_at: 0,
             fresh_at: 0,
@@ -277,11 +283,13 @@ impl Group {
 
     /// Until when this replica elects nobody else, since the leader that it heard last counts on that, monotonic µs. Raft's own rule asks whether
     /// it knows a leader, and any message of a later term makes it forget that: a candidate's refusal, say, that a slow disk held back for seconds.
+    /// Who borrowed from it counts on that as well.
     fn promised_until(&self) -> u64 {
-        match self.heard.0 > 0 && !self.is_leader() {
+        let to_leader = match self.heard.0 > 0 && !self.is_leader() {
             true => self.heard_at + LEASE_US + DRIFT_US,
             false => 0,
-        }
+        };
+        to_leader.max(self.lent_until())
     }
 
     /// Term, vote and commit index as they are in memory.
@@ -461,8 +469,10 @@ impl Group {
             _ => None,
         };
         let before = self.turn();
-        // Errors are stale or misdirected messages: raft's peers send them again.
-        let _ = self.raw.step(message);
+        if let Some(message) = self.hold_for_loans(message) {
+            // Errors are stale or misdirected messages: raft's peers send them again.
+            let _ = self.raw.step(message);
+        }
         let raft = &self.raw.raft;
         let from_leader = matches!(
             kind,
@@ -478,6 +488,7 @@ impl Group {
         if self.is_leader() && term == self.term() {
             self.lease.echo(term, peer, echo);
         }
+        self.settle_loans(now);
     }
 
     fn hear_leader(&mut self, term: u64, leader: ReplicaId, sent_at: u64, now: Now) {
@@ -556,6 +567,7 @@ impl Group {
     /// Hands leadership over; the lease is gone for the rest of the term.
     pub fn transfer(&mut self, to: ReplicaId) {
         if self.may_propose() && to != self.replica && self.members.contains_key(&to) {
+            self.recall_loans();
             self.resting = None;
             self.lease.void();
             self.transferring = true;

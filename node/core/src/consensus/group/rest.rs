@@ -34,6 +34,7 @@ impl Group {
     /// not get any but those that are due.
     pub fn tick_or_rest(&mut self, tick: Tick, is_idle: bool) -> bool {
         if self.is_leader() {
+            self.settle_loans(tick.now);
             if tick.is_due() {
                 let rests = is_idle && self.stands_still(tick.now);
                 self.resting = rests.then_some(tick.number);

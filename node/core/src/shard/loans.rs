@@ -1,0 +1,104 @@
+//! Which followers borrow their leader's lease ([`consensus::group::loans`](crate::consensus::group::loans)): those that are asked for many strong
+//! reads of a partition that is hardly written. To pass a read on costs both nodes several times what the read does, and no split helps one item.
+//!
+//! ```text
+//!   once a second: strong reads that each ticket was asked for ─► many, three times in a row ─► at each tick at which the log has not grown: Borrow
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::Shard;
+use super::io::Lane;
+use crate::ids::{GroupId, NodeId};
+use crate::time::TICK_US;
+use crate::wire::{Borrow, Kind, Loan, Target};
+
+/// Ticks between two looks at what followers are asked for.
+const LOOK_TICKS: u64 = 10;
+/// Looks in a row that find many reads before a follower borrows: writes then wait for it, which a burst is not worth.
+const LOOKS_MIN: u32 = 3;
+/// Many reads are this part of what may be too much for a node. A loan costs as much as ten a second that are passed on.
+const HOT_PART: f64 = 10.0;
+
+/// Followers here that are asked for many strong reads.
+#[derive(Debug, Default)]
+pub(super) struct Borrowers(BTreeMap<GroupId, Borrower>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Borrower {
+    looks: u32,
+    /// Where its log ended at the last tick.
+    index: u64,
+}
+
+impl Shard {
+    pub(super) fn tick_loans(&mut self) {
+        if self.ticks.is_multiple_of(LOOK_TICKS) {
+            self.look_for_borrowers();
+        }
+        let ids: Vec<GroupId> = self.borrowers.0.keys().copied().collect();
+        for id in ids {
+            if let Some((leader, borrow)) = self.question(id) {
+                self.send(leader, Target::Group(id), Lane::Small, Kind::Borrow(borrow));
+            }
+        }
+    }
+
+    fn look_for_borrowers(&mut self) {
+        let many = self.hot_requests() / HOT_PART * (LOOK_TICKS * TICK_US) as f64 / 1e6;
+        let known = std::mem::take(&mut self.borrowers.0);
+        for (id, replica) in &self.replicas {
+            let ticket = self.view.ticket(*id);
+            let asked = ticket.map_or(0, |ticket| ticket.take_strong_reads());
+            if asked as f64 >= many && !replica.group.is_leader() {
+                let mut borrower = known.get(id).copied().unwrap_or_default();
+                borrower.looks = LOOKS_MIN.min(borrower.looks + 1);
+                self.borrowers.0.insert(*id, borrower);
+            }
+        }
+    }
+
+    /// What a follower asks of its leader now. It tells what it has served since the last tick: that is the partition's heat as much as before.
+    fn question(&mut self, id: GroupId) -> Option<(NodeId, Borrow)> {
+        let replica = self.replicas.get_mut(&id);
+        let replica = replica.filter(|replica| !replica.group.is_leader())?;
+        let borrower = self.borrowers.0.get_mut(&id)?;
+        let served = self.view.ticket(id)?.meter.take_reads();
+        let index = replica.group.last_index();
+        let is_still = std::mem::replace(&mut borrower.index, index) == index;
+        let is_wanted = borrower.looks == LOOKS_MIN && is_still && !self.handing_over;
+        // What meets an intent has to ask the transaction's record, and only a leader does.
+        if !is_wanted || replica.partition()?.has_intents() {
+            return None;
+        }
+        let (leader, borrow) = replica.group.borrow(self.now)?;
+        let served = Some(served);
+        Some((leader, Borrow { served, ..borrow }))
+    }
+
+    pub(super) fn on_borrow(&mut self, from: NodeId, borrow: &Borrow) {
+        let id = GroupId(borrow.group);
+        let Some(replica) = self.replicas.get_mut(&id) else {
+            return;
+        };
+        let Some(partition) = replica.partition().filter(|p| p.is_serving()) else {
+            return;
+        };
+        if let Some((ticket, served)) = self.view.ticket(id).zip(borrow.served.as_ref()) {
+            ticket.meter.add_reads(served);
+        }
+        let lease_until = partition.lease_until(&replica.group);
+        if let Some(loan) = replica.group.lend(borrow, lease_until, self.now) {
+            self.counts.loans += 1;
+            self.send(from, Target::Group(id), Lane::Small, Kind::Loan(loan));
+        }
+    }
+
+    pub(super) fn on_loan(&mut self, loan: &Loan) {
+        let id = GroupId(loan.group);
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.group.take_loan(loan);
+            self.publish_ticket(id);
+        }
+    }
+}
