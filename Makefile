@@ -1,7 +1,7 @@
 # The two commands that do everything: `make run` and `make test`. `make help` lists the rest.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run test lint unit sim operator-sim simulation mutants e2e images kind fuzz advisories bench soak crds fmt clean
+.PHONY: help setup build run test lint unit sim operator-sim simulation mutants e2e images kind thousand fuzz advisories bench soak crds fmt clean
 
 # Everything that is built lies outside the clone.
 export RINGKV_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv
@@ -23,7 +23,7 @@ build: setup ## Build kv-node and kv-operator
 run: build ## Run examples/cluster.yaml: three nodes on this machine, until Ctrl-C
 	$(BIN)/kv-operator local -f examples/cluster.yaml
 
-test: setup ## Every test, but for the thousand clusters of `make kind` and the endless `make soak`
+test: setup ## Every test, but for `make thousand` and the endless `make soak`
 	scripts/test
 
 lint: setup ## Formatting and clippy
@@ -60,8 +60,11 @@ images: build ## Pack both programs into OCI archives below the target folder, i
 	scripts/images
 	@echo "the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
 
-kind: build ## The operator on a real Kubernetes (kind, built from packages; about 40 minutes, and 12 more the first time); KUBECONFIG=… RINGKV_REGISTRY=…: what suits another cluster, there
+kind: build ## The operator on a real Kubernetes (kind, built from packages; about 35 minutes, and 12 more the first time); KUBECONFIG=… RINGKV_REGISTRY=…: what suits another cluster, there
 	scripts/kind
+
+thousand: setup ## Memory, CPU and writes of the operator with a thousand KvClusters, against a real API server (about 7 minutes)
+	scripts/thousand
 
 bench: setup ## Measure the floors against DynamoDB Local and etcd; one part alone: make bench ONLY=get (put, cluster, kill, idle, start, splits, moves, balance, restart, heat, snapshot, query, indexes, backfill, transactions, spread, lag, parse)
 	scripts/bench $(ONLY)

@@ -17,8 +17,8 @@ from kube.operator import NAMESPACE, images
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
 IMAGES = os.environ.get("RINGKV_IMAGES") or str(Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "images")
 #: In their order, with the options of each. With four at a time two cores are too few for kube-proxy to keep up.
-#: What is `long` leaves a control plane behind that is busy for minutes.
-ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal"), "long": ()}
+#: What is `long` is in none: it brings a control plane of its own (`scripts/thousand`).
+ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
 
 
 def round_of(test):

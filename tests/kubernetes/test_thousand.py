@@ -1,70 +1,97 @@
 """A thousand KvClusters whose pods find no worker: the operator makes what they ask for, says so, and then takes next to nothing."""
 
+import os
+import re
 import threading
+import time
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from harness.process import Process
 from harness.wait import eventually
-from test_idle import CPU_SHARE_MAX, counters, usage
+from kube.control_plane import OPERATOR, ControlPlane
+from kube.kind import BIN, ROOT
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.long]
 
 CLUSTERS = 1000
 MEMORY_MIB_MAX = 256
-#: For so long nothing is written before the operator counts as calm, and for so long it is watched then.
-CALM_SECONDS = 60
-#: How many are sent to the API server at once.
-BATCH = 50
+CPU_SHARE_MAX = 0.02
+#: For so long nothing is written before the operator counts as calm.
+CALM_SECONDS = 15
+WATCHED_SECONDS = 60
+NAMESPACE = "default"
+
+
+@pytest.fixture
+def server(tmp_path):
+    with closing(ControlPlane(tmp_path)) as server:
+        server.start()
+        server.kubectl("apply", "--server-side", "-f", ROOT / "crds")
+        server.wait_for_definitions()
+        yield server
+
+
+def operator_of(server, name):
+    command = (BIN / "kv-operator", "run", "--listen", "127.0.0.1:0")
+    return closing(Process(command, server.folder / f"{name}.log", env={"KUBECONFIG": str(server.kubeconfig_of(OPERATOR))}))
 
 
 def manifest(number):
-    spec = {"nodes": 3, "pod": {"nodeSelector": {"nobody": "has-it"}}, "storage": {"size": "1Gi", "policy": "Delete"}}
-    return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": f"c{number:04}"}, "spec": spec}
+    return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": f"c{number:04}"}, "spec": {"nodes": 3}}
 
 
-def writes(operator):
-    """The leader's pod, and how often it has written so far."""
-    pod, found = counters(operator)
-    return pod, {verb: count for verb, count in found.items() if verb != "get"}
-
-
-def told(kind, namespace):
+def told(server):
     """How many KvClusters have a status that says why no node runs."""
-    path = "{range .items[*]}{.status.conditions[?(@.type=='Degraded')].reason}{'\\n'}{end}"
-    reasons = kind.kubectl("get", "kvclusters", "-n", namespace, "-o", f"jsonpath={path}", seconds=120)
-    return reasons.split().count("CannotStart")
+    conditions = (one for cluster in server.get("kvclusters", NAMESPACE) for one in cluster.get("status", {}).get("conditions", []))
+    return sum((one["type"], one["reason"]) == ("Degraded", "CannotStart") for one in conditions)
 
 
-def restarts(operator):
-    return {pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"] for pod in operator.pods()}
+def but_leases(writes):
+    return Counter((verb, resource) for verb, resource in writes if resource != "leases")
 
 
-@pytest.mark.long
-def test_a_thousand_clusters_that_can_not_start_cost_next_to_nothing(kind, operator, namespace, say):
-    time_passes, begun = threading.Event(), restarts(operator)
-    for first in range(0, CLUSTERS, BATCH):
-        kind.apply(*map(manifest, range(first, first + BATCH)), namespace=namespace)
-    try:
-        eventually("every KvCluster to tell that its pods have no worker", lambda: told(kind, namespace) == CLUSTERS, 1800, every=10)
+def cpu_seconds(process):
+    ticks = Path(f"/proc/{process.pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
-        def is_calm():
-            before = writes(operator)[1]
-            time_passes.wait(CALM_SECONDS)
-            return writes(operator)[1] == before
 
-        eventually("nothing more to write", is_calm, 900)
-        pod, before = writes(operator)
-        cpu, _ = usage(pod)
-        time_passes.wait(CALM_SECONDS)
-        pod, after = writes(operator)
-        used, rss = usage(pod)
-        share = (used - cpu) / CALM_SECONDS
-        say(f"{rss // 1024} MiB, {share:.3f} of a core")
-        assert after == before, (before, after)
-        assert rss // 1024 < MEMORY_MIB_MAX
-        # The kernel tells whole seconds.
-        assert share <= CPU_SHARE_MAX + 1 / CALM_SECONDS
-        assert restarts(operator) == begun, "its limit of memory has ended it on the way"
-    finally:
-        # What comes next must not wait for the garbage collector.
-        kind.kubectl("delete", "kvclusters", "--all", "-n", namespace, "--wait=false", seconds=600)
-        eventually("all of it to go", lambda: not kind.get("pods", namespace) and not kind.get("pvc", namespace), 1800, every=10)
+def memory_mib(process, name):
+    return int(re.search(rf"{name}:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) // 1024
+
+
+def watch(server, operator, seconds):
+    """What it writes and takes for so long."""
+    before, used = len(server.writes_of_operator()), cpu_seconds(operator)
+    threading.Event().wait(seconds)
+    writes = server.writes_of_operator()[before:]
+    assert ("update", "leases") in writes, f"it has not even renewed its lease: {operator.logs()}"
+    return SimpleNamespace(written=but_leases(writes), cpu_share=(cpu_seconds(operator) - used) / seconds)
+
+
+def test_a_thousand_clusters_that_can_not_start_cost_next_to_nothing(server, say):
+    with operator_of(server, "first") as operator:
+        begun = time.monotonic()
+        server.apply(*map(manifest, range(CLUSTERS)), namespace=NAMESPACE, seconds=900)
+        eventually("every KvCluster to tell that its pods have no worker", lambda: told(server) == CLUSTERS, 1800, every=10)
+        say(f"all told after {time.monotonic() - begun:.0f} s and {cpu_seconds(operator):.0f} s of the operator's CPU")
+        assert len(server.get("statefulsets", NAMESPACE)) == 3 * CLUSTERS
+        eventually("nothing more to write", lambda: not watch(server, operator, CALM_SECONDS).written, 900)
+        calm = watch(server, operator, WATCHED_SECONDS)
+        most = memory_mib(operator, "VmHWM")
+        say(f"in calm {calm.cpu_share:.2%} of a core and {memory_mib(operator, 'VmRSS')} MiB; never more than {most} MiB")
+        assert not calm.written and calm.cpu_share < CPU_SHARE_MAX and most < MEMORY_MIB_MAX
+        assert operator.terminate() == 0
+
+    # One that starts gets all of it at once, and finds nothing to change.
+    before = len(server.writes_of_operator())
+    with operator_of(server, "second") as operator:
+        operator.hears("leading")
+        eventually("it to have looked at all", lambda: watch(server, operator, CALM_SECONDS).cpu_share < CPU_SHARE_MAX, 600)
+        most = memory_mib(operator, "VmHWM")
+        say(f"the next operator: calm after {cpu_seconds(operator):.0f} s of CPU, never more than {most} MiB")
+        assert not but_leases(server.writes_of_operator()[before:])
+        assert most < MEMORY_MIB_MAX

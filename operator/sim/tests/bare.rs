@@ -526,8 +526,9 @@ async fn a_controller_that_makes_no_pod_is_asked_again_soon_and_then_less_and_le
     }
 }
 
-/// What is asked for each hour, of a cluster whose nodes never start: all that is looked at again now and then.
-const READS_MAX: u64 = 150;
+/// What is asked for each hour, of a cluster whose nodes never start: all that is looked at again now and then. Two rounds: one takes some
+/// 10 ms against a real server, and a thousand clusters may have 72 s an hour.
+const READS_MAX: u64 = 25;
 
 #[tokio::test(start_paused = true)]
 async fn clusters_that_can_not_start_are_left_alone_until_something_changes() {

@@ -1,5 +1,6 @@
 //! One cluster under the operator's care: a round, and what is written of it.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -31,8 +32,9 @@ const PATIENT: Duration = Duration::from_secs(1);
 const EAGER_FOR: Duration = Duration::from_secs(120);
 /// Where no node answers, the next look comes after this part of the time for which nothing has changed.
 const PART: u32 = 8;
-/// How soon a cluster is looked at again where all that can be made is made and nobody runs: what leads on from there is heard at once.
-const ASLEEP: Duration = Duration::from_secs(300);
+/// How soon a cluster is looked at again where all that can be made is made and nobody runs: what leads on from there is heard at once. Each sleeps
+/// for up to twice that, by its name: those that were made together, or met by an operator that starts, would else wake together.
+const ASLEEP: Duration = Duration::from_mins(30);
 /// How soon one is looked at again that is as it should be. What happens to its pods is heard at once.
 const CALM: Duration = Duration::from_secs(10);
 /// Numbers that only tell how far something got are written no more often.
@@ -275,7 +277,7 @@ impl<D: DataPlane> Tended<D> {
         self.failures = 0;
         let is_calm = is_ready && !is_busy && !budget.is_tight;
         let still = self.still(&observed);
-        let pause = self.pace(Next::of(is_calm, is_stuck, &observed), still);
+        let pause = self.pace(Next::of(is_calm, is_stuck, &observed), still, object);
         let asks_again_in = self.platform.asks_again_in().unwrap_or(pause);
         let pause = pause.min(asks_again_in.max(BUSY));
         Ok(if is_told {
@@ -334,7 +336,7 @@ impl<D: DataPlane> Tended<D> {
         }
     }
 
-    fn pace(&mut self, next: Next, still: Duration) -> Duration {
+    fn pace(&mut self, next: Next, still: Duration, object: &KvCluster) -> Duration {
         match next {
             Next::Nothing => {
                 self.busy_since = None;
@@ -351,7 +353,7 @@ impl<D: DataPlane> Tended<D> {
             Next::Answer => (still / PART).clamp(BUSY, BACKOFF_MAX),
             // What was sent counts as there for so long: after that a look tells whether it is.
             Next::News if still < SENT_KEPT => still.max(BUSY),
-            Next::News => ASLEEP,
+            Next::News => asleep(object),
         }
     }
 
@@ -376,6 +378,13 @@ impl<D: DataPlane> Tended<D> {
         tell(means, object, before, &status).await;
         Ok(true)
     }
+}
+
+/// From [`ASLEEP`] to twice that.
+fn asleep(object: &KvCluster) -> Duration {
+    let mut hasher = DefaultHasher::new();
+    (object.namespace(), object.name_any()).hash(&mut hasher);
+    ASLEEP + Duration::from_secs(hasher.finish() % ASLEEP.as_secs())
 }
 
 /// Events for what has changed. One that can't be written is no reason to stop.

@@ -78,10 +78,10 @@ class Kubernetes:
 
         eventually("the definitions", lambda: all(map(is_established, ("kvclusters.ringkv.dev", "kvtables.ringkv.dev"))), 60)
 
-    def apply(self, *objects, namespace=None):
+    def apply(self, *objects, namespace=None, seconds=60):
         where = ["-n", namespace] if namespace else []
         listed = {"apiVersion": "v1", "kind": "List", "items": list(objects)}
-        return self.kubectl("apply", "--server-side", "--force-conflicts", *where, "-f", "-", stdin=json.dumps(listed))
+        return self.kubectl("apply", "--server-side", "--force-conflicts", *where, "-f", "-", stdin=json.dumps(listed), seconds=seconds)
 
 
 class Kind(Kubernetes):

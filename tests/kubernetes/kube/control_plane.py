@@ -1,0 +1,102 @@
+"""A Kubernetes without a worker: etcd, the API server, the controller of StatefulSets and the scheduler, as processes on loopback.
+
+Pods are made and find no place. It needs no docker, and leaves the two cores of a small machine to what is measured."""
+
+import json
+import secrets
+import socket
+from contextlib import ExitStack
+
+from harness.process import Process
+from harness.wait import eventually
+
+from .kind import Kubernetes, run, versions
+
+#: Whose writes the API server notes.
+OPERATOR = "operator"
+AUDIT_POLICY = {
+    "apiVersion": "audit.k8s.io/v1",
+    "kind": "Policy",
+    "omitStages": ["RequestReceived"],
+    "rules": [{"level": "Metadata", "users": [OPERATOR], "verbs": ["create", "update", "patch", "delete", "deletecollection"]}],
+}
+#: Their defaults would take longer over three thousand pods than all else.
+UNTHROTTLED = ("--kube-api-qps=500", "--kube-api-burst=500")
+
+
+def free_ports(count):
+    with ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [listener.getsockname()[1] for listener in listeners]
+
+
+class ControlPlane(Kubernetes):
+    """All that it keeps is in `folder`. `close` ends it."""
+
+    def __init__(self, folder):
+        self.folder, self.programs, self.processes = folder, versions()["kube_bin"], []
+        self.tokens = {user: secrets.token_hex() for user in ("admin", OPERATOR)}
+        self.port, *self.etcd_ports = free_ports(3)
+        super().__init__(self.kubeconfig_of("admin"), f"{self.programs}/kubectl", None)
+
+    def kubeconfig_of(self, user):
+        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": str(self.folder / "apiserver.crt")}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "here",
+            "clusters": [{"name": "here", "cluster": server}],
+            "users": [{"name": user, "user": {"token": self.tokens[user]}}],
+            "contexts": [{"name": "here", "context": {"cluster": "here", "user": user}}],
+        }
+        path = self.folder / f"{user}.kubeconfig"
+        path.write_text(json.dumps(config))
+        return path
+
+    def start(self):
+        clients, peers = (f"http://127.0.0.1:{port}" for port in self.etcd_ports)
+        urls = (f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}", f"--listen-peer-urls={peers}")
+        self._begin("etcd", *urls, "--data-dir=etcd", "--unsafe-no-fsync")
+        self._begin_api_server(clients)
+        eventually("the API server", lambda: self.kubectl("get", "--raw", "/readyz", check=False) == "ok", 120, every=1)
+        alone = (f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0", *UNTHROTTLED)
+        self._begin("kube-controller-manager", *alone, "--controllers=statefulset,serviceaccount")
+        self._begin("kube-scheduler", *alone)
+
+    def writes_of_operator(self):
+        """(verb, resource) of each so far, refused ones too, as the API server has noted them."""
+        with open(self.folder / "audit.log") as log:
+            events = [json.loads(line) for line in log if line.endswith("\n")]
+        return [(event["verb"], event["objectRef"]["resource"]) for event in events]
+
+    def close(self):
+        super().close()
+        for process in reversed(self.processes):
+            process.close()
+
+    def _begin_api_server(self, etcd):
+        run("openssl", "genrsa", "-out", self.folder / "accounts.key", "2048")
+        (self.folder / "tokens.csv").write_text("".join(f"{token},{user},{user}\n" for user, token in self.tokens.items()))
+        (self.folder / "audit.json").write_text(json.dumps(AUDIT_POLICY))
+        self._begin(
+            "kube-apiserver",
+            f"--etcd-servers={etcd}",
+            "--bind-address=127.0.0.1",
+            f"--secure-port={self.port}",
+            # No Service leads to it, and the machine may have no other address.
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            "--cert-dir=.",
+            "--token-auth-file=tokens.csv",
+            "--service-account-issuer=here",
+            "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key",
+            "--service-cluster-ip-range=10.96.0.0/16",
+            "--audit-policy-file=audit.json",
+            "--audit-log-path=audit.log",
+        )
+
+    def _begin(self, program, *arguments):
+        command = (f"{self.programs}/{program}", *arguments)
+        # They have little memory to keep, and would spend half of their time on collecting it.
+        self.processes.append(Process(command, self.folder / f"{program}.log", env={"GOGC": "400"}, cwd=self.folder))
