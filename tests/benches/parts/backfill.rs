@@ -26,6 +26,7 @@ const ALIKE: u64 = 30;
 const SETTLE: Duration = Duration::from_secs(10);
 const BEFORE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(200);
+const SHOWN_SECONDS: u32 = 60;
 const FLOOR: f64 = 2.0;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
 
@@ -82,6 +83,18 @@ async fn build(
     }
 }
 
+/// The p99 of each of the first seconds: whether a tail comes of bursts or is there all the time.
+fn by_second(answers: &Answers, (from, to): Times) -> String {
+    let second = Duration::from_secs(1);
+    let begins = (0..SHOWN_SECONDS).map(|n| from + second * n);
+    let p99s = begins.take_while(|at| *at + second <= to);
+    let p99s = p99s.map(|at| match answers.p99_us(at, at + second) {
+        Ok(us) => us.div_ceil(1000).to_string(),
+        Err(_) => "-".to_owned(),
+    });
+    p99s.collect::<Vec<_>>().join(" ")
+}
+
 fn judge(report: &mut Report, calm: Times, building: Times, ended: &Ended) -> anyhow::Result<()> {
     println!("p99, µs:");
     // Before and meanwhile.
@@ -91,6 +104,9 @@ fn judge(report: &mut Report, calm: Times, building: Times, ended: &Ended) -> an
             answers.p99_us(building.0, building.1)?,
         );
         println!("{what:<34} {} before, {} meanwhile", p99s.0, p99s.1);
+        for (when, times) in [("before", calm), ("meanwhile", building)] {
+            println!("  {when}, each second, ms: {}", by_second(answers, times));
+        }
         Ok(p99s)
     };
     p99s("fdatasync", &ended.disk)?;
