@@ -1,0 +1,451 @@
+//! What the metadata's leader does for tables, indexes and streams by itself: they become active, go through their phases, and go.
+
+use std::collections::BTreeMap;
+
+use super::Metadata;
+use crate::consensus::Group;
+use crate::meta::records::{Index, Stream, Table, TableState};
+use crate::meta::wire::{Change, EndTable, FeedReport, IndexId};
+use crate::time::Now;
+
+/// The time, and how long it has to take.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    pub now: Now,
+    pub phases: IndexPhases,
+    /// Changes are kept for streams so long, ms.
+    pub stream_ms: u64,
+}
+
+impl Pace {
+    /// When a stream goes, wall clock, ms: a while after it has ended; never as long as it runs.
+    fn goes_at(&self, stream: &Stream) -> u64 {
+        match stream.ended_ms {
+            0 => u64::MAX,
+            ended => ended.saturating_add(self.stream_ms),
+        }
+    }
+}
+
+/// How long the phases of an index that is added to a table last at least, µs; but one that is no vector index ends them once it is filled.
+/// What is done in them is done when it is done; but programs that were written for the service look for each phase of a vector index by
+/// `DescribeTable` every second, or every five, and wait for what they would never see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexPhases {
+    /// `Updating`: partitions are made ready. Time for a few requests in a row.
+    pub allocation_us: u64,
+    /// The table is `Active`, the index is filled. More than five seconds and a request.
+    pub filling_us: u64,
+}
+
+impl Default for IndexPhases {
+    fn default() -> Self {
+        IndexPhases {
+            allocation_us: 3_000_000,
+            filling_us: 7_000_000,
+        }
+    }
+}
+
+/// Whether an index was added to a table and is not ready.
+fn is_phased(index: &Index) -> bool {
+    index.backfilling && index.state() == TableState::Creating
+}
+
+impl Metadata {
+    /// A node says how far the indexes and streams in the making are in the partitions that it leads.
+    pub fn on_feeds(&mut self, feeds: &[FeedReport]) {
+        for report in feeds {
+            // One that was split since speaks of a part of its range alone, and the other part is not known here yet.
+            let known = self.state.groups.get(&report.group);
+            if known.is_some_and(|group| report.range_version <= group.range_version) {
+                self.kept_at = None;
+                let ready = report.ready.iter().map(|feed| (report.group, *feed));
+                self.fed.extend(ready);
+            }
+        }
+    }
+
+    /// Whether every partition of a table has set up a reader of its change log.
+    fn is_fed(&self, table: u64, reader: u64) -> bool {
+        let mut groups = self.state.groups_of(table);
+        groups.all(|group| self.fed.contains(&(group.id, reader)))
+    }
+
+    /// What becomes of the indexes and streams of a table.
+    fn keep_readers(
+        &self,
+        table: &Table,
+        drop_tables: bool,
+        pace: &Pace,
+        changes: &mut Vec<Change>,
+    ) {
+        let id = |index| IndexId {
+            table: table.id,
+            index,
+        };
+        // A table is ready with the last of its indexes, not a moment later: whoever sees the index active or gone may go on.
+        let (mut steps, mut settled) = (Vec::new(), true);
+        for index in table.indexes.iter().filter(|index| !index.local) {
+            let is_filled = || self.is_fed(table.id, index.id);
+            let step = match index.state() {
+                // A small table has its index before anybody sees it being filled.
+                TableState::Creating if index.vector.is_none() && is_filled() => {
+                    Some(Change::IndexReady(id(index.id)))
+                }
+                TableState::Creating if !self.has_lasted(index, pace) => None,
+                TableState::Creating if index.allocating => {
+                    Some(Change::IndexAllocated(id(index.id)))
+                }
+                TableState::Creating if is_filled() => Some(Change::IndexReady(id(index.id))),
+                TableState::Deleting if drop_tables => Some(Change::DropIndex(id(index.id))),
+                _ => None,
+            };
+            settled &= step.is_some() || index.state() == TableState::Active || index.fills_aside();
+            steps.extend(step);
+        }
+        let mut streams = table.streams.iter();
+        let ready = table.state() == TableState::Updating
+            && settled
+            && streams.all(|stream| stream.ended_ms > 0 || self.is_fed(table.id, stream.id));
+        // Whoever sees an index active may change the table at once; one that goes is gone as soon as the table is ready.
+        let (filled, others): (Vec<Change>, Vec<Change>) = steps
+            .into_iter()
+            .partition(|step| matches!(step, Change::IndexReady(_)));
+        changes.extend(others);
+        if ready {
+            changes.push(Change::TableReady(table.id));
+        }
+        changes.extend(filled);
+        changes.extend(drop_streams(table, pace));
+    }
+
+    /// What becomes of a table that is being deleted, or was: its streams stay for their time, unless a disk that holds them is nearly full.
+    /// To delete a table is how people make room, and there a partition could not even commit that it drops its items.
+    fn keep_deleted(&self, table: &Table, pace: &Pace, changes: &mut Vec<Change>) {
+        let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
+        let is_in_the_way =
+            self.reports.any_crowded() && members.any(|member| self.reports.crowded(member.node));
+        if table.streams.is_empty() || is_in_the_way {
+            changes.push(Change::DropTable(table.id));
+        } else if table.is_deleted() {
+            changes.extend(drop_streams(table, pace));
+        } else {
+            let (table, at_ms) = (table.id, pace.now.wall_ms);
+            changes.push(Change::EndTable(EndTable { table, at_ms }));
+        }
+    }
+
+    /// Whether the phase of an index that was added to a table has lasted as long as it has to.
+    fn has_lasted(&self, index: &Index, pace: &Pace) -> bool {
+        let least = match index.allocating {
+            true => pace.phases.allocation_us,
+            false => pace.phases.filling_us,
+        };
+        match self.phases.get(&index.id) {
+            Some((_, since)) => pace.now.mono_us >= since.saturating_add(least),
+            None => !is_phased(index),
+        }
+    }
+
+    /// Notes which phases have begun. A new leader counts from its own beginning: a phase lasts longer then, never shorter.
+    fn note_phases(&mut self, now: Now) {
+        let tables = self.state.tables.values();
+        let indexes = tables.flat_map(|table| &table.indexes);
+        let phased: BTreeMap<u64, bool> = indexes
+            .filter(|index| is_phased(index))
+            .map(|index| (index.id, index.allocating))
+            .collect();
+        self.phases
+            .retain(|id, (allocating, _)| phased.get(id) == Some(allocating));
+        for (id, allocating) in phased {
+            self.phases.entry(id).or_insert((allocating, now.mono_us));
+        }
+    }
+
+    /// Whether all partitions of a new table and of its indexes have leaders, and its change logs readers.
+    fn is_made(&self, table: &Table) -> bool {
+        let keyspaces = table
+            .indexes
+            .iter()
+            .filter(|index| !index.local)
+            .map(|i| i.id);
+        let led = |keyspace| {
+            self.state
+                .groups_of(keyspace)
+                .all(|g| self.led.contains(&g.id))
+        };
+        keyspaces.chain([table.id]).all(led)
+            && table
+                .readers()
+                .all(|(reader, _)| self.is_fed(table.id, reader))
+    }
+
+    /// What the leader does by itself: tables become active, deleted ones go.
+    pub fn housekeeping(&mut self, group: &mut Group, drop_tables: bool, pace: &Pace) {
+        let revision = self.state.revision();
+        let is_kept = |(at, until_ms): (u64, u64)| at == revision && pace.now.wall_ms < until_ms;
+        if !self.serving || !group.may_propose() || self.kept_at.is_some_and(is_kept) {
+            return;
+        }
+        self.note_phases(pace.now);
+        let applied = self.replica.applied_index;
+        self.readied.retain(|_, index| *index > applied);
+        let mut changes = Vec::new();
+        for table in self.state.tables.values() {
+            match table.state() {
+                TableState::Creating if self.is_made(table) => {
+                    changes.push(Change::TableReady(table.id));
+                }
+                TableState::Active | TableState::Updating => {
+                    self.keep_readers(table, drop_tables, pace, &mut changes);
+                }
+                TableState::Deleting | TableState::Deleted if drop_tables => {
+                    self.keep_deleted(table, pace, &mut changes);
+                }
+                _ => {}
+            }
+        }
+        let groups = &self.state.groups;
+        self.led.retain(|g| groups.contains_key(g));
+        self.fed.retain(|(g, _)| groups.contains_key(g));
+        // A phase ends by time alone.
+        if changes.is_empty() && drop_tables && self.phases.is_empty() {
+            let streams = self.state.tables.values().flat_map(|table| &table.streams);
+            let until_ms = streams.map(|s| pace.goes_at(s)).min().unwrap_or(u64::MAX);
+            self.kept_at = Some((revision, until_ms));
+        }
+        for change in changes {
+            let ready = match change {
+                Change::TableReady(table) => Some(table),
+                _ => None,
+            };
+            if ready.is_some_and(|table| self.readied.contains_key(&table)) {
+                continue;
+            }
+            self.want(group, change);
+            let index = group.last_index();
+            self.readied.extend(ready.map(|table| (table, index)));
+        }
+    }
+}
+
+/// Drops the streams of a table of which nothing is shown any more.
+fn drop_streams(table: &Table, pace: &Pace) -> impl Iterator<Item = Change> {
+    let is_over = |stream: &&Stream| pace.goes_at(stream) <= pace.now.wall_ms;
+    let over = table.streams.iter().filter(is_over);
+    over.map(|stream| {
+        let (table, index) = (table.id, stream.id);
+        Change::DropStream(IndexId { table, index })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::{ConfState, HardState};
+
+    use super::*;
+    use crate::consensus::GroupLog;
+    use crate::ids::{GroupId, ReplicaId};
+    use crate::meta::MetaState;
+    use crate::meta::records::{self, Vector};
+    use crate::meta::wire::NodeReport;
+    use crate::partition::command::ReplicaState;
+    use crate::partition::feeds::STREAM_KEPT_MS;
+
+    fn pace(mono_us: u64) -> Pace {
+        Pace {
+            now: Now {
+                mono_us,
+                ..Default::default()
+            },
+            phases: IndexPhases {
+                allocation_us: 10,
+                filling_us: 100,
+            },
+            stream_ms: STREAM_KEPT_MS,
+        }
+    }
+
+    #[test]
+    fn each_phase_lasts_its_least_time() {
+        let mut index = Index {
+            id: 9,
+            backfilling: true,
+            allocating: true,
+            vector: Some(Vector::default()),
+            ..Default::default()
+        };
+        let mut metadata = Metadata::new(ReplicaState::default(), MetaState::default());
+        let set = |metadata: &mut Metadata, index: &Index| {
+            let table = Table {
+                id: 1,
+                indexes: vec![index.clone()],
+                ..Default::default()
+            };
+            metadata.state.tables.insert(1, table);
+        };
+        set(&mut metadata, &index);
+        assert!(
+            !metadata.has_lasted(&index, &pace(50)),
+            "it is not known yet"
+        );
+        metadata.note_phases(pace(50).now);
+        metadata.note_phases(pace(59).now);
+        assert!(!metadata.has_lasted(&index, &pace(59)));
+        assert!(metadata.has_lasted(&index, &pace(60)));
+        // Filled for a time of its own, from the moment in which that is seen.
+        index.allocating = false;
+        set(&mut metadata, &index);
+        metadata.note_phases(pace(70).now);
+        assert!(!metadata.has_lasted(&index, &pace(169)));
+        assert!(metadata.has_lasted(&index, &pace(170)));
+        // One that is made with its table has no phases, and none stay of what is gone.
+        index.backfilling = false;
+        assert!(metadata.has_lasted(
+            &Index {
+                id: 8,
+                ..index.clone()
+            },
+            &pace(0)
+        ));
+        set(&mut metadata, &index);
+        metadata.note_phases(pace(200).now);
+        assert!(metadata.phases.is_empty());
+    }
+
+    /// The metadata of one table, and their group with this replica alone, which leads it.
+    fn leading(table: Table) -> (Metadata, Group) {
+        let conf = ConfState {
+            voters: vec![1],
+            ..Default::default()
+        };
+        let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+        let (id, replica, now) = (GroupId::META, ReplicaId(1), Now::default());
+        let group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now);
+        let mut group = group.expect("a group");
+        group.campaign(now);
+        let mut metadata = Metadata::new(ReplicaState::default(), MetaState::default());
+        metadata.state.tables.insert(table.id, table);
+        metadata.serving = true;
+        (metadata, group)
+    }
+
+    #[test]
+    fn an_ended_stream_goes_when_nothing_of_it_is_shown_any_more() {
+        let ended_ms = 1_000;
+        let stream = |id, ended_ms| Stream {
+            id,
+            ended_ms,
+            ..Default::default()
+        };
+        let (mut metadata, mut group) = leading(Table {
+            id: 1,
+            state: TableState::Active as i32,
+            streams: vec![stream(5, ended_ms), stream(6, 0)],
+            ..Default::default()
+        });
+        let at = |wall_ms| Pace {
+            now: Now {
+                wall_ms,
+                ..Default::default()
+            },
+            ..pace(0)
+        };
+        let mut wants = |wall_ms| {
+            let before = group.last_index();
+            metadata.housekeeping(&mut group, true, &at(wall_ms));
+            group.last_index() - before
+        };
+        let end = ended_ms + STREAM_KEPT_MS;
+        assert_eq!([wants(ended_ms), wants(end - 1), wants(end)], [0, 0, 1]);
+        let mut changes = Vec::new();
+        metadata.keep_readers(&metadata.state.tables[&1], true, &at(end), &mut changes);
+        let gone = IndexId { table: 1, index: 5 };
+        assert_eq!(changes, [Change::DropStream(gone)]);
+    }
+
+    #[test]
+    fn streams_of_a_deleted_table_stay_unless_their_disk_is_nearly_full() {
+        let (mut metadata, mut group) = leading(Table {
+            id: 1,
+            state: TableState::Deleted as i32,
+            streams: vec![Stream {
+                ended_ms: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let member = records::Member {
+            node: 2,
+            ..Default::default()
+        };
+        let partition = records::Group {
+            table: 1,
+            members: vec![member],
+            ..Default::default()
+        };
+        metadata.state.groups.insert(7, partition);
+        let mut wants = |node, crowded| {
+            metadata.state.nodes.insert(node, records::Node::default());
+            let report = NodeReport {
+                node,
+                crowded,
+                ..Default::default()
+            };
+            metadata.on_report(&mut group, report, Now::default());
+            let before = group.last_index();
+            metadata.housekeeping(&mut group, true, &pace(0));
+            group.last_index() - before
+        };
+        assert_eq!([wants(2, false), wants(3, true), wants(2, true)], [0, 0, 1]);
+    }
+
+    #[test]
+    fn that_a_table_is_ready_is_said_once() {
+        let (mut metadata, mut group) = leading(Table {
+            id: 1,
+            state: TableState::Updating as i32,
+            ..Default::default()
+        });
+        let mut wants = |metadata: &mut Metadata| {
+            let before = group.last_index();
+            metadata.housekeeping(&mut group, true, &pace(0));
+            group.last_index() - before
+        };
+        assert_eq!([wants(&mut metadata), wants(&mut metadata)], [1, 0]);
+        // It was applied, and the table has changed again since.
+        metadata.replica.applied_index = 2;
+        assert_eq!(wants(&mut metadata), 1);
+    }
+
+    #[test]
+    fn a_part_of_a_table_speaks_for_no_other() {
+        let (mut metadata, _) = leading(Table {
+            id: 1,
+            ..Default::default()
+        });
+        let record = |id, range_version| records::Group {
+            id,
+            table: 1,
+            range_version,
+            ..Default::default()
+        };
+        let says = |group, range_version| FeedReport {
+            group,
+            ready: vec![9],
+            range_version,
+        };
+        metadata.state.groups.insert(7, record(7, 1));
+        // It has been split, and no record names the other part yet.
+        metadata.on_feeds(&[says(7, 2)]);
+        assert!(!metadata.is_fed(1, 9));
+        for group in [7, 8] {
+            metadata.state.groups.insert(group, record(group, 2));
+        }
+        metadata.on_feeds(&[says(7, 2)]);
+        assert!(!metadata.is_fed(1, 9));
+        metadata.on_feeds(&[says(8, 2)]);
+        assert!(metadata.is_fed(1, 9));
+    }
+}
