@@ -1,9 +1,11 @@
 //! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
-//! before.
+//! before. A tail says as much of the machine's neighbours as of the build, so that is done in rounds, each against the time just before it. In all
+//! but the last the index is deleted before it is whole.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use bytes::Bytes;
 use tokio::time::sleep;
 
@@ -29,8 +31,14 @@ const LOOK: Duration = Duration::from_millis(200);
 const SHOWN_SECONDS: u32 = 60;
 const FLOOR: f64 = 2.0;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
+const NO_INDEX: &str = r#""GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"by-g"}}]"#;
 
 type Times = (Instant, Instant);
+
+struct Round {
+    calm: Times,
+    building: Times,
+}
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
@@ -44,14 +52,27 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let gets = Requests::strong_gets(KEYS, BYTES);
     report.heading("A global index is built on a live table");
     let foreground = Foreground::start(setup, report, &nodes, KEYS, &puts, &gets).await?;
-    // What saturation has put off is done by then.
-    sleep(SETTLE).await;
-    let calm = (Instant::now(), Instant::now() + BEFORE);
-    sleep(BEFORE).await;
-    let patience = Duration::from_secs(setup.backfill_seconds);
-    let building = build(servers[0], patience, report).await?;
+    let mut link = Link::to(servers[0]).await?;
+    let mut rounds = Vec::new();
+    for left in (0..setup.runs).rev() {
+        // What saturation, or the index before, has put off is done by then.
+        sleep(SETTLE).await;
+        let calm = (Instant::now(), Instant::now() + BEFORE);
+        sleep(BEFORE).await;
+        let begin = Instant::now();
+        update(&mut link, INDEX).await?;
+        match left {
+            0 => await_index(&mut link, setup.backfill_seconds, report).await?,
+            _ => sleep(BEFORE).await,
+        }
+        let building = (begin, Instant::now());
+        rounds.push(Round { calm, building });
+        if left > 0 {
+            update(&mut link, NO_INDEX).await?;
+        }
+    }
     let ended = foreground.stop().await?;
-    judge(report, calm, building, &ended)
+    judge(report, &rounds, &ended)
 }
 
 fn item(n: u64) -> String {
@@ -59,25 +80,23 @@ fn item(n: u64) -> String {
     format!(r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"v":{{"S":"{value}"}}}}"#)
 }
 
-/// Adds an index; answers when that was asked for, and when all items were in it or patience was at its end.
-async fn build(
-    server: SocketAddr,
-    patience: Duration,
-    report: &mut Report,
-) -> anyhow::Result<Times> {
-    let mut link = Link::to(server).await?;
-    let table = format!(r#""TableName":"{TABLE}""#);
+async fn update(link: &mut Link, how: &str) -> anyhow::Result<()> {
+    let body = format!(r#"{{"TableName":"{TABLE}",{how}}}"#);
+    link.ask("UpdateTable", body).await.map(drop)
+}
+
+/// Until all items are in it, or for so many seconds.
+async fn await_index(link: &mut Link, seconds: u64, report: &mut Report) -> anyhow::Result<()> {
     let begin = Instant::now();
-    link.ask("UpdateTable", format!("{{{table},{INDEX}}}"))
-        .await?;
     loop {
-        let described = link.ask("DescribeTable", format!("{{{table}}}")).await?;
+        let body = format!(r#"{{"TableName":"{TABLE}"}}"#);
+        let described = link.ask("DescribeTable", body).await?;
         let index = &described["Table"]["GlobalSecondaryIndexes"][0];
         let (is_built, took) = (index["IndexStatus"] == "ACTIVE", begin.elapsed());
-        if is_built || took > patience {
+        if is_built || took.as_secs() >= seconds {
             let found = format!("{} of {ITEMS} items in {took:.0?}", index["ItemCount"]);
             report.floor("an index is built: to its end", found, is_built);
-            return Ok((begin, Instant::now()));
+            return Ok(());
         }
         sleep(LOOK).await;
     }
@@ -95,24 +114,27 @@ fn by_second(answers: &Answers, (from, to): Times) -> String {
     p99s.collect::<Vec<_>>().join(" ")
 }
 
-fn judge(report: &mut Report, calm: Times, building: Times, ended: &Ended) -> anyhow::Result<()> {
-    println!("p99, µs:");
-    // Before and meanwhile.
-    let p99s = |what: &str, answers: &Answers| -> anyhow::Result<(u32, u32)> {
-        let p99s = (
-            answers.p99_us(calm.0, calm.1)?,
-            answers.p99_us(building.0, building.1)?,
-        );
-        println!("{what:<34} {} before, {} meanwhile", p99s.0, p99s.1);
+/// Shows the p99 of each round; answers the median of how many times that of before it is.
+fn ratio(what: &str, rounds: &[Round], answers: &Answers) -> anyhow::Result<f64> {
+    let mut ratios = Vec::new();
+    for &Round { calm, building } in rounds {
+        let before = answers.p99_us(calm.0, calm.1)?;
+        let meanwhile = answers.p99_us(building.0, building.1)?;
+        println!("{what:<34} {before} before, {meanwhile} meanwhile");
         for (when, times) in [("before", calm), ("meanwhile", building)] {
             println!("  {when}, each second, ms: {}", by_second(answers, times));
         }
-        Ok(p99s)
-    };
-    p99s("fdatasync", &ended.disk)?;
+        ratios.push(f64::from(meanwhile) / f64::from(before.max(1)));
+    }
+    ratios.sort_by(f64::total_cmp);
+    ratios.get(ratios.len() / 2).copied().context("no runs")
+}
+
+fn judge(report: &mut Report, rounds: &[Round], ended: &Ended) -> anyhow::Result<()> {
+    println!("p99, µs:");
+    ratio("fdatasync", rounds, &ended.disk)?;
     for (what, answers) in [("writes", &ended.writes), ("reads", &ended.reads)] {
-        let (before, meanwhile) = p99s(what, answers)?;
-        let ratio = f64::from(meanwhile) / f64::from(before.max(1));
+        let ratio = ratio(what, rounds, answers)?;
         report.floor(
             &format!("an index is built: p99 of {what} at a quarter of saturation, times before (at most 2)"),
             format!("{ratio:.2}"),
