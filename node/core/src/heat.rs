@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::meta::splits::collection_start;
 
-/// Rows that are counted one by one.
-const ROWS_MAX: usize = 32;
+/// Rows that are counted one by one. Of an even load a cut is then about a twentieth off: with more than that one part is too much again.
+const ROWS_MAX: usize = 96;
 /// Every so manieth request is looked at.
 const SAMPLE: u64 = 8;
 /// Time in which what happened once loses most of its weight, µs.
@@ -197,6 +197,8 @@ impl Rates {
 pub struct Shape {
     /// The first row of the right part.
     pub cut: Option<Bytes>,
+    /// The same where that part is to have a third of the load.
+    pub third: Option<Bytes>,
     /// The row that has most of the load, and its share of it; whether or not it is too much.
     pub top: Option<(Bytes, f64)>,
     /// A row of the partition key that has most of the load, if it is hot, and the key's share.
@@ -223,20 +225,23 @@ impl Shape {
         for (row, weight) in rows {
             *units.entry(unit(row)).or_default() += weight;
         }
+        // Each with the load to its right.
+        let mut cuts: Vec<(Bytes, u64)> = Vec::new();
         let mut left = 0;
-        let mut best: Option<(u64, Bytes)> = None;
         for (unit, weight) in units {
             // What can't be a cut lies at the partition's beginning.
             let least = left.min(total - left);
-            if let Some(at) = unit.filter(|_| least * 100 >= total * PART_MIN_PERCENT)
-                && best.as_ref().is_none_or(|(known, _)| *known < least)
-            {
-                best = Some((least, at));
-            }
+            let divides = least > 0 && least * 100 >= total * PART_MIN_PERCENT;
+            cuts.extend(unit.filter(|_| divides).map(|at| (at, total - left)));
             left += weight;
         }
+        let cut_off = |parts: u64| {
+            let off = |(_, right): &&(Bytes, u64)| (right * parts).abs_diff(total);
+            cuts.iter().min_by_key(off).map(|(at, _)| at.clone())
+        };
         Shape {
-            cut: best.filter(|(least, _)| *least > 0).map(|(_, at)| at),
+            cut: cut_off(2),
+            third: cut_off(3),
             top,
             hot: hot_key(rows, total),
         }
@@ -302,7 +307,9 @@ mod tests {
         }
         let shape = shape(&meter);
         let cut = shape.cut.clone().unwrap();
-        assert!(row(200) < cut && cut < row(800), "{cut:?}");
+        assert!(row(400) < cut && cut < row(600), "{cut:?}");
+        let third = shape.third.clone().unwrap();
+        assert!(row(570) < third && third < row(770), "{third:?}");
         assert_eq!(shape.hot, None);
         assert!(meter.rows().len() <= ROWS_MAX);
     }

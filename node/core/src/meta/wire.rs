@@ -580,4 +580,7 @@ pub struct Heat {
     pub hot: Bytes,
     #[prost(double, tag = "9")]
     pub hot_share: f64,
+    /// As `cut`, but with a third of the load behind it.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub third: Bytes,
 }

@@ -17,7 +17,7 @@ use crate::heat::cost;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::MetaState;
 use crate::meta::records::{Group, Member, Node, NodeState, Role};
-use crate::meta::wire::GroupReport;
+use crate::meta::wire::{GroupReport, Heat};
 
 /// A leader that went elsewhere stays there for so long, µs.
 const STAY_US: u64 = 20_000_000;
@@ -198,10 +198,15 @@ impl Relief {
         let mut hot = BTreeMap::new();
         let mut places = None;
         self.keys.clear();
-        for (group, node, report) in led {
+        let mut heaviest = led.to_vec();
+        heaviest.retain(|(group, _, report)| may(group.id, load(report)));
+        heaviest.sort_by(|a, b| load(b.2).total_cmp(&load(a.2)));
+        let mut relieved = BTreeSet::new();
+        for (group, node, report) in &heaviest {
             let (mine, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
             let is_hot = all > mean * HOT_RATIO && mine > (all - mean) / 2.0;
-            if !is_hot || !may(group.id, mine) {
+            // One split may be enough for a node, and none is taken back: its other partitions have to be too much anew.
+            if !is_hot || relieved.contains(node) {
                 continue;
             }
             let since = self.hot.get(&group.id).copied().unwrap_or(now_us);
@@ -210,12 +215,12 @@ impl Relief {
                 continue;
             }
             let heat = report.heat.as_ref();
-            let at = heat.map(|heat| &heat.cut).filter(|at| !at.is_empty());
-            if at.is_none() || self.pauses.futile(group.id) > 0 {
+            let cut = heat.and_then(|heat| cut_of(heat, mine / mean));
+            if cut.is_none() || self.pauses.futile(group.id) > 0 {
                 let key = heat.map(|heat| heat.hot.clone()).filter(|k| !k.is_empty());
                 self.keys.extend(key.map(|key| (group.id, key)));
             }
-            let Some(at) = at else {
+            let Some((at, parts)) = cut else {
                 continue;
             };
             let settings = state.cluster.settings.as_ref();
@@ -224,9 +229,10 @@ impl Relief {
                 && group.target.is_empty()
                 && !self.pauses.holds(group.id, now_us);
             if free && steps.len() < STEPS_MAX {
+                relieved.insert(*node);
                 self.pauses.begin(group.id, at.clone(), now_us);
                 let places = places.get_or_insert_with(|| choice(state, led, loads));
-                let position = places.as_mut().map(|p| p.choose(at, mine / 2.0));
+                let position = places.as_mut().map(|p| p.choose(at, mine / parts));
                 let (group, at) = (GroupId(group.id), at.clone());
                 steps.push(Step::Split {
                     group,
@@ -237,6 +243,16 @@ impl Relief {
         }
         self.hot = hot;
     }
+}
+
+/// Where a partition is cut that has the load of so many nodes, and which part of that goes. Halves of three nodes' load would both be cut again, and
+/// their halves too: each part more has messages and engine writes of its own, which cost what the split was to save.
+fn cut_of(heat: &Heat, nodes: f64) -> Option<(&Bytes, f64)> {
+    let cut = match nodes.round() == 3.0 && !heat.third.is_empty() {
+        true => (&heat.third, 3.0),
+        false => (&heat.cut, 2.0),
+    };
+    (!cut.0.is_empty()).then_some(cut)
 }
 
 /// Where new parts can go; none where the ring has no choice.
@@ -286,7 +302,7 @@ fn best_taker<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::wire::{Heat, NodeReport};
+    use crate::meta::wire::NodeReport;
 
     const SECOND: u64 = 1_000_000;
 
@@ -298,6 +314,7 @@ mod tests {
         led: BTreeMap<u64, (u64, f64)>,
         now_us: u64,
         cut: Bytes,
+        third: Bytes,
         /// Of a request.
         bytes: f64,
     }
@@ -330,6 +347,7 @@ mod tests {
                 led: led.map(|(n, led)| (10 + n as u64, *led)).collect(),
                 now_us: SECOND,
                 cut: Bytes::new(),
+                third: Bytes::new(),
                 bytes: 0.0,
             }
         }
@@ -358,6 +376,7 @@ mod tests {
                         reads_per_second: noise(*load),
                         bytes_per_second: *load * self.bytes,
                         cut: self.cut.clone(),
+                        third: self.third.clone(),
                         hot: Bytes::from_static(b"key"),
                         ..Default::default()
                     }),
@@ -466,6 +485,24 @@ mod tests {
             assert_eq!(cluster.round(|load| load), []);
         }
         assert_eq!(cluster.relief.keys[&10], "key");
+    }
+
+    #[test]
+    fn a_load_is_spread_by_as_few_splits_as_it_takes() {
+        let cuts = |led: &[(u64, f64)]| {
+            let mut cluster = Cluster::new(led);
+            (cluster.cut, cluster.third) = ("half".into(), "third".into());
+            let steps = (0..7).flat_map(|_| cluster.round(|load| load));
+            let cut = |step| match step {
+                Step::Split { group, at, .. } => Some((group.0, at)),
+                Step::Lead { .. } => None,
+            };
+            steps.filter_map(cut).collect::<Vec<_>>()
+        };
+        assert_eq!(cuts(&[(1, 3000.0)]), [(10, "third".into())]);
+        assert_eq!(cuts(&[(1, 2000.0), (2, 1000.0)]), [(10, "half".into())]);
+        let two_at_one = [(1, 980.0), (1, 1000.0), (2, 1000.0), (3, 1000.0)];
+        assert_eq!(cuts(&two_at_one), [(11, "half".into())]);
     }
 
     #[test]

@@ -183,6 +183,7 @@ impl Shard {
         if rates.cost() >= self.look_at() {
             let (_, shape) = self.shape_of(id).unwrap_or_default();
             heat.cut = shape.cut.filter(|_| led.is_steady).unwrap_or_default();
+            heat.third = shape.third.filter(|_| led.is_steady).unwrap_or_default();
             (heat.top, heat.top_share) = shape.top.unwrap_or_default();
             (heat.hot, heat.hot_share) = shape.hot.unwrap_or_default();
         }
