@@ -328,7 +328,8 @@ async fn what_is_refused_is_told_and_keeps_as_little_as_can_be_from_being_done()
     let garbage = json!({"data": {"cluster.json": "Z2FyYmFnZQ=="}});
     let damaged = (bare.server).change(|store| store.merge(&identity, &garbage, &person));
     damaged.expect("changed");
-    sleep(Duration::from_secs(600)).await;
+    // Secrets are not watched, and a cluster where nobody runs sleeps for up to an hour.
+    sleep(Duration::from_secs(3_600)).await;
     let (reason, message) = degraded("trips");
     assert_eq!(reason, Reason::StepFailed.to_string());
     assert!(
