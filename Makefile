@@ -60,7 +60,7 @@ images: build ## Pack both programs into OCI archives below the target folder, i
 	scripts/images
 	@echo "the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
 
-kind: build ## The operator on a real Kubernetes (kind, built from packages; about 35 minutes, and 12 more the first time); KUBECONFIG=… RINGKV_REGISTRY=…: what suits another cluster, there
+kind: build ## The operator on a real Kubernetes (kind, built from packages; about 40 minutes, and 12 more the first time); KUBECONFIG=… RINGKV_REGISTRY=…: what suits another cluster, there
 	scripts/kind
 
 thousand: setup ## Memory, CPU and writes of the operator with a thousand KvClusters, against a real API server (about 7 minutes)

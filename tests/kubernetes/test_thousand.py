@@ -14,12 +14,12 @@ from harness.process import Process
 from harness.wait import eventually
 from kube.control_plane import OPERATOR, ControlPlane
 from kube.kind import BIN, ROOT
+from test_idle import CPU_SHARE_MAX
 
 pytestmark = [pytest.mark.kind, pytest.mark.long]
 
 CLUSTERS = 1000
 MEMORY_MIB_MAX = 256
-CPU_SHARE_MAX = 0.02
 #: For so long nothing is written before the operator counts as calm.
 CALM_SECONDS = 15
 WATCHED_SECONDS = 60

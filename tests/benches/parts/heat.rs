@@ -6,6 +6,7 @@
 //!
 //! That is measured with two kinds of clients. Those that ask any node, as SDKs behind a Service do, keep all nodes busy before the split already:
 //! it can give no more than the time that was unused, which is shown. Those that ask each key's leader load one node alone.
+//! What reads at any node gain is not the splits' doing: by the end followers serve them by loans, which begin after `BEFORE`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
