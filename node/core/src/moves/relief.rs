@@ -205,8 +205,11 @@ impl Relief {
         for (group, node, report) in &heaviest {
             let (mine, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
             let is_hot = all > mean * HOT_RATIO && mine > (all - mean) / 2.0;
-            // One split may be enough for a node, and none is taken back: its other partitions have to be too much anew.
-            if !is_hot || relieved.contains(node) {
+            let heat = report.heat.as_ref();
+            let cut = heat.and_then(|heat| cut_of(heat, mine / mean));
+            let is_futile = cut.is_none() || self.pauses.futile(group.id) > 0;
+            // One split may be enough for a node, and none is taken back: its other partitions have to be too much anew. A key stays named.
+            if !is_hot || relieved.contains(node) && !is_futile {
                 continue;
             }
             let since = self.hot.get(&group.id).copied().unwrap_or(now_us);
@@ -214,9 +217,7 @@ impl Relief {
             if now_us < since + HOT_US {
                 continue;
             }
-            let heat = report.heat.as_ref();
-            let cut = heat.and_then(|heat| cut_of(heat, mine / mean));
-            if cut.is_none() || self.pauses.futile(group.id) > 0 {
+            if is_futile {
                 let key = heat.map(|heat| heat.hot.clone()).filter(|k| !k.is_empty());
                 self.keys.extend(key.map(|key| (group.id, key)));
             }
@@ -228,8 +229,7 @@ impl Relief {
                 && group.split.is_none()
                 && group.target.is_empty()
                 && !self.pauses.holds(group.id, now_us);
-            if free && steps.len() < STEPS_MAX {
-                relieved.insert(*node);
+            if free && steps.len() < STEPS_MAX && relieved.insert(*node) {
                 self.pauses.begin(group.id, at.clone(), now_us);
                 let places = places.get_or_insert_with(|| choice(state, led, loads));
                 let position = places.as_mut().map(|p| p.choose(at, mine / parts));
@@ -315,6 +315,8 @@ mod tests {
         now_us: u64,
         cut: Bytes,
         third: Bytes,
+        /// A group whose load is of one key.
+        of_one_key: Option<u64>,
         /// Of a request.
         bytes: f64,
     }
@@ -348,6 +350,7 @@ mod tests {
                 now_us: SECOND,
                 cut: Bytes::new(),
                 third: Bytes::new(),
+                of_one_key: None,
                 bytes: 0.0,
             }
         }
@@ -375,7 +378,10 @@ mod tests {
                     heat: Some(Heat {
                         reads_per_second: noise(*load),
                         bytes_per_second: *load * self.bytes,
-                        cut: self.cut.clone(),
+                        cut: match self.of_one_key == Some(*group) {
+                            true => Bytes::new(),
+                            false => self.cut.clone(),
+                        },
                         third: self.third.clone(),
                         hot: Bytes::from_static(b"key"),
                         ..Default::default()
@@ -503,6 +509,15 @@ mod tests {
         assert_eq!(cuts(&[(1, 2000.0), (2, 1000.0)]), [(10, "half".into())]);
         let two_at_one = [(1, 980.0), (1, 1000.0), (2, 1000.0), (3, 1000.0)];
         assert_eq!(cuts(&two_at_one), [(11, "half".into())]);
+    }
+
+    #[test]
+    fn a_key_is_named_also_while_another_partition_of_its_node_is_split() {
+        let mut cluster = Cluster::new(&[(1, 980.0), (1, 1000.0), (2, 1000.0), (3, 1000.0)]);
+        (cluster.cut, cluster.of_one_key) = ("half".into(), Some(10));
+        let is_split =
+            (0..7).any(|_| matches!(cluster.round(|load| load)[..], [Step::Split { .. }]));
+        assert!(is_split && cluster.relief.keys.contains_key(&10));
     }
 
     #[test]
