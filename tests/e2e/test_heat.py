@@ -110,9 +110,24 @@ def test_a_key_that_no_split_helps_is_named(cluster, say):
     rides.waits_for("HotKey", "False", seconds=60)
 
 
+def counted(rides, counter):
+    """What each node has counted, over all labels."""
+    sample = re.compile(rf"^ringkv_{counter}_total(?:{{.*}})? (\d+)", re.M)
+    return {name: sum(map(int, sample.findall(scrape(rides, name)))) for name in rides.names}
+
+
 def loans(rides):
     """How often each node has lent a lease."""
-    return {name: int(re.search(r"^ringkv_raft_loans_total (\d+)", scrape(rides, name), re.M)[1]) for name in rides.names}
+    return counted(rides, "raft_loans")
+
+
+def serve_alone(rides):
+    """Whether in a second each node answers far more requests than it sends messages: a read that is passed on is one at either end."""
+    counters = ("dynamo_requests", "peer_sent_messages")
+    before = [counted(rides, counter) for counter in counters]
+    time.sleep(1)
+    requests, messages = ({name: count - was[name] for name, count in counted(rides, counter).items()} for counter, was in zip(counters, before))
+    return all(0 < 2 * messages[name] < requests[name] for name in rides.names)
 
 
 def test_followers_serve_an_item_that_is_read_much_and_never_an_old_one(cluster, say):
@@ -130,6 +145,7 @@ def test_followers_serve_an_item_that_is_read_much_and_never_an_old_one(cluster,
         for value in range(3):
             nodes[lender()].put(TABLE, "the one", value)
             assert [node.get(TABLE, "the one") for node in nodes.values()] == [value] * 3
+        eventually("followers to pass no read on", lambda: serve_alone(rides))
 
         # One that stands still holds a write up for a moment only, and knows better when it goes on.
         leader = lender()

@@ -102,3 +102,61 @@ impl Shard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::{ConfState, HardState, Message, MessageType};
+
+    use super::*;
+    use crate::consensus::GroupLog;
+    use crate::consensus::group::loans::LOAN_US;
+    use crate::ids::ReplicaId;
+    use crate::partition::Partition;
+    use crate::partition::command::ReplicaState;
+    use crate::shard::example;
+    use crate::shard::groups::Machine;
+    use crate::store::memory::MemoryStore;
+    use crate::time::Now;
+    use crate::wire::RaftMessage;
+
+    const GROUP: GroupId = GroupId(5);
+
+    /// A shard with a follower that has heard its leader, on node 2.
+    fn follower(now: Now) -> Shard {
+        let mut shard = Shard::start(example::config(), &MemoryStore::default(), &[], now).unwrap();
+        let conf = ConfState {
+            voters: vec![1, 2],
+            ..Default::default()
+        };
+        let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+        let places = (1..=2).map(|n| (ReplicaId(n), NodeId(n))).collect();
+        let machine = Machine::Partition(Box::new(Partition::new(ReplicaState::default())));
+        assert!(shard.add_replica(GROUP, ReplicaId(1), log, places, false, machine));
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgHeartbeat);
+        (message.from, message.to, message.term) = (2, 1, 1);
+        let heartbeat = RaftMessage {
+            group: GROUP,
+            sent_at: 0,
+            echo: 0,
+            message,
+        };
+        let group = &mut shard.replicas.get_mut(&GROUP).unwrap().group;
+        group.step(NodeId(2), heartbeat, now);
+        shard
+    }
+
+    #[test]
+    fn a_node_is_relied_on_until_what_it_may_have_borrowed_has_run_out() {
+        let now = Now::default();
+        let mut shard = follower(now);
+        assert_eq!(shard.relied_on(), 0);
+        let group = &mut shard.replicas.get_mut(&GROUP).unwrap().group;
+        // Whether the answer arrives or not, the leader's writes wait.
+        group.borrow(now).unwrap();
+        shard.now.mono_us = LOAN_US - 1;
+        assert_eq!(shard.relied_on(), 1);
+        shard.now.mono_us = LOAN_US;
+        assert_eq!(shard.relied_on(), 0);
+    }
+}
