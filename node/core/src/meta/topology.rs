@@ -437,11 +437,10 @@ fn same(members: &[Member], target: &[Member]) -> bool {
 mod tests {
     use super::super::records::NodeState;
     use super::super::wire::{
-        Aim, Change, Follow, MetaRefusal, MetaRequest, NodeChange, NodeEvent, Outcome, Register,
-        ReserveNode,
+        Aim, Change, Follow, MetaRefusal, NodeChange, NodeEvent, Outcome, Register, ReserveNode,
     };
     use super::*;
-    use crate::wire::RequestId;
+    use crate::meta::example::apply;
 
     fn cluster(nodes: u64) -> MetaState {
         let nodes = (1..=nodes).map(|id| Node {
@@ -453,19 +452,6 @@ mod tests {
             ..Default::default()
         });
         MetaState::bootstrap("c".into(), nodes.collect(), 1, 1)
-    }
-
-    fn apply(state: &mut MetaState, change: Change) -> Outcome {
-        let id = RequestId {
-            origin: 1,
-            number: state.cluster.next_reply,
-        };
-        let request = MetaRequest {
-            id,
-            change: Some(change),
-            ..Default::default()
-        };
-        state.apply(&request).0
     }
 
     fn register(state: &mut MetaState, node: u64, incarnation: u64, version_max: u32) -> Outcome {
