@@ -1,11 +1,9 @@
 //! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
-//! before. A tail says as much of the machine's neighbours as of the build, so that is done in rounds, each against the time just before it. In all
-//! but the last the index is deleted before it is whole.
+//! before. All of the build counts. Its first 20 s would flatter it: the compactions that follow from it begin later, and cost more than it does itself.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use bytes::Bytes;
 use tokio::time::sleep;
 
@@ -26,16 +24,15 @@ const BYTES: usize = 1000;
 /// Items of the index that have the same key there.
 const ALIKE: u64 = 30;
 const SETTLE: Duration = Duration::from_secs(10);
-const BEFORE: Duration = Duration::from_secs(20);
+const BEFORE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(200);
-const SHOWN_SECONDS: u32 = 60;
 const FLOOR: f64 = 2.0;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
-const NO_INDEX: &str = r#""GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"by-g"}}]"#;
 
 type Times = (Instant, Instant);
 
-struct Round {
+#[derive(Clone, Copy)]
+struct Phases {
     calm: Times,
     building: Times,
 }
@@ -53,36 +50,22 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.heading("A global index is built on a live table");
     let foreground = Foreground::start(setup, report, &nodes, KEYS, &puts, &gets).await?;
     let mut link = Link::to(servers[0]).await?;
-    let mut rounds = Vec::new();
-    for left in (0..setup.runs).rev() {
-        // What saturation, or the index before, has put off is done by then.
-        sleep(SETTLE).await;
-        let calm = (Instant::now(), Instant::now() + BEFORE);
-        sleep(BEFORE).await;
-        let begin = Instant::now();
-        update(&mut link, INDEX).await?;
-        match left {
-            0 => await_index(&mut link, setup.backfill_seconds, report).await?,
-            _ => sleep(BEFORE).await,
-        }
-        let building = (begin, Instant::now());
-        rounds.push(Round { calm, building });
-        if left > 0 {
-            update(&mut link, NO_INDEX).await?;
-        }
-    }
+    // What saturation has put off is done by then.
+    sleep(SETTLE).await;
+    let calm = (Instant::now(), Instant::now() + BEFORE);
+    sleep(BEFORE).await;
+    let begin = Instant::now();
+    let body = format!(r#"{{"TableName":"{TABLE}",{INDEX}}}"#);
+    link.ask("UpdateTable", body).await?;
+    await_index(&mut link, setup.backfill_seconds, report).await?;
+    let building = (begin, Instant::now());
     let ended = foreground.stop().await?;
-    judge(report, &rounds, &ended)
+    judge(report, Phases { calm, building }, &ended)
 }
 
 fn item(n: u64) -> String {
     let (name, group, value) = (key_name(n), n / ALIKE, value_of(n, BYTES));
     format!(r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"v":{{"S":"{value}"}}}}"#)
-}
-
-async fn update(link: &mut Link, how: &str) -> anyhow::Result<()> {
-    let body = format!(r#"{{"TableName":"{TABLE}",{how}}}"#);
-    link.ask("UpdateTable", body).await.map(drop)
 }
 
 /// Until all items are in it, or for so many seconds.
@@ -102,10 +85,10 @@ async fn await_index(link: &mut Link, seconds: u64, report: &mut Report) -> anyh
     }
 }
 
-/// The p99 of each of the first seconds: whether a tail comes of bursts or is there all the time.
+/// The p99 of each second: whether a tail comes of bursts or is there all the time.
 fn by_second(answers: &Answers, (from, to): Times) -> String {
     let second = Duration::from_secs(1);
-    let begins = (0..SHOWN_SECONDS).map(|n| from + second * n);
+    let begins = (0..).map(|n| from + second * n);
     let p99s = begins.take_while(|at| *at + second <= to);
     let p99s = p99s.map(|at| match answers.p99_us(at, at + second) {
         Ok(us) => us.div_ceil(1000).to_string(),
@@ -114,27 +97,22 @@ fn by_second(answers: &Answers, (from, to): Times) -> String {
     p99s.collect::<Vec<_>>().join(" ")
 }
 
-/// Shows the p99 of each round; answers the median of how many times that of before it is.
-fn ratio(what: &str, rounds: &[Round], answers: &Answers) -> anyhow::Result<f64> {
-    let mut ratios = Vec::new();
-    for &Round { calm, building } in rounds {
-        let before = answers.p99_us(calm.0, calm.1)?;
-        let meanwhile = answers.p99_us(building.0, building.1)?;
-        println!("{what:<34} {before} before, {meanwhile} meanwhile");
-        for (when, times) in [("before", calm), ("meanwhile", building)] {
-            println!("  {when}, each second, ms: {}", by_second(answers, times));
-        }
-        ratios.push(f64::from(meanwhile) / f64::from(before.max(1)));
+/// Shows both p99; answers how many times that of before the other is.
+fn ratio(what: &str, Phases { calm, building }: Phases, answers: &Answers) -> anyhow::Result<f64> {
+    let before = answers.p99_us(calm.0, calm.1)?;
+    let meanwhile = answers.p99_us(building.0, building.1)?;
+    println!("{what:<34} {before} before, {meanwhile} meanwhile");
+    for (when, times) in [("before", calm), ("meanwhile", building)] {
+        println!("  {when}, each second, ms: {}", by_second(answers, times));
     }
-    ratios.sort_by(f64::total_cmp);
-    ratios.get(ratios.len() / 2).copied().context("no runs")
+    Ok(f64::from(meanwhile) / f64::from(before.max(1)))
 }
 
-fn judge(report: &mut Report, rounds: &[Round], ended: &Ended) -> anyhow::Result<()> {
+fn judge(report: &mut Report, phases: Phases, ended: &Ended) -> anyhow::Result<()> {
     println!("p99, µs:");
-    ratio("fdatasync", rounds, &ended.disk)?;
+    ratio("fdatasync", phases, &ended.disk)?;
     for (what, answers) in [("writes", &ended.writes), ("reads", &ended.reads)] {
-        let ratio = ratio(what, rounds, answers)?;
+        let ratio = ratio(what, phases, answers)?;
         report.floor(
             &format!("an index is built: p99 of {what} at a quarter of saturation, times before (at most 2)"),
             format!("{ratio:.2}"),
