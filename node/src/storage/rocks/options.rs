@@ -99,6 +99,9 @@ pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb:
     options.set_db_write_buffer_size(config.write_buffer_bytes);
     options.set_bytes_per_sync(1 << 20);
     options.set_avoid_unnecessary_blocking_io(true);
+    // The kernel reads ahead of who goes through a file, and of nobody else. RocksDB's own reading ahead begins anew with each piece of a snapshot,
+    // and each of its steps is waited for.
+    options.set_advise_random_on_open(false);
     options.set_skip_stats_update_on_db_open(true);
     options.set_max_manifest_file_size(8 << 20);
     options.set_manifest_preallocation_size(64 << 10);
