@@ -134,7 +134,12 @@ impl Number {
 
     /// Significant digits; 0 for zero.
     fn significant_digits(&self) -> u32 {
-        self.mantissa.checked_ilog10().map_or(0, |log| log + 1)
+        // That of 128 bits divides, which takes many times as long.
+        let log = match u64::try_from(self.mantissa) {
+            Ok(short) => short.checked_ilog10(),
+            Err(_) => self.mantissa.checked_ilog10(),
+        };
+        log.map_or(0, |log| log + 1)
     }
 
     /// The power of ten of the leading digit: 2 for 123, -2 for 0.012.

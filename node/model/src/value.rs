@@ -21,6 +21,8 @@ pub type Item = BTreeMap<String, AttributeValue>;
 
 /// One attribute's value.
 #[derive(Clone, Debug, PartialEq)]
+// Behind a tag of one byte each move of a value is made of odd pieces, which a processor can't forward from store to load. The size is the same.
+#[repr(u64)]
 pub enum AttributeValue {
     S(String),
     N(Number),

@@ -43,30 +43,25 @@ pub(super) fn item<'de, D: Deserializer<'de>>(
     Ok(problems.result(item.unwrap_or_default()))
 }
 
-/// The first mistake of each kind.
+/// The first mismatch of types, or else the first invalid value. Boxed, as there is hardly ever one.
 #[derive(Default)]
-pub(super) struct Problems {
-    serialization: Option<TypeError>,
-    validation: Option<Invalid>,
-}
+pub(super) struct Problems(Option<Box<Error>>);
 
 impl Problems {
+    #[cold]
     pub(super) fn note(&mut self, error: impl Into<Error>) {
-        match error.into() {
-            Error::Serialization(error) => {
-                self.serialization.get_or_insert(error);
-            }
-            Error::Validation(error) => {
-                self.validation.get_or_insert(error);
-            }
+        let error = error.into();
+        if let (None, _) | (Some(Error::Validation(_)), Error::Serialization(_)) =
+            (self.0.as_deref(), &error)
+        {
+            self.0 = Some(Box::new(error));
         }
     }
 
     fn result<T>(self, value: T) -> Result<T, Error> {
-        match (self.serialization, self.validation) {
-            (Some(error), _) => Err(error.into()),
-            (None, Some(error)) => Err(error.into()),
-            (None, None) => Ok(value),
+        match self.0 {
+            Some(error) => Err(*error),
+            None => Ok(value),
         }
     }
 }

@@ -12,7 +12,39 @@ impl FromStr for Number {
 
     /// Syntax is judged before magnitude, and magnitude before precision, as the service does.
     /// A zero is judged by the place of its last written digit: `0e126` overflows, `0.0e126` is 0.
+    #[inline]
     fn from_str(text: &str) -> Result<Self, Error> {
+        match Self::of_digits(text) {
+            Some(number) => Ok(number),
+            None => Self::of_decimal(text),
+        }
+    }
+}
+
+impl Number {
+    /// What most numbers are: digits alone, and so few that they fit 64 bits.
+    #[inline]
+    fn of_digits(text: &str) -> Option<Self> {
+        if !(1..=u64::MAX.ilog10() as usize).contains(&text.len()) {
+            return None;
+        }
+        let mut mantissa = text.bytes().try_fold(0u64, |before, byte| {
+            byte.is_ascii_digit()
+                .then(|| before * 10 + u64::from(byte - b'0'))
+        })?;
+        let mut exponent = 0;
+        while mantissa > 0 && mantissa.is_multiple_of(10) {
+            mantissa /= 10;
+            exponent += 1;
+        }
+        Some(Self {
+            negative: false,
+            mantissa: mantissa.into(),
+            exponent,
+        })
+    }
+
+    fn of_decimal(text: &str) -> Result<Self, Error> {
         if text.is_empty() {
             return Err(Error::Empty);
         }

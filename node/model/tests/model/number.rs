@@ -315,6 +315,12 @@ proptest! {
         }
     }
 
+    /// With a sign it takes the longer way.
+    #[test]
+    fn digits_alone_are_read_as_any_decimal_is(digits in "0{0,3}[0-9]{1,21}0{0,3}") {
+        prop_assert_eq!(number(&digits), number(&format!("+{digits}")));
+    }
+
     #[test]
     fn hostile_text_is_refused_or_taken(text in "[-+0-9.eE]{0,60}") {
         if let Ok(n) = text.parse::<Number>() {

@@ -46,6 +46,7 @@ impl Visitor<'_> for TagSeed {
         f.write_str("a type's name")
     }
 
+    #[inline]
     fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
         Ok(Some(match name {
             "S" => Tag::S,
@@ -138,6 +139,7 @@ trait FromText: Sized {
 impl FromText for String {
     const NULL_IN_SET: Invalid = Invalid::NullInStringSet;
 
+    #[inline]
     fn from_text(text: &str) -> Result<Self, Error> {
         Ok(text.to_owned())
     }
@@ -146,6 +148,7 @@ impl FromText for String {
 impl FromText for Number {
     const NULL_IN_SET: Invalid = Invalid::NullInNumberSet;
 
+    #[inline]
     fn from_text(text: &str) -> Result<Self, Error> {
         text.parse().map_err(|error| Invalid::Number(error).into())
     }
