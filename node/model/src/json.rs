@@ -95,6 +95,12 @@ impl<'de> Deserialize<'de> for Checked<Item> {
     }
 }
 
+impl<T: Default> Default for Checked<T> {
+    fn default() -> Self {
+        Checked(Ok(T::default()))
+    }
+}
+
 impl<T> Checked<T> {
     /// The value, or what to answer.
     ///

@@ -72,6 +72,13 @@ pub fn of_batched_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
     of_item(table, whole)
 }
 
+/// Whether an attribute is part of the key of a table, or of one of its indexes.
+pub fn is_key(table: &Table, name: &str) -> bool {
+    let own = std::iter::once(&table.schema.hash).chain(&table.schema.range);
+    let of_indexes = table.indexes.iter().flat_map(|index| index.schema.keys());
+    own.chain(of_indexes).any(|key| key.name == name)
+}
+
 /// Refuses an item that an index can't take.
 ///
 /// # Errors

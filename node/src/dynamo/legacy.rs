@@ -52,6 +52,9 @@ pub fn expected(
     operator: Option<&str>,
     layer: Layer,
 ) -> Result<Option<Condition>, Error> {
+    if text.is_none() && operator.is_none() {
+        return Ok(None);
+    }
     let tests = pairs::<Test<'_>>(text)?;
     let any = joined_by_any(operator, tests.0.len())?;
     let tests = tests

@@ -47,13 +47,19 @@ fn parse<'t, T>(text: &'t RawValue, layer: Layer) -> Result<T, Error>
 where
     Checked<T>: serde::Deserialize<'t>,
 {
-    match serde_json::from_str::<Checked<T>>(text.get()) {
-        Ok(checked) => checked.into_result().map_err(|error| match error {
-            json::Error::Serialization(error) => Error::SerializationOf(error.to_string()),
-            json::Error::Validation(error) => Error::Validation(layer.words(&error)),
-        }),
-        Err(_) => Err(Error::Serialization(None)),
-    }
+    let read = serde_json::from_str(text.get()).map_err(|_| Error::Serialization(None))?;
+    take(read, layer)
+}
+
+/// What was read with its request.
+///
+/// # Errors
+/// The service's answer to the first mistake.
+pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
+    read.into_result().map_err(|error| match error {
+        json::Error::Serialization(error) => Error::SerializationOf(error.to_string()),
+        json::Error::Validation(error) => Error::Validation(layer.words(&error)),
+    })
 }
 
 /// Appends the JSON of an encoded item, which the database holds and thus can be read: of one that can't, an empty

@@ -28,6 +28,8 @@ pub use transcode::{size, write_json};
 
 /// The version that [`encode`] writes.
 const FORMAT: u8 = 1;
+/// Bytes within which most names stay with their values.
+const SMALL_ATTRIBUTE: usize = 32;
 
 mod tag {
     pub(super) const S: u8 = 1;
@@ -56,9 +58,26 @@ pub fn encode_into(item: &Item, out: &mut Vec<u8>) {
     put_attributes(item, out);
 }
 
+/// Encodes the item that has these attributes. Their names must ascend, as an [`Item`]'s do: else it can't be decoded.
+pub fn encode_ascending<'a>(
+    attributes: impl ExactSizeIterator<Item = (&'a str, &'a AttributeValue)>,
+) -> Bytes {
+    let mut out = Vec::with_capacity(SMALL_ATTRIBUTE * attributes.len());
+    out.push(FORMAT);
+    put_ascending(attributes, &mut out);
+    out.into()
+}
+
 fn put_attributes(item: &Item, out: &mut Vec<u8>) {
-    put_varint(item.len(), out);
-    for (name, value) in item {
+    put_ascending(item.iter().map(|(name, value)| (&**name, value)), out);
+}
+
+fn put_ascending<'a>(
+    attributes: impl ExactSizeIterator<Item = (&'a str, &'a AttributeValue)>,
+    out: &mut Vec<u8>,
+) {
+    put_varint(attributes.len(), out);
+    for (name, value) in attributes {
         put_counted(name.as_bytes(), out);
         put_value(value, out);
     }

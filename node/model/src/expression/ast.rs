@@ -187,6 +187,25 @@ pub enum Expr {
 }
 
 impl Expr {
+    /// See [`Condition::is_valid_by_types`](super::Condition::is_valid_by_types). Parsing looks into the bounds of `BETWEEN`, for their order, and
+    /// into the name of a type.
+    pub(super) fn is_valid_by_types(&self) -> bool {
+        match self {
+            Expr::And(terms) | Expr::Or(terms) => terms.iter().all(Expr::is_valid_by_types),
+            Expr::Not(inner) => inner.is_valid_by_types(),
+            Expr::Between { lower, upper, .. } => {
+                !matches!((lower, upper), (Operand::Value(_), Operand::Value(_)))
+            }
+            Expr::AttributeType { .. } => false,
+            Expr::Compare { .. }
+            | Expr::In { .. }
+            | Expr::AttributeExists(_)
+            | Expr::AttributeNotExists(_)
+            | Expr::BeginsWith { .. }
+            | Expr::Contains { .. } => true,
+        }
+    }
+
     /// Calls `visit` with every path of the condition, in the order of the text.
     pub(super) fn visit_paths<'e>(&'e self, visit: &mut impl FnMut(&'e Path)) {
         match self {

@@ -73,6 +73,12 @@ impl Condition {
         holds(&self.expr, item.unwrap_or(NOTHING))
     }
 
+    /// Whether its text would be parsed without an error whatever its placeholders stood for, if only their types were the same. Of updates that is
+    /// always so.
+    pub fn is_valid_by_types(&self) -> bool {
+        self.expr.is_valid_by_types()
+    }
+
     /// All document paths, in the order of the text.
     pub fn paths(&self) -> Vec<&Path> {
         let mut paths = Vec::new();

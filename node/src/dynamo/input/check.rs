@@ -448,7 +448,18 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
     }
     // Of an ARN in a table's place the name counts.
     let measured = if is_named { table } else { value };
-    check_length(measured.chars().count(), rules, report);
+    let length = match measured.is_ascii() {
+        true => measured.len(),
+        false => measured.chars().count(),
+    };
+    check_length(length, rules, report);
+}
+
+/// Whether a string breaks none of `rules`.
+pub(super) fn keeps(value: &str, rules: &[Rule]) -> bool {
+    let mut report = Report::default();
+    check_string(value, rules, &mut report);
+    report.violations.is_empty()
 }
 
 fn check_length(length: usize, rules: &[Rule], report: &mut Report) {

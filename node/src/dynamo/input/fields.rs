@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 
-use serde::de::{Deserialize, Deserializer, Error as _, Visitor};
+use kv_model::json::{self, Checked};
+use kv_model::value::AttributeValue;
+use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 
 /// A string, borrowed unless it was escaped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,13 +55,68 @@ pub struct Names(pub BTreeMap<String, String>);
 
 impl<'de> Deserialize<'de> for Names {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let entries = BTreeMap::<String, Option<String>>::deserialize(deserializer)?;
-        Ok(Names(
-            entries
-                .into_iter()
-                .filter_map(|(k, v)| Some((k, v?)))
-                .collect(),
-        ))
+        struct NamesVisitor;
+
+        impl<'de> Visitor<'de> for NamesVisitor {
+            type Value = Names;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a map of names")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Names, A::Error> {
+                let mut names = BTreeMap::new();
+                while let Some((placeholder, name)) = map.next_entry::<String, Option<String>>()? {
+                    match name {
+                        Some(name) => names.insert(placeholder, name),
+                        None => names.remove(&placeholder),
+                    };
+                }
+                Ok(Names(names))
+            }
+        }
+
+        deserializer.deserialize_map(NamesVisitor)
+    }
+}
+
+/// Placeholders of values in ascending order, each with its value or what is wrong with that. Of one that is given twice the last counts, unless an
+/// earlier one is not even of the right shape.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Values<'a>(pub Vec<(Text<'a>, Checked<AttributeValue>)>);
+
+/// Most requests have no more.
+const VALUES_USUAL: usize = 8;
+
+impl<'de: 'a, 'a> Deserialize<'de> for Values<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct ValuesVisitor;
+
+        impl<'de> Visitor<'de> for ValuesVisitor {
+            type Value = Values<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a map of values")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Values<'de>, A::Error> {
+                let mut values: Vec<(Text<'de>, Checked<_>)> = Vec::with_capacity(VALUES_USUAL);
+                while let Some(entry) = map.next_entry()? {
+                    values.push(entry);
+                }
+                values.sort_by(|(one, _), (other, _)| one.bytes().cmp(other.bytes()));
+                values.dedup_by(|(placeholder, later), (before, kept)| {
+                    let is_again = placeholder == before;
+                    if is_again && !matches!(kept.0, Err(json::Error::Serialization(_))) {
+                        std::mem::swap(later, kept);
+                    }
+                    is_again
+                });
+                Ok(Values(values))
+            }
+        }
+
+        deserializer.deserialize_map(ValuesVisitor)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   body ──check (streaming, allocates nothing unless it fails)──► typed request ──operation──► …
-//!              └─ SerializationException, or `N validation errors detected: …`
+//!     │        └─ SerializationException, or `N validation errors detected: …`
+//!     └─ of one item, and without a mistake: checked while it is read (`once`)
 //! ```
 //! The shapes and constraints follow the service model (botocore `data/dynamodb/2012-08-10`); the order of members is the
 //! order in which the service reports violations, as others recorded it (dynalite's tests). Where later records of the service
@@ -14,6 +15,7 @@ mod fields;
 mod generated;
 mod items;
 mod lenient;
+mod once;
 mod patterns;
 mod statements;
 mod streams;
@@ -26,12 +28,13 @@ mod words;
 use super::error::Error;
 
 pub use check::{account_of_arn, check, table_name_of};
-pub use fields::{Bool, Int, Names, Text};
+pub use fields::{Bool, Int, Names, Text, Values};
 pub use generated::{CREATE_TABLE_INPUT as CREATE_TABLE, UPDATE_TABLE_INPUT as UPDATE_TABLE};
 pub use items::{
     BATCH_GET_ITEM, BATCH_WRITE_ITEM, DELETE_ITEM, GET_ITEM, PUT_ITEM, QUERY, SCAN, UPDATE_ITEM,
 };
 pub use lenient::{read_last, unmarked, with_whole_characters};
+pub use once::read_once;
 pub use statements::{BATCH_EXECUTE_STATEMENT, EXECUTE_STATEMENT};
 pub use streams::{DESCRIBE_STREAM, GET_RECORDS, GET_SHARD_ITERATOR, LIST_STREAMS};
 pub use tables::{LIST_TABLES, NOTHING, RESOURCE_ARN, TABLE_NAME_ONLY, UPDATE_TIME_TO_LIVE};

@@ -1,20 +1,20 @@
 //! `DeleteItem`: deletes an item, if there is one.
 
-use kv_core::api::{Action, Expression, Write};
-use kv_model::expression::Condition;
+use std::mem;
+
+use kv_core::api::{Action, Write};
+use kv_model::json::Checked;
 use kv_model::value::Item;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::write::{
-    Collection, Surface, answer, check_returns_old, condition, counts_indexes, returns, send,
-};
-use super::{Context, read};
+use super::Context;
+use super::write::{Collection, Surface, answer, check_returns_old, counts_indexes, returns, send};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, check_condition_keys, check_parameters_of_write};
-use crate::dynamo::input::{DELETE_ITEM, Names, Text};
+use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::input::{DELETE_ITEM, Names, Text, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
 
@@ -23,13 +23,12 @@ use crate::dynamo::{keys, legacy};
 struct Request<'a> {
     #[serde(borrow)]
     table_name: Text<'a>,
-    #[serde(borrow)]
-    key: &'a RawValue,
+    key: Checked<Item>,
     #[serde(borrow)]
     condition_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_values: Option<Text<'a>>,
     #[serde(borrow)]
@@ -47,7 +46,7 @@ struct Request<'a> {
 /// What a request says, read as far as that goes without its table.
 struct Parsed {
     key: Item,
-    condition: Option<(Condition, Expression)>,
+    expressions: OfWrite,
 }
 
 impl Parsed {
@@ -69,23 +68,21 @@ impl Parsed {
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
-        let key = values::parse_item(request.key, layer)?;
+        let key = values::take(mem::take(&mut request.key), layer)?;
         check_returns_old(request.return_values.as_deref())?;
         let expected = legacy::expected(
             request.expected,
             request.conditional_operator.as_deref(),
             layer,
         )?;
-        let mut expressions = Expressions::new(
-            request.expression_attribute_names.take(),
-            request.expression_attribute_values,
-            layer,
-            surface.limits(),
-        )?;
-        let text = request.condition_expression.as_deref();
-        let condition = condition(&mut expressions, text, expected)?;
-        expressions.check_all_used()?;
-        Ok(Parsed { key, condition })
+        let sent = Sent {
+            update: None,
+            condition: request.condition_expression.as_deref(),
+            names: request.expression_attribute_names.take(),
+            values: request.expression_attribute_values.take(),
+        };
+        let expressions = OfWrite::new(sent, (None, expected), layer, surface.limits())?;
+        Ok(Parsed { key, expressions })
     }
 }
 
@@ -112,16 +109,12 @@ async fn answered<D: Database>(
     surface: Surface,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let mut request: Request<'_> = read(&DELETE_ITEM, body)?;
-    let Parsed { key, condition } =
-        Parsed::of(&mut request, surface).map_err(|error| surface.refused(error, body))?;
+    let (request, Parsed { key, expressions }) = surface.read(&DELETE_ITEM, body, Parsed::of)?;
     let table = context
         .active_table(&request.table_name, "DeleteItem")
         .await?;
     let keyed = keys::of_key(&table, &key)?;
-    if let Some((condition, _)) = &condition {
-        check_condition_keys(condition, &table)?;
-    }
+    expressions.check_keys(&table)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let collection = Collection::of(
         &table,
@@ -132,7 +125,7 @@ async fn answered<D: Database>(
         table: table.id.0,
         row: keyed.row,
         key: keyed.key,
-        condition: condition.map(|(_, wire)| wire),
+        condition: expressions.condition,
         returns: returns(request.return_values.as_deref()).into(),
         return_on_failure: request.return_values_on_condition_check_failure.as_deref()
             == Some("ALL_OLD"),

@@ -2,14 +2,16 @@
 //!
 //! The hot path: without a projection the item goes from its encoding straight into the answer.
 
+use std::mem;
+
 use kv_core::api::{Consistency, Get};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
-use kv_model::json::write_item;
+use kv_model::json::{Checked, write_item};
+use kv_model::value::Item;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::{Context, consistency, read};
+use super::{Context, consistency, read_and};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
@@ -23,8 +25,7 @@ use crate::dynamo::{keys, output};
 struct Request<'a> {
     #[serde(borrow)]
     table_name: Text<'a>,
-    #[serde(borrow)]
-    key: &'a RawValue,
+    key: Checked<Item>,
     consistent_read: Option<Bool>,
     #[serde(borrow)]
     return_consumed_capacity: Option<Text<'a>>,
@@ -35,12 +36,11 @@ struct Request<'a> {
     attributes_to_get: Option<Vec<Text<'a>>>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let request: Request<'_> = read(&GET_ITEM, body)?;
+/// The request with its key and what it wants, checked as far as that goes without the table.
+fn parse(
+    mut request: Request<'_>,
+    limits: Limits,
+) -> Result<(Request<'_>, Item, Option<Wanted>), Error> {
     check_parameters(
         &[(
             "ProjectionExpression",
@@ -50,13 +50,23 @@ pub async fn run<D: Database>(
         request.expression_attribute_names.is_some(),
         false,
     )?;
-    let key = values::parse_item(request.key, Layer::Current)?;
+    let key = values::take(mem::take(&mut request.key), Layer::Current)?;
     let wanted = wanted(
         request.projection_expression.as_deref(),
         request.attributes_to_get.as_deref(),
-        request.expression_attribute_names,
-        context.operation.limits(),
+        request.expression_attribute_names.take(),
+        limits,
     )?;
+    Ok((request, key, wanted))
+}
+
+pub async fn run<D: Database>(
+    context: &Context<'_, D>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let limits = context.operation.limits();
+    let (request, key, wanted) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
     let table = context.active_table(&request.table_name, "GetItem").await?;
     let keyed = keys::of_key(&table, &key)?;
     if let Some(wanted) = &wanted {

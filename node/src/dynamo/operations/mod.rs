@@ -445,6 +445,19 @@ fn read<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Re
         .map_err(|_| Error::Serialization(None))
 }
 
+/// As [`read`], for a request that has its values read with it; `parse` takes all of them, and checks what else needs no table. A body is
+/// read once if nothing is wrong with it. Else it is checked first and read again, so that mistakes are told in the service's order.
+fn read_and<'b, T: Deserialize<'b>, P>(
+    input: &'static Structure,
+    body: &'b [u8],
+    parse: impl Fn(T) -> Result<P, Error>,
+) -> Result<P, Error> {
+    match input::read_once(input, body).map(&parse) {
+        Some(Ok(parsed)) => Ok(parsed),
+        Some(Err(_)) | None => parse(read(input, body)?),
+    }
+}
+
 /// How fresh a read is to be.
 fn consistency(consistent: Option<input::Bool>) -> api::Consistency {
     match consistent {

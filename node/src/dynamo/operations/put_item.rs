@@ -1,21 +1,21 @@
 //! `PutItem`: makes or replaces an item.
 
-use kv_core::api::{Action, Expression, Write};
+use std::mem;
+
+use kv_core::api::{Action, Write};
 use kv_model::encoding::item;
-use kv_model::expression::Condition;
+use kv_model::json::Checked;
 use kv_model::value::{Item, check_item};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::write::{
-    Collection, Surface, answer, check_returns_old, condition, counts_indexes, returns, send,
-};
-use super::{Context, read};
+use super::Context;
+use super::write::{Collection, Surface, answer, check_returns_old, counts_indexes, returns, send};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, check_condition_keys, check_parameters_of_write};
-use crate::dynamo::input::{Names, PUT_ITEM, Text};
+use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::input::{Names, PUT_ITEM, Text, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
 
@@ -24,13 +24,12 @@ use crate::dynamo::{keys, legacy};
 struct Request<'a> {
     #[serde(borrow)]
     table_name: Text<'a>,
-    #[serde(borrow)]
-    item: &'a RawValue,
+    item: Checked<Item>,
     #[serde(borrow)]
     condition_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_values: Option<Text<'a>>,
     #[serde(borrow)]
@@ -48,7 +47,7 @@ struct Request<'a> {
 /// What a request says, read as far as that goes without its table.
 struct Parsed {
     new: Item,
-    condition: Option<(Condition, Expression)>,
+    expressions: OfWrite,
 }
 
 impl Parsed {
@@ -70,7 +69,7 @@ impl Parsed {
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
-        let new = values::parse_item(request.item, layer)?;
+        let new = values::take(mem::take(&mut request.item), layer)?;
         check_returns_old(request.return_values.as_deref())?;
         check_item(&new).map_err(|error| Error::Validation(error.to_string()))?;
         let expected = legacy::expected(
@@ -78,16 +77,14 @@ impl Parsed {
             request.conditional_operator.as_deref(),
             layer,
         )?;
-        let mut expressions = Expressions::new(
-            request.expression_attribute_names.take(),
-            request.expression_attribute_values,
-            layer,
-            surface.limits(),
-        )?;
-        let text = request.condition_expression.as_deref();
-        let condition = condition(&mut expressions, text, expected)?;
-        expressions.check_all_used()?;
-        Ok(Parsed { new, condition })
+        let sent = Sent {
+            update: None,
+            condition: request.condition_expression.as_deref(),
+            names: request.expression_attribute_names.take(),
+            values: request.expression_attribute_values.take(),
+        };
+        let expressions = OfWrite::new(sent, (None, expected), layer, surface.limits())?;
+        Ok(Parsed { new, expressions })
     }
 }
 
@@ -114,16 +111,12 @@ async fn answered<D: Database>(
     surface: Surface,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let mut request: Request<'_> = read(&PUT_ITEM, body)?;
-    let Parsed { new, condition } =
-        Parsed::of(&mut request, surface).map_err(|error| surface.refused(error, body))?;
+    let (request, Parsed { new, expressions }) = surface.read(&PUT_ITEM, body, Parsed::of)?;
     let table = context.active_table(&request.table_name, "PutItem").await?;
     let keyed = keys::of_item(&table, &new)?;
     let encoded = item::encode(&new);
     keys::check_indexes(&table, &encoded)?;
-    if let Some((condition, _)) = &condition {
-        check_condition_keys(condition, &table)?;
-    }
+    expressions.check_keys(&table)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let collection = Collection::of(
         &table,
@@ -134,7 +127,7 @@ async fn answered<D: Database>(
         table: table.id.0,
         row: keyed.row,
         key: keyed.key,
-        condition: condition.map(|(_, wire)| wire),
+        condition: expressions.condition,
         returns: returns(request.return_values.as_deref()).into(),
         return_on_failure: request.return_values_on_condition_check_failure.as_deref()
             == Some("ALL_OLD"),

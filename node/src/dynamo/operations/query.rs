@@ -13,7 +13,7 @@ use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys, check_parameters};
-use crate::dynamo::input::{Bool, Int, Names, QUERY, Text};
+use crate::dynamo::input::{Bool, Int, Names, QUERY, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::{self, Layer};
 
@@ -39,7 +39,7 @@ struct Request<'a> {
     projection_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_consumed_capacity: Option<Text<'a>>,
     #[serde(borrow)]
@@ -274,7 +274,7 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
         .transpose()?;
     let mut expressions = Expressions::new(
         request.expression_attribute_names.take(),
-        request.expression_attribute_values,
+        request.expression_attribute_values.take(),
         Layer::Current,
         limits,
     )?;

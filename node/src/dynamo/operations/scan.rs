@@ -15,7 +15,7 @@ use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys, check_parameters};
-use crate::dynamo::input::{Bool, Int, Names, SCAN, Text};
+use crate::dynamo::input::{Bool, Int, Names, SCAN, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::Layer;
 
@@ -40,7 +40,7 @@ struct Request<'a> {
     projection_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_consumed_capacity: Option<Text<'a>>,
     #[serde(borrow)]
@@ -95,7 +95,7 @@ pub async fn run<D: Database>(
     let segment = Segment::of(request.segment, request.total_segments)?;
     let mut expressions = Expressions::new(
         request.expression_attribute_names.take(),
-        request.expression_attribute_values,
+        request.expression_attribute_values.take(),
         Layer::Older,
         context.operation.limits(),
     )?;

@@ -30,7 +30,7 @@ use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
-use crate::dynamo::input::{self, Names, Structure, Text, of_generated};
+use crate::dynamo::input::{self, Names, Structure, Text, Values, of_generated};
 use crate::dynamo::values::Layer;
 use crate::dynamo::{output, values};
 
@@ -60,7 +60,7 @@ struct Request<'a> {
     projection_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_consumed_capacity: Option<Text<'a>>,
 }
@@ -178,7 +178,7 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
     }
     let mut expressions = Expressions::new(
         request.expression_attribute_names.take(),
-        request.expression_attribute_values,
+        request.expression_attribute_values.take(),
         Layer::Current,
         Limits::Service,
     )?;

@@ -1,18 +1,20 @@
 //! `UpdateItem`: changes attributes of an item, or makes it.
 
-use kv_core::api::{Action, Expression, Write};
-use kv_model::expression::{Condition, Update};
+use std::mem;
+
+use kv_core::api::{Action, Write};
+use kv_model::json::Checked;
 use kv_model::value::Item;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::write::{Collection, Surface, answer, condition, counts_indexes, returns, send};
-use super::{Context, read};
+use super::Context;
+use super::write::{Collection, Surface, answer, counts_indexes, returns, send};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, check_condition_keys, check_parameters_of_write};
-use crate::dynamo::input::{Names, Text, UPDATE_ITEM};
+use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::input::{Names, Text, UPDATE_ITEM, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
 
@@ -21,15 +23,14 @@ use crate::dynamo::{keys, legacy};
 struct Request<'a> {
     #[serde(borrow)]
     table_name: Text<'a>,
-    #[serde(borrow)]
-    key: &'a RawValue,
+    key: Checked<Item>,
     #[serde(borrow)]
     update_expression: Option<Text<'a>>,
     #[serde(borrow)]
     condition_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_values: Option<Text<'a>>,
     #[serde(borrow)]
@@ -46,11 +47,10 @@ struct Request<'a> {
     conditional_operator: Option<Text<'a>>,
 }
 
-/// What a request says, read as far as that goes without its table; expressions as they travel, too.
+/// What a request says, read as far as that goes without its table.
 struct Parsed {
     key: Item,
-    update: Option<(Update, Expression)>,
-    condition: Option<(Condition, Expression)>,
+    expressions: OfWrite,
 }
 
 impl Parsed {
@@ -76,31 +76,18 @@ impl Parsed {
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
-        let key = values::parse_item(request.key, layer)?;
+        let key = values::take(mem::take(&mut request.key), layer)?;
         let changes = legacy::updates(request.attribute_updates, layer)?;
         let operator = request.conditional_operator.as_deref();
         let expected = legacy::expected(request.expected, operator, layer)?;
-        let mut expressions = Expressions::new(
-            request.expression_attribute_names.take(),
-            request.expression_attribute_values,
-            layer,
-            surface.limits(),
-        )?;
-        let update = match request.update_expression.as_deref() {
-            Some(text) => Some((expressions.update(text)?, expressions.wire(text))),
-            None => changes.map(|update| {
-                let wire = legacy::wire(update.to_source());
-                (update, wire)
-            }),
+        let sent = Sent {
+            update: request.update_expression.as_deref(),
+            condition: request.condition_expression.as_deref(),
+            names: request.expression_attribute_names.take(),
+            values: request.expression_attribute_values.take(),
         };
-        let text = request.condition_expression.as_deref();
-        let condition = condition(&mut expressions, text, expected)?;
-        expressions.check_all_used()?;
-        Ok(Parsed {
-            key,
-            update,
-            condition,
-        })
+        let expressions = OfWrite::new(sent, (changes, expected), layer, surface.limits())?;
+        Ok(Parsed { key, expressions })
     }
 }
 
@@ -131,10 +118,7 @@ pub fn check(body: &[u8]) -> Result<(), Error> {
 }
 
 fn parse(body: &[u8], surface: Surface) -> Result<(Request<'_>, Parsed), Error> {
-    let mut request: Request<'_> = read(&UPDATE_ITEM, body)?;
-    let parsed = Parsed::of(&mut request, surface);
-    let parsed = parsed.map_err(|error| surface.refused(error, body))?;
-    Ok((request, parsed))
+    surface.read(&UPDATE_ITEM, body, Parsed::of)
 }
 
 async fn answered<D: Database>(
@@ -143,23 +127,12 @@ async fn answered<D: Database>(
     surface: Surface,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let (request, parsed) = parse(body, surface)?;
-    let Parsed {
-        key,
-        update,
-        condition,
-    } = parsed;
+    let (request, Parsed { key, expressions }) = parse(body, surface)?;
     let table = context
         .active_table(&request.table_name, "UpdateItem")
         .await?;
     let keyed = keys::of_key(&table, &key)?;
-    if let Some((update, _)) = &update {
-        update.check_spares_keys(&keys::names(&table.schema))?;
-        keys::check_index_update(&table, update)?;
-    }
-    if let Some((condition, _)) = &condition {
-        check_condition_keys(condition, &table)?;
-    }
+    expressions.check_keys(&table)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let collection = Collection::of(
         &table,
@@ -170,13 +143,11 @@ async fn answered<D: Database>(
         table: table.id.0,
         row: keyed.row,
         key: keyed.key,
-        condition: condition.map(|(_, wire)| wire),
+        condition: expressions.condition,
         returns: returns(request.return_values.as_deref()).into(),
         return_on_failure: request.return_values_on_condition_check_failure.as_deref()
             == Some("ALL_OLD"),
-        action: Some(Action::Update(
-            update.map(|(_, wire)| wire).unwrap_or_default(),
-        )),
+        action: Some(Action::Update(expressions.update.unwrap_or_default())),
         count_indexes: counts_indexes(&table, report),
         // `AttributeUpdates` are measured by the item alone.
         sized_by_statement: surface == Surface::Api && request.update_expression.is_some(),

@@ -1,20 +1,21 @@
 //! What `PutItem`, `UpdateItem` and `DeleteItem` share.
 
-use kv_core::api::{self, Expression, Returns, Write, Written};
+use kv_core::api::{self, Returns, Write, Written};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
-use kv_model::expression::{Condition, Limits};
+use kv_model::expression::Limits;
 use kv_model::json::write_value;
 use kv_model::value::AttributeValue;
+use serde::Deserialize;
 
-use super::Context;
+use super::{Context, read_and};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::Expressions;
+use crate::dynamo::input::Structure;
+use crate::dynamo::output;
 use crate::dynamo::throttle::Throttle;
 use crate::dynamo::values::{Layer, is_nested_late};
-use crate::dynamo::{legacy, output};
 
 /// Who asks for a write. The service checks what its API sends, up to where the table is needed, in a newer layer, which counts what it finds
 /// as the check of shapes does. It came in June 2026 and by October 31 of 33 regions had it (paritysuite/dynamodb-conformance,
@@ -43,6 +44,19 @@ impl Surface {
         }
     }
 
+    /// The request in a body, and what `parse` makes of it without its table ([`read_and`]).
+    pub(super) fn read<'b, T: Deserialize<'b>, P>(
+        self,
+        input: &'static Structure,
+        body: &'b [u8],
+        parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
+    ) -> Result<(T, P), Error> {
+        read_and(input, body, |mut request| match parse(&mut request, self) {
+            Ok(parsed) => Ok((request, parsed)),
+            Err(error) => Err(self.refused(error, body)),
+        })
+    }
+
     /// What a body is refused with before the table is looked at. Bodies with values nested very deep are still the older layer's, which
     /// doesn't count.
     pub(super) fn refused(self, error: Error, body: &[u8]) -> Error {
@@ -53,21 +67,6 @@ impl Surface {
             other => other,
         }
     }
-}
-
-/// The condition of a write, read and as it travels: of its expression, else what its `Expected` says.
-pub(super) fn condition(
-    expressions: &mut Expressions,
-    text: Option<&str>,
-    expected: Option<Condition>,
-) -> Result<Option<(Condition, Expression)>, Error> {
-    Ok(match text {
-        Some(text) => Some((expressions.condition(text)?, expressions.wire(text))),
-        None => expected.map(|condition| {
-            let wire = legacy::wire(condition.to_source());
-            (condition, wire)
-        }),
-    })
 }
 
 /// A write of a whole item yields no more than the old one.

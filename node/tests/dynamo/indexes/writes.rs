@@ -213,3 +213,43 @@ async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
             .is_none()
     );
 }
+
+/// On one thread, which knows the expressions from the table that they were right for.
+#[tokio::test]
+async fn expressions_that_were_right_before_are_held_against_the_keys_again() {
+    let server = filled().await;
+    let mut plain = create("t_plain", &[("k", "S")]);
+    plain["KeySchema"] = keys("k", None);
+    server.call("CreateTable", plain).await;
+    let update = |table: &str, key: &Value, text: &str, condition: &str, value: &Value| {
+        json!({
+            "TableName": table, "Key": key, "UpdateExpression": text, "ConditionExpression": condition,
+            "ExpressionAttributeValues": {":v": value},
+        })
+    };
+    let (here, there) = (
+        json!({"k": {"S": "k"}}),
+        json!({"a": {"S": "k"}, "b": {"S": "1"}}),
+    );
+    let (free, inside) = ("attribute_not_exists(z)", "attribute_not_exists(d.z)");
+    let (text, number) = (json!({"S": "v"}), json!({"N": "1"}));
+    for (change, condition, right, wrong, words) in [
+        ("SET b = :v", free, &text, &text, "is part of the key"),
+        ("SET c = :v", free, &number, &number, "Type mismatch"),
+        ("SET c = :v", free, &text, &json!({"S": ""}), "empty string"),
+        ("SET e = :v", inside, &text, &text, "must be scalars"),
+        (
+            "SET e = if_not_exists(d.z, :v)",
+            free,
+            &text,
+            &text,
+            "must be scalars",
+        ),
+    ] {
+        let request = update("t_indexed", &there, change, condition, wrong);
+        let right = update("t_plain", &here, change, condition, right);
+        server.call("UpdateItem", right).await;
+        let answer = server.call_text("UpdateItem", &request.to_string()).await;
+        assert!(answer.text.contains(words), "{request}: {answer:?}");
+    }
+}

@@ -17,7 +17,7 @@ use super::super::write::{Collection, counts_indexes};
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys};
-use crate::dynamo::input::{Names, Text};
+use crate::dynamo::input::{Names, Text, Values};
 use crate::dynamo::keys;
 use crate::dynamo::values::{self, Layer};
 
@@ -50,7 +50,7 @@ pub struct Part<'a> {
     condition_expression: Option<Text<'a>>,
     expression_attribute_names: Option<Names>,
     #[serde(borrow)]
-    expression_attribute_values: Option<&'a RawValue>,
+    expression_attribute_values: Option<Values<'a>>,
     #[serde(borrow)]
     return_values_on_condition_check_failure: Option<Text<'a>>,
 }
@@ -177,7 +177,7 @@ impl Parsed {
     fn of(kind: Kind, part: &mut Part<'_>, limits: Limits) -> Result<Self, Error> {
         let mut expressions = Expressions::new(
             part.expression_attribute_names.take(),
-            part.expression_attribute_values,
+            part.expression_attribute_values.take(),
             Layer::Older,
             limits,
         )?;

@@ -1,5 +1,8 @@
 //! The expressions of one request: which parameters go together, placeholders, and what no expression used.
 
+mod forms;
+mod of_write;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,12 +14,14 @@ use kv_model::expression::{
     parse_key_condition, parse_projection, parse_update,
 };
 use kv_model::value::{AttributeValue, Item};
-use serde_json::value::RawValue;
+use memchr::memchr;
 
 use super::error::Error;
-use super::input::{Names, Text};
+use super::input::{Names, Text, Values};
 use super::keys;
 use super::values::{self, Layer};
+
+pub use of_write::{OfWrite, Sent};
 
 /// A parameter by name, and whether the request has it.
 pub type Given = (&'static str, bool);
@@ -34,7 +39,7 @@ pub fn check_parameters(
     values: bool,
 ) -> Result<(), Error> {
     check_mixture(expressions, legacy, names)?;
-    let valued = valued(expressions);
+    let valued: Vec<Given> = valued(expressions).collect();
     if values && valued.iter().all(|(_, given)| !given) {
         let list: Vec<&str> = valued.iter().map(|(name, _)| *name).collect();
         return Err(Error::validation(format!(
@@ -58,7 +63,7 @@ pub fn check_parameters_of_write(
     values: bool,
 ) -> Result<(), Error> {
     check_mixture(expressions, legacy, names)?;
-    if values && valued(expressions).iter().all(|(_, given)| !given) {
+    if values && valued(expressions).all(|(_, given)| !given) {
         return Err(Error::validation(VALUES_ALONE));
     }
     Ok(())
@@ -67,10 +72,9 @@ pub fn check_parameters_of_write(
 const VALUES_ALONE: &str = "ExpressionAttributeValues can only be specified when using expressions";
 
 /// The expressions that may use values.
-fn valued(expressions: &[Given]) -> Vec<Given> {
+fn valued(expressions: &[Given]) -> impl Iterator<Item = Given> {
     let all = expressions.iter().copied();
     all.filter(|(name, _)| *name != "ProjectionExpression")
-        .collect()
 }
 
 /// Expressions stand neither beside what was there before them, nor do names stand without one.
@@ -81,19 +85,16 @@ fn check_mixture(expressions: &[Given], legacy: &[Given], names: bool) -> Result
             .map(|(name, _)| *name)
             .collect()
     };
-    let used = given(expressions);
-    if !used.is_empty() {
-        let old = given(legacy);
-        if !old.is_empty() {
-            return Err(Error::validation(format!(
-                "Can not use both expression and non-expression parameters in the same request: Non-expression \
-                 parameters: {{{}}} Expression parameters: {{{}}}",
-                old.join(", "),
-                used.join(", ")
-            )));
-        }
+    let has_any = |all: &[Given]| all.iter().any(|(_, given)| *given);
+    if has_any(expressions) && has_any(legacy) {
+        return Err(Error::validation(format!(
+            "Can not use both expression and non-expression parameters in the same request: Non-expression \
+             parameters: {{{}}} Expression parameters: {{{}}}",
+            given(legacy).join(", "),
+            given(expressions).join(", ")
+        )));
     }
-    if names && used.is_empty() {
+    if names && !has_any(expressions) {
         return Err(Error::validation(
             "ExpressionAttributeNames can only be specified when using expressions",
         ));
@@ -116,7 +117,7 @@ impl Expressions {
     /// [`Error::Validation`], or of serialization.
     pub fn new(
         names: Option<Names>,
-        values: Option<&RawValue>,
+        values: Option<Values<'_>>,
         layer: Layer,
         limits: Limits,
     ) -> Result<Self, Error> {
@@ -128,16 +129,11 @@ impl Expressions {
         }
         let names = names.map(|names| names.0);
         // Mistakes in values are told after those in the placeholders' own names.
-        let (values, mistake) = match values {
-            Some(text) => {
-                parse_values(text, layer).map(|(values, mistake)| (Some(values), mistake))?
-            }
-            None => (None, None),
-        };
+        let (values, mistakes) = values.map(|sent| take_values(sent, layer)).unzip();
         let sent_names = names.clone().unwrap_or_default();
         let encoded = values.as_ref().map(item::encode).unwrap_or_default();
         let placeholders = Placeholders::new(names, values)?.limited_by(limits);
-        match mistake {
+        match mistakes.flatten() {
             Some(error) => Err(error),
             None => Ok(Expressions {
                 placeholders,
@@ -181,22 +177,41 @@ impl Expressions {
 
     /// An expression as it travels to where the data is.
     pub fn wire(&self, text: &str) -> api::Expression {
-        api::Expression {
-            text: text.to_owned(),
-            names: self.names.clone(),
-            values: self.values.clone(),
-        }
+        wire(text, || self.names.clone(), &self.values)
     }
 }
 
+/// An expression with the placeholders of its request, but for a kind of which it has none.
+fn wire(
+    text: &str,
+    names: impl FnOnce() -> BTreeMap<String, String>,
+    values: &Bytes,
+) -> api::Expression {
+    api::Expression {
+        text: text.to_owned(),
+        names: if has_names(text) {
+            names()
+        } else {
+            BTreeMap::new()
+        },
+        values: if memchr(b':', text.as_bytes()).is_some() {
+            values.clone()
+        } else {
+            Bytes::new()
+        },
+    }
+}
+
+fn has_names(text: &str) -> bool {
+    memchr(b'#', text.as_bytes()).is_some()
+}
+
 /// Values by placeholder, and what is wrong with the first wrong one.
-fn parse_values(text: &RawValue, layer: Layer) -> Result<(Item, Option<Error>), Error> {
-    let entries: BTreeMap<String, &RawValue> =
-        serde_json::from_str(text.get()).map_err(|_| Error::Serialization(None))?;
+fn take_values(sent: Values<'_>, layer: Layer) -> (Item, Option<Error>) {
     let mut mistake = None;
     let mut parsed = Item::new();
-    for (key, value) in entries {
-        let value = values::parse_value(value, layer).unwrap_or_else(|error| {
+    for (Text(key), value) in sent.0 {
+        let value = values::take(value, layer).unwrap_or_else(|error| {
             mistake.get_or_insert(match error {
                 // The current layer doesn't say where it found the value.
                 Error::Validation(message) if layer == Layer::Older => Error::Validation(format!(
@@ -206,9 +221,9 @@ fn parse_values(text: &RawValue, layer: Layer) -> Result<(Item, Option<Error>), 
             });
             AttributeValue::Null
         });
-        parsed.insert(key, value);
+        parsed.insert(key.into_owned(), value);
     }
-    Ok((parsed, mistake))
+    (parsed, mistake)
 }
 
 /// Refuses paths of a condition into key attributes.

@@ -1,0 +1,251 @@
+//! The update and the condition of a write of one item.
+//!
+//! They are evaluated where the item is; here they are only checked. So those of a form that is known to be right are not parsed at all, unless
+//! they touch a key of their table.
+
+use kv_core::api::Expression;
+use kv_core::partition::evaluate::placeholders;
+use kv_core::tables::Table;
+use kv_model::encoding::item;
+use kv_model::expression::{Condition, Kind, Limits, Path, Update, parse_condition, parse_update};
+
+use super::forms::{Form, Touched};
+use super::{Expressions, check_condition_keys, has_names, wire};
+use crate::dynamo::error::Error;
+use crate::dynamo::input::{Names, Values};
+use crate::dynamo::values::Layer;
+use crate::dynamo::{keys, legacy};
+
+/// The expressions of a request and their placeholders, as they came.
+#[derive(Clone, Debug)]
+pub struct Sent<'a> {
+    pub update: Option<&'a str>,
+    pub condition: Option<&'a str>,
+    pub names: Option<Names>,
+    pub values: Option<Values<'a>>,
+}
+
+/// Expressions that only their table could still refuse, as they travel.
+#[derive(Debug)]
+pub struct OfWrite {
+    pub update: Option<Expression>,
+    pub condition: Option<Expression>,
+    meaning: Meaning,
+}
+
+#[derive(Debug)]
+enum Meaning {
+    Parsed(Trees),
+    Known(Touched),
+}
+
+#[derive(Debug)]
+struct Trees {
+    update: Option<Update>,
+    condition: Option<Condition>,
+}
+
+impl OfWrite {
+    /// Of a request's expressions; where it has none, of what its legacy parameters say. The two are never mixed, and placeholders stand beside
+    /// expressions alone ([`check_parameters_of_write`](super::check_parameters_of_write)).
+    ///
+    /// # Errors
+    /// [`Error::Validation`], or of serialization.
+    pub fn new(
+        sent: Sent<'_>,
+        (update, condition): (Option<Update>, Option<Condition>),
+        layer: Layer,
+        limits: Limits,
+    ) -> Result<Self, Error> {
+        if sent.update.is_none() && sent.condition.is_none() {
+            return Ok(OfWrite {
+                update: update.as_ref().map(|tree| legacy::wire(tree.to_source())),
+                condition: condition
+                    .as_ref()
+                    .map(|tree| legacy::wire(tree.to_source())),
+                meaning: Meaning::Parsed(Trees { update, condition }),
+            });
+        }
+        let form = Form::of(&sent, limits);
+        if let Some(touched) = form.as_ref().and_then(Form::known) {
+            return Ok(Self::of_known(sent, touched));
+        }
+        let parsed = Self::parse(sent, layer, limits)?;
+        if let (Some(form), Meaning::Parsed(trees)) = (form, &parsed.meaning)
+            && trees.condition.iter().all(Condition::is_valid_by_types)
+        {
+            form.remember(trees.touched());
+        }
+        Ok(parsed)
+    }
+
+    fn parse(sent: Sent<'_>, layer: Layer, limits: Limits) -> Result<Self, Error> {
+        let mut all = Expressions::new(sent.names, sent.values, layer, limits)?;
+        let update = sent.update.map(|text| all.update(text)).transpose()?;
+        let condition = sent.condition.map(|text| all.condition(text)).transpose()?;
+        all.check_all_used()?;
+        Ok(OfWrite {
+            update: sent.update.map(|text| all.wire(text)),
+            condition: sent.condition.map(|text| all.wire(text)),
+            meaning: Meaning::Parsed(Trees { update, condition }),
+        })
+    }
+
+    fn of_known(sent: Sent<'_>, touched: Touched) -> Self {
+        let values = sent.values.map(|Values(all)| {
+            item::encode_ascending(all.iter().map(|(placeholder, value)| {
+                let value = value.0.as_ref();
+                (&**placeholder, value.expect("a form has no wrong value"))
+            }))
+        });
+        let (mut names, values) = (sent.names.unwrap_or_default().0, values.unwrap_or_default());
+        let for_update = || match sent.condition.is_some_and(has_names) {
+            true => names.clone(),
+            false => std::mem::take(&mut names),
+        };
+        let update = sent.update.map(|text| wire(text, for_update, &values));
+        let condition = sent.condition.map(|text| wire(text, || names, &values));
+        OfWrite {
+            update,
+            condition,
+            meaning: Meaning::Known(touched),
+        }
+    }
+
+    /// Refuses what can't be done to the keys of `table` and of its indexes.
+    ///
+    /// # Errors
+    /// [`Error::Validation`].
+    pub fn check_keys(&self, table: &Table) -> Result<(), Error> {
+        match &self.meaning {
+            Meaning::Parsed(trees) => trees.check_keys(table),
+            Meaning::Known(touched) if touched.iter().any(|name| keys::is_key(table, name)) => {
+                self.trees()?.check_keys(table)
+            }
+            Meaning::Known(_) => Ok(()),
+        }
+    }
+
+    fn trees(&self) -> Result<Trees, Error> {
+        let update = |wire: &Expression| -> Result<_, Error> {
+            Ok(parse_update(&wire.text, &mut placeholders(wire)?)?)
+        };
+        let condition = |wire: &Expression| -> Result<_, Error> {
+            let mut placeholders = placeholders(wire)?;
+            Ok(parse_condition(
+                Kind::Condition,
+                &wire.text,
+                &mut placeholders,
+            )?)
+        };
+        Ok(Trees {
+            update: self.update.as_ref().map(update).transpose()?,
+            condition: self.condition.as_ref().map(condition).transpose()?,
+        })
+    }
+}
+
+impl Trees {
+    /// All that [`Trees::check_keys`] could refuse, if it were a key.
+    fn touched(&self) -> Touched {
+        let written = self.update.iter().flat_map(Update::paths);
+        let read = self.update.iter().flat_map(Update::all_paths);
+        let read = read.chain(self.condition.iter().flat_map(Condition::paths));
+        let paths = written.chain(read.filter(|path| path.is_nested()));
+        let mut names: Vec<&str> = paths.map(Path::head).collect();
+        names.sort_unstable();
+        names.dedup();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    fn check_keys(&self, table: &Table) -> Result<(), Error> {
+        if let Some(update) = &self.update {
+            update.check_spares_keys(&keys::names(&table.schema))?;
+            keys::check_index_update(table, update)?;
+        }
+        match &self.condition {
+            Some(condition) => check_condition_keys(condition, table),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    const UPDATES: &[Option<&str>] = &[
+        None,
+        Some("SET #n = :a + :b"),
+        Some("SET #n = :a, x = :b"),
+        Some("ADD x :a DELETE #n :b"),
+        Some("attribute_exists(x)"),
+    ];
+    const CONDITIONS: &[Option<&str>] = &[
+        None,
+        Some("attribute_exists(x)"),
+        Some("#n < :a OR begins_with(x, :b)"),
+        Some("NOT (#n = x AND y BETWEEN :a AND :b)"),
+        Some("attribute_type(#n, :a) OR x = :b"),
+    ];
+    const NAMES: &[&str] = &["null", "{}", r##"{"#n":"x"}"##, r##"{"#n":"z"}"##];
+    const VALUES: &[&str] = &[
+        r#"{"N":"1"}"#,
+        r#"{"N":"2"}"#,
+        r#"{"N":"x"}"#,
+        r#"{"S":"N"}"#,
+        r#"{"S":"number"}"#,
+        r#"{"SS":["a"]}"#,
+    ];
+
+    fn sent<'a>(
+        texts: (Option<&'a str>, Option<&'a str>),
+        names: &str,
+        values: &'a str,
+    ) -> Sent<'a> {
+        Sent {
+            update: texts.0,
+            condition: texts.1,
+            names: serde_json::from_str(names).unwrap(),
+            values: serde_json::from_str(values).unwrap(),
+        }
+    }
+
+    fn checked(sent: Sent<'_>, limits: Limits) -> Result<OfWrite, Error> {
+        OfWrite::new(sent, (None, None), Layer::Current, limits)
+    }
+
+    #[test]
+    fn a_form_is_parsed_once() {
+        let is_known = |text: &str, values, limits| {
+            let sent = sent((Some(text), None), "null", values);
+            matches!(checked(sent, limits).unwrap().meaning, Meaning::Known(_))
+        };
+        let (text, service) = ("SET a = :a", Limits::Service);
+        assert!(!is_known(text, r#"{":a":{"N":"1"}}"#, service));
+        assert!(is_known(text, r#"{":a":{"N":"2"}}"#, service));
+        assert!(!is_known(text, r#"{":a":{"N":"2"}}"#, Limits::None));
+        assert!(!is_known(text, r#"{":a":{"S":"2"}}"#, service));
+        let long = format!("REMOVE {}", "a".repeat(3000));
+        assert!(!is_known(&long, "null", service) && !is_known(&long, "null", service));
+    }
+
+    #[test]
+    fn what_is_known_is_what_parsing_would_tell() {
+        let all = (select(UPDATES), select(CONDITIONS), select(NAMES));
+        let pairs = prop::collection::vec((select(VALUES), select(VALUES)), 20);
+        proptest!(|((update, condition, names) in all, pairs in pairs)| {
+            prop_assume!(update.is_some() || condition.is_some());
+            let maps = pairs.iter().map(|(a, b)| format!(r#"{{":b":{b},":a":{a}}}"#));
+            for values in maps.chain(["null".to_owned(), "{}".to_owned()]) {
+                let sent = sent((update, condition), names, &values);
+                let parsed = OfWrite::parse(sent.clone(), Layer::Current, Limits::Service);
+                let wires = |write: OfWrite| (write.update, write.condition);
+                prop_assert_eq!(checked(sent, Limits::Service).map(wires), parsed.map(wires));
+            }
+        });
+    }
+}
