@@ -1,8 +1,9 @@
 //! Parsing and checking a typical `UpdateItem`, in this process: from the bytes of the body to expressions that only the table could
-//! still refuse.
+//! still refuse. Typical is that a program sends a few expressions again and again, with other keys and values; beside that stands what it takes
+//! if each is new to the node.
 
 use std::hint::black_box;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use kv_node::dynamo::check_update_item;
@@ -12,31 +13,50 @@ use crate::report::Report;
 
 /// As clients send it: with a placeholder for a reserved word, a counter, and optimistic locking.
 const BODY: &str = r##"{"TableName":"orders","Key":{"id":{"S":"order-17"}},"UpdateExpression":"SET #status = :status, updated = :now, hits = if_not_exists(hits, :zero) + :one REMOVE lease","ConditionExpression":"attribute_exists(id) AND version = :version","ExpressionAttributeNames":{"#status":"status"},"ExpressionAttributeValues":{":status":{"S":"done"},":now":{"N":"1700000000"},":zero":{"N":"0"},":one":{"N":"1"},":version":{"N":"7"}},"ReturnValues":"ALL_NEW"}"##;
-/// Parsed between two looks at the clock.
-const BATCH: u32 = 100;
+/// Parsed between two looks at the clock; more than a thread remembers forms.
+const BODIES: usize = 512;
+/// Of a typical program.
+const FORMS: usize = 8;
 const FLOOR_US: f64 = 3.0;
 
-pub fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+/// Each with a key and values of its own, in so many forms.
+fn bodies(forms: usize) -> Vec<String> {
+    let body = |n: usize| {
+        BODY.replace("order-17", &format!("order-{n}"))
+            .replace("1700000000", &(1_700_000_000 + 7919 * n).to_string())
+            .replace("lease", &format!("lease{}", n % forms))
+    };
+    (0..BODIES).map(body).collect()
+}
+
+/// The median over rounds through `bodies`, µs for one.
+fn median_us(bodies: &[String], time: Duration) -> anyhow::Result<f64> {
     let began = Instant::now();
     let mut times = Vec::new();
-    while began.elapsed() < setup.time() || times.is_empty() {
-        let batch = Instant::now();
-        for _ in 0..BATCH {
-            check_update_item(black_box(BODY.as_bytes())).context("the body")?;
+    while began.elapsed() < time || times.is_empty() {
+        let round = Instant::now();
+        for body in bodies {
+            check_update_item(black_box(body.as_bytes())).context("the body")?;
         }
-        times.push(batch.elapsed().as_secs_f64() / f64::from(BATCH) * 1e6);
+        times.push(round.elapsed().as_secs_f64() / bodies.len() as f64 * 1e6);
     }
     times.sort_by(f64::total_cmp);
-    let median = times[times.len() / 2];
+    Ok(times[times.len() / 2])
+}
+
+pub fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let typical = median_us(&bodies(FORMS), setup.time())?;
+    let new = median_us(&bodies(BODIES), setup.time())?;
+    println!("\n## Parsing an UpdateItem of {} bytes", BODY.len());
     println!(
-        "\n## Parsing an UpdateItem of {} bytes: {median:.2} µs, median of {}",
-        BODY.len(),
-        times.len() * BATCH as usize
+        "{:<34} {typical:.2} µs",
+        "expressions that were seen before"
     );
+    println!("{:<34} {new:.2} µs", "expressions that are new");
     report.floor(
         "parse and check a typical UpdateItem (under 3 µs)",
-        format!("{median:.2} µs"),
-        median < FLOOR_US,
+        format!("{typical:.2} µs"),
+        typical < FLOOR_US,
     );
     Ok(())
 }
