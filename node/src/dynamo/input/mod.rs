@@ -3,7 +3,7 @@
 //! ```text
 //!   body ──check (streaming, allocates nothing unless it fails)──► typed request ──operation──► …
 //!     │        └─ SerializationException, or `N validation errors detected: …`
-//!     └─ of one item, and without a mistake: checked while it is read (`once`)
+//!     └─ of one item, plain and without a mistake: checked while it is read (`once`)
 //! ```
 //! The shapes and constraints follow the service model (botocore `data/dynamodb/2012-08-10`); the order of members is the
 //! order in which the service reports violations, as others recorded it (dynalite's tests). Where later records of the service

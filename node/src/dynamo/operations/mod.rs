@@ -446,7 +446,7 @@ fn read<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Re
 }
 
 /// As [`read`], for a request that has its values read with it; `parse` takes all of them, and checks what else needs no table. A body is
-/// read once if nothing is wrong with it. Else it is checked first and read again, so that mistakes are told in the service's order.
+/// read once if it is plain ([`input::read_once`]) and right. Else it is checked first and read again, so that mistakes are told in the service's order.
 fn read_and<'b, T: Deserialize<'b>, P>(
     input: &'static Structure,
     body: &'b [u8],
