@@ -102,6 +102,12 @@ pub struct Setup {
     /// Seconds that the building of an index is watched for at most.
     #[arg(long, default_value_t = 900)]
     backfill_seconds: u64,
+    /// Items that the table has on which it is built.
+    #[arg(long, default_value_t = 300_000)]
+    backfill_items: u64,
+    /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
+    #[arg(long, default_value = "")]
+    heat_load: String,
     /// Where kv-node and kv-operator are.
     #[arg(long)]
     bin: PathBuf,

@@ -1,5 +1,6 @@
 //! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
 //! before. All of the build counts. Its first 20 s would flatter it: the compactions that follow from it begin later, and cost more than it does itself.
+//! The time after it is shown too: what requests take then is the price of having the index, which no pace of the build can lower.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,8 +17,6 @@ use crate::clients::{key_name, value_of};
 use crate::load::Answers;
 use crate::report::Report;
 
-/// So many that building takes long enough for a percentile.
-const ITEMS: u64 = 300_000;
 /// Those that requests are of.
 const KEYS: u64 = 10_000;
 const BYTES: usize = 1000;
@@ -35,6 +34,8 @@ type Times = (Instant, Instant);
 struct Phases {
     calm: Times,
     building: Times,
+    /// If it was built to its end.
+    built: Option<Times>,
 }
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -42,7 +43,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let nodes = cluster.nodes()?;
     let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
     create_table(servers[0], TABLE).await?;
-    put_all(&servers, setup.connections, ITEMS, item).await?;
+    put_all(&servers, setup.connections, setup.backfill_items, item).await?;
     sleep(SETTLE).await;
     let put = |n| Bytes::from(format!(r#"{{"TableName":"{TABLE}","Item":{}}}"#, item(n)));
     let puts = Requests::of("PutItem", (0..KEYS).map(put).collect(), Vec::new());
@@ -57,10 +58,23 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let begin = Instant::now();
     let body = format!(r#"{{"TableName":"{TABLE}",{INDEX}}}"#);
     link.ask("UpdateTable", body).await?;
-    await_index(&mut link, setup.backfill_seconds, report).await?;
+    let is_built = await_index(&mut link, setup, report).await?;
     let building = (begin, Instant::now());
+    let mut built = None;
+    if is_built {
+        sleep(BEFORE).await;
+        built = Some((building.1, Instant::now()));
+    }
     let ended = foreground.stop().await?;
-    judge(report, Phases { calm, building }, &ended)
+    judge(
+        report,
+        Phases {
+            calm,
+            building,
+            built,
+        },
+        &ended,
+    )
 }
 
 fn item(n: u64) -> String {
@@ -68,8 +82,9 @@ fn item(n: u64) -> String {
     format!(r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"v":{{"S":"{value}"}}}}"#)
 }
 
-/// Until all items are in it, or for so many seconds.
-async fn await_index(link: &mut Link, seconds: u64, report: &mut Report) -> anyhow::Result<()> {
+/// Until all items are in it, or time is up; answers whether they are.
+async fn await_index(link: &mut Link, setup: &Setup, report: &mut Report) -> anyhow::Result<bool> {
+    let (items, seconds) = (setup.backfill_items, setup.backfill_seconds);
     let begin = Instant::now();
     loop {
         let body = format!(r#"{{"TableName":"{TABLE}"}}"#);
@@ -77,9 +92,9 @@ async fn await_index(link: &mut Link, seconds: u64, report: &mut Report) -> anyh
         let index = &described["Table"]["GlobalSecondaryIndexes"][0];
         let (is_built, took) = (index["IndexStatus"] == "ACTIVE", begin.elapsed());
         if is_built || took.as_secs() >= seconds {
-            let found = format!("{} of {ITEMS} items in {took:.0?}", index["ItemCount"]);
+            let found = format!("{} of {items} items in {took:.0?}", index["ItemCount"]);
             report.floor("an index is built: to its end", found, is_built);
-            return Ok(());
+            return Ok(is_built);
         }
         sleep(LOOK).await;
     }
@@ -98,12 +113,24 @@ fn by_second(answers: &Answers, (from, to): Times) -> String {
 }
 
 /// Shows both p99; answers how many times that of before the other is.
-fn ratio(what: &str, Phases { calm, building }: Phases, answers: &Answers) -> anyhow::Result<f64> {
+fn ratio(what: &str, phases: Phases, answers: &Answers) -> anyhow::Result<f64> {
+    let Phases {
+        calm,
+        building,
+        built,
+    } = phases;
     let before = answers.p99_us(calm.0, calm.1)?;
     let meanwhile = answers.p99_us(building.0, building.1)?;
     println!("{what:<34} {before} before, {meanwhile} meanwhile");
     for (when, times) in [("before", calm), ("meanwhile", building)] {
         println!("  {when}, each second, ms: {}", by_second(answers, times));
+    }
+    if let Some(built) = built {
+        println!(
+            "  with the finished index: {}",
+            answers.p99_us(built.0, built.1)?
+        );
+        println!("  after, each second, ms: {}", by_second(answers, built));
     }
     Ok(f64::from(meanwhile) / f64::from(before.max(1)))
 }

@@ -83,6 +83,9 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         ("reads at leaders", true, Ask::Leader),
         ("writes at leaders", false, Ask::Leader),
     ] {
+        if !what.contains(&setup.heat_load) {
+            continue;
+        }
         let floor = if reads { READS_FLOOR } else { WRITES_FLOOR };
         let mut gains = Vec::new();
         for n in 0..setup.runs {
