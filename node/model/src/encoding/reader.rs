@@ -108,6 +108,7 @@ pub(super) fn put_varint(mut value: usize, out: &mut Vec<u8>) {
 }
 
 /// Appends bytes behind their length.
+#[inline]
 pub(super) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(bytes.len(), out);
     out.extend_from_slice(bytes);

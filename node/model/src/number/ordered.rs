@@ -10,7 +10,7 @@
 //! sorts before a longer one with the same beginning. (The scheme of SQLite4's key encoding.)
 //! At most 21 bytes. There is one encoding for each number, and the decoder takes no other.
 
-use super::{DIGITS_MAX, LEADING_EXPONENT_MIN, Number, PlainDigits};
+use super::{DIGITS_MAX, LEADING_EXPONENT_MIN, Number, POW10, PlainDigits};
 
 const NEGATIVE: u8 = 0x01;
 const ZERO: u8 = 0x02;
@@ -38,13 +38,21 @@ impl Number {
         let mask = if self.negative { 0xff } else { 0x00 };
         out.push(if self.negative { NEGATIVE } else { POSITIVE });
         out.push((self.leading_exponent() - LEADING_EXPONENT_MIN) as u8 ^ mask);
-        let plain = PlainDigits::from(self);
-        let mut pairs = plain.digits().chunks(2).peekable();
-        while let Some(pair) = pairs.next() {
-            let tens = pair[0] - b'0';
-            let ones = pair.get(1).map_or(0, |digit| digit - b'0');
-            let more = u8::from(pairs.peek().is_some());
-            out.push((2 * (10 * tens + ones) + more) ^ mask);
+        let digits = self.significant_digits();
+        // An odd last digit is the tens of its pair; 38 is even, so that fits.
+        let mut rest = self.mantissa * POW10[digits as usize % 2];
+        let first = out.len();
+        out.resize(first + digits.div_ceil(2) as usize, 0);
+        let mut more = 0;
+        for byte in out[first..].iter_mut().rev() {
+            // Division of 128 bits is an order slower.
+            let pair;
+            (rest, pair) = match u64::try_from(rest) {
+                Ok(short) => ((short / 100).into(), (short % 100) as u8),
+                Err(_) => (rest / 100, (rest % 100) as u8),
+            };
+            *byte = (2 * pair + more) ^ mask;
+            more = 1;
         }
     }
 

@@ -75,6 +75,8 @@ pub struct Structure {
     pub members: &'static [Member],
     /// No member, however deep, has a rule.
     pub free: bool,
+    /// A bit for each of `members` that must be there.
+    needed: u32,
 }
 
 /// A member of a structure, a list or a map; unnamed in the latter two.
@@ -135,14 +137,31 @@ impl Member {
             rules: &[],
         }
     }
+
+    const fn is_needed(&self) -> bool {
+        let mut rules = self.rules;
+        while let [rule, others @ ..] = rules {
+            if matches!(rule, Rule::NotNull | Rule::Required) {
+                return true;
+            }
+            rules = others;
+        }
+        false
+    }
 }
 
 impl Structure {
     const fn new(name: &'static str, members: &'static [Member]) -> Self {
+        let (mut needed, mut order) = (0, 0);
+        while order < members.len() {
+            needed |= (members[order].is_needed() as u32) << order;
+            order += 1;
+        }
         Structure {
             name,
             members,
             free: false,
+            needed,
         }
     }
 }
@@ -151,6 +170,7 @@ impl Structure {
 static ATTRIBUTE_VALUE: Structure = Structure {
     name: "AttributeValue",
     free: true,
+    needed: 0,
     members: &[
         Member::free("S", Shape::String),
         Member::free("N", Shape::String),

@@ -57,7 +57,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Body<T> {
             map,
             all: self.input.members,
             bytes: self.bytes,
-            seen: 0,
+            lacking: self.input.needed,
             order: 0,
         }))
     }
@@ -69,21 +69,13 @@ struct Members<A> {
     all: &'static [Member],
     /// Of the whole body.
     bytes: usize,
-    /// A bit for each of `all`.
-    seen: u32,
+    /// A bit for each of `all` that must yet come.
+    lacking: u32,
     /// Whose value comes next.
     order: usize,
 }
 
 impl<A> Members<A> {
-    fn lacks_one(&self) -> bool {
-        let is_needed = |rule: &Rule| matches!(rule, Rule::NotNull | Rule::Required);
-        let mut all = self.all.iter().enumerate();
-        all.any(|(order, member)| {
-            self.seen & (1 << order) == 0 && member.rules.iter().any(is_needed)
-        })
-    }
-
     /// Whether an element of a map that can be read at all is right.
     fn is_free(&self, element: &Member) -> bool {
         let is_kept =
@@ -104,14 +96,14 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<A> {
         seed: K,
     ) -> Result<Option<K::Value>, A::Error> {
         let Some(name) = self.map.next_key::<&'de str>()? else {
-            return match self.lacks_one() {
-                true => Err(given_up()),
-                false => Ok(None),
+            return match self.lacking {
+                0 => Ok(None),
+                _ => Err(given_up()),
             };
         };
         let order = self.all.iter().position(|member| member.name == name);
         self.order = order.ok_or_else(given_up::<A::Error>)?;
-        self.seen |= 1 << self.order;
+        self.lacking &= !(1 << self.order);
         seed.deserialize(BorrowedStrDeserializer::new(name))
             .map(Some)
     }

@@ -62,4 +62,5 @@ pub static NOTHING: Structure = Structure {
     name: "Input",
     members: &[],
     free: true,
+    needed: 0,
 };

@@ -36,11 +36,8 @@ struct Request<'a> {
     attributes_to_get: Option<Vec<Text<'a>>>,
 }
 
-/// The request with its key and what it wants, checked as far as that goes without the table.
-fn parse(
-    mut request: Request<'_>,
-    limits: Limits,
-) -> Result<(Request<'_>, Item, Option<Wanted>), Error> {
+/// The key of a request and what it wants, checked as far as that goes without the table.
+fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Wanted>), Error> {
     check_parameters(
         &[(
             "ProjectionExpression",
@@ -57,7 +54,7 @@ fn parse(
         request.expression_attribute_names.take(),
         limits,
     )?;
-    Ok((request, key, wanted))
+    Ok((key, wanted))
 }
 
 pub async fn run<D: Database>(
@@ -66,7 +63,7 @@ pub async fn run<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let limits = context.operation.limits();
-    let (request, key, wanted) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
+    let (request, (key, wanted)) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
     let table = context.active_table(&request.table_name, "GetItem").await?;
     let keyed = keys::of_key(&table, &key)?;
     if let Some(wanted) = &wanted {

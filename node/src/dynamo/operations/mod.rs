@@ -450,12 +450,16 @@ fn read<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Re
 fn read_and<'b, T: Deserialize<'b>, P>(
     input: &'static Structure,
     body: &'b [u8],
-    parse: impl Fn(T) -> Result<P, Error>,
-) -> Result<P, Error> {
-    match input::read_once(input, body).map(&parse) {
-        Some(Ok(parsed)) => Ok(parsed),
-        Some(Err(_)) | None => parse(read(input, body)?),
+    parse: impl Fn(&mut T) -> Result<P, Error>,
+) -> Result<(T, P), Error> {
+    if let Some(mut request) = input::read_once(input, body)
+        && let Ok(parsed) = parse(&mut request)
+    {
+        return Ok((request, parsed));
     }
+    let mut request = read(input, body)?;
+    let parsed = parse(&mut request)?;
+    Ok((request, parsed))
 }
 
 /// How fresh a read is to be.

@@ -51,9 +51,8 @@ impl Surface {
         body: &'b [u8],
         parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
     ) -> Result<(T, P), Error> {
-        read_and(input, body, |mut request| match parse(&mut request, self) {
-            Ok(parsed) => Ok((request, parsed)),
-            Err(error) => Err(self.refused(error, body)),
+        read_and(input, body, |request| {
+            parse(request, self).map_err(|error| self.refused(error, body))
         })
     }
 

@@ -221,6 +221,7 @@ impl<'de, T: FromText> Visitor<'de> for TextSeed<'_, T> {
         f.write_str("a string")
     }
 
+    #[inline]
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
         Ok(T::from_text(text)
             .map_err(|error| self.problems.note(error))
