@@ -105,6 +105,9 @@ pub struct Setup {
     /// Items that the table has on which it is built.
     #[arg(long, default_value_t = 300_000)]
     backfill_items: u64,
+    /// The puts beside the build change no entry of the index.
+    #[arg(long)]
+    backfill_spared: bool,
     /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,

@@ -45,6 +45,13 @@ impl Requests {
         })
     }
 
+    /// All of them, so many times over.
+    pub fn repeated(&self, times: usize) -> Arc<Requests> {
+        let bodies = vec![self.bodies.clone(); times].concat();
+        let wanted = vec![self.wanted.clone(); times].concat();
+        Requests::of(self.operation, bodies, wanted)
+    }
+
     pub fn puts(keys: u64, bytes: usize) -> Arc<Requests> {
         Requests::puts_of(&numbered(keys), bytes)
     }

@@ -19,6 +19,8 @@ use crate::report::Report;
 
 /// Those that requests are of.
 const KEYS: u64 = 10_000;
+/// Each is put with so many values of an attribute, so that nearly all puts change its entry.
+const VARIANTS: u64 = 8;
 const BYTES: usize = 1000;
 /// Items of the index that have the same key there.
 const ALIKE: u64 = 30;
@@ -43,13 +45,21 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let nodes = cluster.nodes()?;
     let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
     create_table(servers[0], TABLE).await?;
-    put_all(&servers, setup.connections, setup.backfill_items, item).await?;
+    put_all(&servers, setup.connections, setup.backfill_items, |n| {
+        item(n, 0)
+    })
+    .await?;
     sleep(SETTLE).await;
-    let put = |n| Bytes::from(format!(r#"{{"TableName":"{TABLE}","Item":{}}}"#, item(n)));
-    let puts = Requests::of("PutItem", (0..KEYS).map(put).collect(), Vec::new());
-    let gets = Requests::strong_gets(KEYS, BYTES);
+    let variants = if setup.backfill_spared { 1 } else { VARIANTS };
+    let put = |n| {
+        let item = item(n % KEYS, n / KEYS);
+        Bytes::from(format!(r#"{{"TableName":"{TABLE}","Item":{item}}}"#))
+    };
+    let bodies = KEYS * variants;
+    let puts = Requests::of("PutItem", (0..bodies).map(put).collect(), Vec::new());
+    let gets = Requests::strong_gets(KEYS, BYTES).repeated(variants as usize);
     report.heading("A global index is built on a live table");
-    let foreground = Foreground::start(setup, report, &nodes, KEYS, &puts, &gets).await?;
+    let foreground = Foreground::start(setup, report, &nodes, bodies, &puts, &gets).await?;
     let mut link = Link::to(servers[0]).await?;
     // What saturation has put off is done by then.
     sleep(SETTLE).await;
@@ -77,9 +87,11 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     )
 }
 
-fn item(n: u64) -> String {
+fn item(n: u64, variant: u64) -> String {
     let (name, group, value) = (key_name(n), n / ALIKE, value_of(n, BYTES));
-    format!(r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"v":{{"S":"{value}"}}}}"#)
+    format!(
+        r#"{{"id":{{"S":"{name}"}},"g":{{"S":"group-{group}"}},"n":{{"N":"{variant}"}},"v":{{"S":"{value}"}}}}"#
+    )
 }
 
 /// Until all items are in it, or time is up; answers whether they are.
