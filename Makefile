@@ -33,9 +33,9 @@ lint: setup ## Formatting and clippy
 unit: setup ## Unit and property tests of all crates, the properties on new cases each time
 	$(CARGO) test --release --workspace
 
-sim: setup ## Replay one seed of the simulation: make sim SEED=7
+sim: setup ## Replay one seed of the simulation: make sim SEED=7 (WORLD=backfill, growth or lying-gossip for those)
 	scripts/build sim
-	$(BIN)/sim --seed $(or $(SEED),1) --trace
+	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 
 operator-sim: setup ## Replay one seed of the operator's simulation: make operator-sim SEED=7
 	scripts/build operator-sim

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kv_core::mutants::{Mutant, activate};
-use kv_tests::sim::{Options, Outcome, run, run_with_growth};
+use kv_tests::sim::{Options, Outcome, run, run_with_backfill, run_with_growth};
 
 /// The first seeds, within which a mutant must be caught. They hold without one: what fails there is the mutant's doing.
 fn seeds_max(mutant: Mutant) -> u64 {
@@ -29,6 +29,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
         Mutant::KeepsNoTail => run_with_growth,
+        Mutant::LogsNothingWhileFilling | Mutant::FillsOnePage => run_with_backfill,
         _ => run,
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kv_tests::sim::{Counts, Options, run, run_with_growth, run_with_lying_gossip};
+use kv_tests::sim::{
+    Counts, Options, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+};
 
 /// Seeds by default, unless they take longer than [`SHARE`]: what CI runs.
 const SEEDS: u64 = 1000;
@@ -135,6 +137,21 @@ fn a_partition_that_is_written_to_all_the_time_gets_more_copies() {
         let (grown, pages) = (outcome.counts.refactored, outcome.counts.pages_sent);
         assert!(grown > 0 && pages > 0, "seed {seed}: nothing was copied");
     }
+}
+
+#[test]
+fn indexes_that_are_added_to_a_live_table_are_right() {
+    let mut entries = 0;
+    for seed in 1..=number("BACKFILL_SEEDS", 24) {
+        let outcome = run_with_backfill(Options {
+            seed,
+            with_text: false,
+        });
+        let replay = format!("make sim SEED={seed} WORLD=backfill");
+        assert_eq!(outcome.failure, None, "replay it with: {replay}");
+        entries += outcome.entries_built;
+    }
+    assert!(entries > 0, "no index was built");
 }
 
 #[test]

@@ -85,6 +85,10 @@ mutants! {
     PermitBelowQuorum,
     /// A new metadata leader knows nothing of the permit that an earlier one gave.
     PermitForgotten,
+    /// Leaves writes out of the change log while an index is filled, as if the fill were yet to come to them.
+    LogsNothingWhileFilling,
+    /// Takes a partition's items for entered in a new index after their first page.
+    FillsOnePage,
 }
 
 /// Whether this build has them at all.

@@ -116,6 +116,7 @@ fn what_is_on_disks_means_what_it_did() {
         entries: vec![entry("b11", "b12"), entry("b13", "b14")],
         cause: 15,
         counts: vec![count(16, 17, 18), count(19, 20, 21)],
+        unlogged: false,
     };
     let command = Command {
         term: 1,

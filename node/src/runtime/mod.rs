@@ -156,6 +156,7 @@ impl Config {
             expire_us: self.expire.as_micros() as u64,
             tombstone_ms: 0,
             stream_ms: 0,
+            fill_bytes: 0,
             index_phases: self.index_phases,
             hot_requests: 0,
             requests_max: 0,

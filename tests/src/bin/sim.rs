@@ -4,7 +4,9 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kv_tests::sim::{Counts, Options, Outcome, run, run_with_growth, run_with_lying_gossip};
+use kv_tests::sim::{
+    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+};
 
 /// Simulates clusters from seeds.
 #[derive(Debug, Parser)]
@@ -24,6 +26,9 @@ struct Arguments {
     /// Nothing goes wrong, and everything gets more copies while one partition is written to all the time.
     #[arg(long, conflicts_with = "lying_gossip")]
     growth: bool,
+    /// Global indexes come and go on a table that is written to.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth"])]
+    backfill: bool,
     /// Run seed after seed.
     #[arg(long)]
     soak: bool,
@@ -36,6 +41,7 @@ fn main() -> ExitCode {
         trace,
         lying_gossip,
         growth,
+        backfill,
         soak,
     } = Arguments::parse();
     let end = if soak {
@@ -43,10 +49,11 @@ fn main() -> ExitCode {
     } else {
         seed.saturating_add(count)
     };
-    let simulate = match (lying_gossip, growth) {
-        (true, _) => run_with_lying_gossip,
-        (_, true) => run_with_growth,
-        _ => run,
+    let (simulate, world): (fn(Options) -> Outcome, _) = match (lying_gossip, growth, backfill) {
+        (true, _, _) => (run_with_lying_gossip, " WORLD=lying-gossip"),
+        (_, true, _) => (run_with_growth, " WORLD=growth"),
+        (_, _, true) => (run_with_backfill, " WORLD=backfill"),
+        _ => (run, ""),
     };
     let mut total = Counts::default();
     let mut broken = false;
@@ -69,7 +76,7 @@ fn main() -> ExitCode {
             }
         }
         if let Some(why) = failure {
-            println!("seed {seed}: {why}\nreplay it with: make sim SEED={seed}");
+            println!("seed {seed}: {why}\nreplay it with: make sim SEED={seed}{world}");
             broken = true;
             if soak {
                 break;

@@ -8,6 +8,7 @@
 //! ```
 //! A run is a function of its seed. What it found is an [`Outcome`].
 
+mod backfill;
 mod bootstrap;
 pub mod checker;
 pub mod clock;
@@ -52,6 +53,8 @@ pub struct Options {
 pub struct Outcome {
     pub seed: u64,
     pub counts: Counts,
+    /// Entries of indexes that were added to a live table, as found right at the end.
+    pub entries_built: u64,
     /// Checksum and number of the trace's lines.
     pub digest: (u64, u64),
     pub text: Option<String>,
@@ -74,6 +77,11 @@ pub fn run_with_growth(options: Options) -> Outcome {
     run_world(options, || World::growing(options))
 }
 
+/// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.
+pub fn run_with_backfill(options: Options) -> Outcome {
+    run_world(options, || World::backfilling(options))
+}
+
 fn run_world(options: Options, make: impl FnOnce() -> World + UnwindSafe) -> Outcome {
     catch_unwind(|| make().run()).unwrap_or_else(|panic| {
         let words = panic
@@ -84,6 +92,7 @@ fn run_world(options: Options, make: impl FnOnce() -> World + UnwindSafe) -> Out
         Outcome {
             seed: options.seed,
             counts: Counts::default(),
+            entries_built: 0,
             digest: (0, 0),
             text: None,
             failure,

@@ -90,6 +90,7 @@ pub struct Node {
     pub flipped: bool,
     pub flush_log_bytes: usize,
     pub requests_max: usize,
+    fill_bytes: u64,
 }
 
 /// Why a node did not start.
@@ -116,6 +117,7 @@ impl Node {
             flipped: false,
             flush_log_bytes: plan.flush_log_bytes,
             requests_max: plan.requests_max,
+            fill_bytes: plan.fill_bytes,
         }
     }
 
@@ -158,6 +160,7 @@ impl Node {
                 expire_us: EXPIRE_US,
                 tombstone_ms: TOMBSTONE_MS,
                 stream_ms: STREAM_MS,
+                fill_bytes: self.fill_bytes,
                 index_phases: VECTOR_PHASES,
                 hot_requests: HOT_REQUESTS,
                 requests_max: self.requests_max,

@@ -172,6 +172,8 @@ pub struct Plan {
     pub flush_log_bytes: usize,
     /// Recent requests that a partition remembers at most; 0: more than there are.
     pub requests_max: usize,
+    /// Bytes of items that a new index is filled with at a time; 0: more than there are.
+    pub fill_bytes: u64,
     /// Who is down for so long is given up without an operator, ms; 0: nobody is in so short a time.
     pub repair_after_ms: u64,
     /// All wall clocks are so far ahead at first.
@@ -254,6 +256,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         scenario,
         flush_log_bytes,
         requests_max,
+        fill_bytes: 0,
         repair_after_ms,
         ahead_ms,
         drift_ppm,

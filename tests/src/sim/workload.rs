@@ -459,7 +459,7 @@ pub fn caller() -> api::Caller {
     }
 }
 
-fn number(value: u64) -> AttributeValue {
+pub(super) fn number(value: u64) -> AttributeValue {
     AttributeValue::N(Number::from(value))
 }
 

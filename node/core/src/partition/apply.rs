@@ -176,7 +176,7 @@ impl Partition {
         entry: &Entry,
         fx: &mut Effects,
     ) {
-        if self.is_logged() {
+        if self.is_logged() && !write.unlogged {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
             let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
             self.state.logged += bytes as u64;

@@ -100,6 +100,9 @@ pub struct RowWrite {
     /// How many more items and entries there are then.
     #[prost(message, repeated, tag = "40")]
     pub counts: Vec<super::counts::Count>,
+    /// It is left out of the change log: only global indexes read that, and it changes no entry of them.
+    #[prost(bool, tag = "41")]
+    pub unlogged: bool,
 }
 
 /// A decision of a leader, to be applied by all replicas.

@@ -20,6 +20,7 @@ pub fn config() -> Config {
         expire_us: 0,
         tombstone_ms: 0,
         stream_ms: 0,
+        fill_bytes: 0,
         index_phases: IndexPhases::default(),
         hot_requests: 0,
         requests_max: 0,

@@ -95,6 +95,8 @@ pub struct Config {
     pub tombstone_ms: u64,
     /// Changes are kept for streams so long, ms; 0: the default.
     pub stream_ms: u64,
+    /// A new index is filled with so many bytes of items at a time; 0: the default.
+    pub fill_bytes: u64,
     /// How long the phases of an index that is added to a table last at least.
     pub index_phases: IndexPhases,
     /// Requests a second from which on a partition may be too much for its node; 0: the default.

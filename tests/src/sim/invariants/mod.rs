@@ -5,6 +5,7 @@
 
 mod applied_within_commit;
 mod bounded_memory;
+pub mod built_indexes;
 pub mod change_log;
 mod copies_restored;
 pub mod coverage;

@@ -176,7 +176,7 @@ impl World {
         if let Err(why) = self.check_ledger() {
             return self.fail(why);
         }
-        if let Err(why) = self.indexes_match() {
+        if let Err(why) = self.indexes_match().and_then(|()| self.backfills_match()) {
             return self.fail(why);
         }
         for (key, calls) in self.workload.histories.iter().enumerate() {

@@ -13,6 +13,7 @@ use super::Outcome;
 use super::RUN_US;
 use super::schedule::Plan;
 use super::schedule::plan;
+use crate::sim::backfill;
 use crate::sim::clock::Clock;
 use crate::sim::counts::Counts;
 use crate::sim::disk::RETRY_US;
@@ -57,7 +58,7 @@ const LIE_EVERY_US: usize = 250_000;
 /// How long a run may go on beyond its end until every group is led, µs.
 const LED_WITHIN_US: u64 = 5_000_000;
 /// Clients are quiet at the end, so that indexes can catch up, µs.
-const QUIET_US: u64 = 3_000_000;
+pub(super) const QUIET_US: u64 = 3_000_000;
 
 /// Something that happens at a moment of true time.
 #[derive(Debug)]
@@ -127,6 +128,9 @@ pub(super) enum What {
     Nodes,
     Splits,
     Growth,
+    /// To the table whose indexes come and go; a change of those.
+    BackfillWrite,
+    BackfillIndexes,
     SplitOf(GroupId),
     Restarts,
     /// The operator is told something, or looks at the cluster.
@@ -161,6 +165,7 @@ pub struct World {
     pub(super) failure: Option<String>,
     pub(super) bootstrapped: bool,
     pub(super) healed: bool,
+    pub(super) entries_built: u64,
     next_uuid: u64,
     /// By partition: when a write and a strong read last succeeded.
     progress: Vec<(u64, u64)>,
@@ -176,6 +181,19 @@ impl World {
     /// One that grows, and nothing else.
     pub fn growing(options: Options) -> World {
         World::planned(options, growth::plan(), Random::new(options.seed))
+    }
+
+    /// One with the faults of [`World::new`], in which indexes are built too.
+    pub fn backfilling(options: Options) -> World {
+        let mut random = Random::new(options.seed);
+        let plan = Plan {
+            fill_bytes: backfill::PAGE_BYTES,
+            ..plan(options.seed, &mut random.fork())
+        };
+        let mut world = World::planned(options, plan, random);
+        world.push(backfill::BEGINS_US, What::BackfillWrite);
+        world.push(backfill::BEGINS_US, What::BackfillIndexes);
+        world
     }
 
     fn planned(options: Options, plan: Plan, mut random: Random) -> World {
@@ -216,6 +234,7 @@ impl World {
             failure: None,
             bootstrapped: false,
             healed: false,
+            entries_built: 0,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -310,6 +329,7 @@ impl World {
         Outcome {
             seed: self.seed,
             counts: self.counts,
+            entries_built: self.entries_built,
             digest,
             text: self.trace.into_text(),
             failure: self.failure,
@@ -374,6 +394,8 @@ impl World {
             What::Nodes => self.tend_nodes(),
             What::Splits => self.tend_splits(),
             What::Growth => self.tend_growth(),
+            What::BackfillWrite => self.write_beside_backfill(),
+            What::BackfillIndexes => self.tend_backfill(),
             What::SplitOf(group) => self.split_of(group),
             What::Restarts => self.tend_restarts(),
             What::Order(order) => self.operator.obey(order),

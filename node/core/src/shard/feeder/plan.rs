@@ -66,9 +66,10 @@ impl Shard {
             Job::Feed | Job::Sweep | Job::Trim => log(key_after(id.group, at)),
             Job::Settle => return None,
             Job::Fill => Rows {
-                max_bytes: match self.yielding.gives_way() {
-                    true => READ_BESIDE_BYTES,
-                    false => READ_BYTES,
+                max_bytes: match self.config.fill_bytes {
+                    0 if self.yielding.gives_way() => READ_BESIDE_BYTES,
+                    0 => READ_BYTES,
+                    set => set,
                 },
                 ..data()
             },
@@ -149,8 +150,8 @@ impl Shard {
                 let index = definition.index(id.feed)?;
                 let entries = entries_of_items(definition, index, &read.rows)?;
                 let at = match &read.last {
-                    Some(last) => behind(last),
-                    None => partition.state.end.clone(),
+                    Some(last) if !active(Mutant::FillsOnePage) => behind(last),
+                    _ => partition.state.end.clone(),
                 };
                 let next = Progress {
                     at,
