@@ -71,7 +71,7 @@ bench: setup ## Measure the floors against DynamoDB Local and etcd; one part alo
 
 soak: setup ## The simulations of nodes and of the operator until stopped, or until a seed fails
 	scripts/build sim operator-sim
-	@$(BIN)/sim --soak & $(BIN)/operator-sim --soak & wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
+	@$(BIN)/sim --soak & $(BIN)/sim --soak --backfill & $(BIN)/operator-sim --soak & wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
 
 crds: setup ## Write crds/ anew
 	scripts/build kv-operator

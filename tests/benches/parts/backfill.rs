@@ -1,6 +1,6 @@
 //! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
 //! before. All of the build counts. Its first 20 s would flatter it: the compactions that follow from it begin later, and cost more than it does itself.
-//! The time after it is shown too: what requests take then is the price of having the index, which no pace of the build can lower.
+//! The time after it is shown too: it has the upkeep of the index, and the compactions that the build has left behind.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -61,7 +61,21 @@ enum Ask {
     Leader,
 }
 
+/// Name, whether it reads, and whom it asks.
+const LOADS: [(&str, bool, Ask); 4] = [
+    ("reads at any node", true, Ask::AnyNode),
+    ("writes at any node", false, Ask::AnyNode),
+    ("reads at leaders", true, Ask::Leader),
+    ("writes at leaders", false, Ask::Leader),
+];
+
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let is_asked = |(what, ..): &(&str, bool, Ask)| what.contains(&setup.heat_load);
+    let names = LOADS.map(|(what, ..)| what);
+    ensure!(
+        LOADS.iter().any(is_asked),
+        "--heat-load is in none of {names:?}"
+    );
     // Ends after the cluster.
     let mut limits = Limits::default();
     let cluster = Local::start(setup).await?;
@@ -77,15 +91,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    for (what, reads, ask) in [
-        ("reads at any node", true, Ask::AnyNode),
-        ("writes at any node", false, Ask::AnyNode),
-        ("reads at leaders", true, Ask::Leader),
-        ("writes at leaders", false, Ask::Leader),
-    ] {
-        if !what.contains(&setup.heat_load) {
-            continue;
-        }
+    for (what, reads, ask) in LOADS.into_iter().filter(is_asked) {
         let floor = if reads { READS_FLOOR } else { WRITES_FLOOR };
         let mut gains = Vec::new();
         for n in 0..setup.runs {

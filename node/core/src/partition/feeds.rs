@@ -6,7 +6,8 @@
 //! ```
 //! Invariants:
 //! - A position moves only after what lies before it has reached its reader; nothing behind the least position is cut.
-//! - A reader begins where the command that names it is applied: all later changes are logged for it. A stream ends in the same way: all
+//! - A reader begins where the command that names it is applied: all later changes are logged for it, but for an index perhaps not those that
+//!   change none of its entries ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)). A stream ends in the same way: all
 //!   that was acknowledged before it was disabled is in it, whatever clocks say.
 //! - The stream of a deleted table has every write that was ever acknowledged: the command that ends it is the one behind which none is applied.
 

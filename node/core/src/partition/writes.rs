@@ -394,12 +394,12 @@ impl Partition {
             let entries = definition.entries(index, row, old, new);
             entries.is_ok_and(|(before, after)| before == after)
         };
-        let is_built = || definition.record.indexes.iter().any(|i| i.backfilling);
+        let is_filling = || definition.record.indexes.iter().any(|i| i.backfilling);
         self.state.consumers.is_empty()
             && definition.record.streams.is_empty()
             && self.state.feeds.iter().all(is_known)
             && (definition.global.iter().all(is_spared)
-                || active(Mutant::LogsNothingWhileFilling) && is_built())
+                || active(Mutant::LogsNothingWhileFilling) && is_filling())
     }
 
     pub(super) fn propose(
