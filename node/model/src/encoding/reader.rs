@@ -99,6 +99,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a LEB128 number. Lengths in a value are bounded by the request's size, far below 2^35.
+#[inline]
 pub(super) fn put_varint(mut value: usize, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);

@@ -2,6 +2,7 @@
 //!
 //! Each place of the grammar has a visitor. A visitor yields `None` for `null`, which the service
 //! takes for an absent field, and for what was wrong, which it has noted in [`Problems`].
+//! A value is written to its place at once: handed up through the visitors it would be copied in each, right after it was stored, which stalls a processor.
 
 mod fields;
 
@@ -22,12 +23,14 @@ pub(super) fn value<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Result<AttributeValue, Error>, D::Error> {
     let mut problems = Problems::default();
+    let mut value = AttributeValue::Null;
     let seed = ValueSeed {
         problems: &mut problems,
         level: 1,
+        place: &mut value,
     };
-    let value = seed.deserialize(deserializer)?;
-    Ok(problems.result(value.unwrap_or(AttributeValue::Null)))
+    seed.deserialize(deserializer)?;
+    Ok(problems.result(value))
 }
 
 /// Reads an item, or a key: a map of values.
@@ -131,6 +134,8 @@ pub(super) struct ValueSeed<'p> {
     pub(super) problems: &'p mut Problems,
     /// 1 for an attribute of an item.
     pub(super) level: usize,
+    /// Has the value if the visit yields anything.
+    pub(super) place: &'p mut AttributeValue,
 }
 
 impl ValueSeed<'_> {
@@ -143,7 +148,7 @@ impl ValueSeed<'_> {
 }
 
 impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
-    type Value = Option<AttributeValue>;
+    type Value = Option<()>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         if self.level > DEPTH_MAX {
@@ -156,14 +161,13 @@ impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
 }
 
 impl<'de> Visitor<'de> for ValueSeed<'_> {
-    type Value = Option<AttributeValue>;
+    type Value = Option<()>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an AttributeValue")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut value = None;
         let mut tags = 0u32;
         while let Some(tag) = map.next_key_seed(TagSeed)? {
             let Some(tag) = tag else {
@@ -171,8 +175,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                 continue;
             };
             // What was wrong is noted before, and only the first note of a kind counts.
-            if let Some(read) = tag.read(&mut map, self.problems, self.level)? {
-                value = Some(read);
+            if tag.read(&mut map, self.problems, self.level, self.place)? {
                 tags |= 1 << tag as u32;
             }
         }
@@ -181,7 +184,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
             1 => {}
             _ => self.problems.note(Invalid::ManyTypes),
         }
-        Ok(value)
+        Ok((tags != 0).then_some(()))
     }
 
     fn visit_unit<E>(self) -> Result<Self::Value, E> {
@@ -226,11 +229,13 @@ impl<'de> Visitor<'de> for MapSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut item = Item::new();
         while let Some(name) = map.next_key::<String>()? {
+            let mut value = AttributeValue::Null;
             let seed = ValueSeed {
                 problems: &mut *self.problems,
                 level: self.level,
+                place: &mut value,
             };
-            if let Some(value) = map.next_value_seed(seed)? {
+            if map.next_value_seed(seed)?.is_some() {
                 item.insert(name, value);
             }
         }
@@ -271,12 +276,14 @@ impl<'de> Visitor<'de> for ValueListSeed<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut values = Vec::new();
         loop {
+            let mut value = AttributeValue::Null;
             let seed = ValueSeed {
                 problems: &mut *self.problems,
                 level: self.level,
+                place: &mut value,
             };
             match list.next_element_seed(seed)? {
-                Some(Some(value)) => values.push(value),
+                Some(Some(())) => values.push(value),
                 Some(None) => {}
                 None => return Ok(Some(values)),
             }

@@ -16,6 +16,7 @@ const NEGATIVE: u8 = 0x01;
 const ZERO: u8 = 0x02;
 const POSITIVE: u8 = 0x03;
 const PAIRS_MAX: usize = DIGITS_MAX as usize / 2;
+const USUAL_BYTES: usize = 8;
 
 /// Bytes that are not the encoding of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,13 +37,21 @@ impl Number {
             return;
         }
         let mask = if self.negative { 0xff } else { 0x00 };
-        out.push(if self.negative { NEGATIVE } else { POSITIVE });
-        out.push((self.leading_exponent() - LEADING_EXPONENT_MIN) as u8 ^ mask);
         let digits = self.significant_digits();
+        let leading_exponent = i32::from(self.exponent) + digits as i32 - 1;
+        let (first, pairs) = (out.len() + 2, digits.div_ceil(2) as usize);
+        // Room for most numbers in one store: one of any length would be a call.
+        match pairs <= USUAL_BYTES - 2 && out.capacity() - out.len() >= USUAL_BYTES {
+            true => {
+                out.extend_from_slice(&[0; USUAL_BYTES]);
+                out.truncate(first + pairs);
+            }
+            false => out.resize(first + pairs, 0),
+        }
+        out[first - 2] = if self.negative { NEGATIVE } else { POSITIVE };
+        out[first - 1] = (leading_exponent - LEADING_EXPONENT_MIN) as u8 ^ mask;
         // An odd last digit is the tens of its pair; 38 is even, so that fits.
         let mut rest = self.mantissa * POW10[digits as usize % 2];
-        let first = out.len();
-        out.resize(first + digits.div_ceil(2) as usize, 0);
         let mut more = 0;
         for byte in out[first..].iter_mut().rev() {
             // Division of 128 bits is an order slower.

@@ -24,7 +24,7 @@ impl FromStr for Number {
 impl Number {
     /// What most numbers are: digits alone, and so few that they fit 64 bits.
     #[inline]
-    fn of_digits(text: &str) -> Option<Self> {
+    pub(crate) fn of_digits(text: &str) -> Option<Self> {
         if !(1..=u64::MAX.ilog10() as usize).contains(&text.len()) {
             return None;
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kv_model::expression::{AttributeType, Limits};
 use lru::LruCache;
 
-use super::Sent;
+use super::{Sent, Uses};
 
 const FORMS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 const FORM_BYTES_MAX: usize = 2048;
@@ -24,8 +24,16 @@ const PART: u8 = 0xfe;
 /// The attributes that expressions write, or reach into.
 pub type Touched = Arc<[String]>;
 
+/// What follows from a form.
+#[derive(Clone, Debug)]
+pub struct Known {
+    pub touched: Touched,
+    /// Of the update, and of the condition.
+    pub uses: [Uses; 2],
+}
+
 thread_local! {
-    static KNOWN: RefCell<LruCache<Form, Touched>> = RefCell::new(LruCache::new(FORMS_MAX));
+    static KNOWN: RefCell<LruCache<Form, Known>> = RefCell::new(LruCache::new(FORMS_MAX));
 }
 
 /// Equal for requests that differ in nothing but their values.
@@ -65,13 +73,13 @@ impl Form {
         })
     }
 
-    /// What it touches, if it is known to be right.
-    pub fn known(&self) -> Option<Touched> {
+    /// Nothing unless it is known to be right.
+    pub fn known(&self) -> Option<Known> {
         KNOWN.with_borrow_mut(|known| known.get(self).cloned())
     }
 
     /// It is right with whatever values.
-    pub fn remember(self, touched: Touched) {
-        KNOWN.with_borrow_mut(|known| known.put(self, touched));
+    pub fn remember(self, known: Known) {
+        KNOWN.with_borrow_mut(|all| all.put(self, known));
     }
 }

@@ -177,33 +177,35 @@ impl Expressions {
 
     /// An expression as it travels to where the data is.
     pub fn wire(&self, text: &str) -> api::Expression {
-        wire(text, || self.names.clone(), &self.values)
+        let uses = Uses::of(text);
+        api::Expression {
+            text: text.to_owned(),
+            names: match uses.names {
+                true => self.names.clone(),
+                false => BTreeMap::new(),
+            },
+            values: match uses.values {
+                true => self.values.clone(),
+                false => Bytes::new(),
+            },
+        }
     }
 }
 
-/// An expression with the placeholders of its request, but for a kind of which it has none.
-fn wire(
-    text: &str,
-    names: impl FnOnce() -> BTreeMap<String, String>,
-    values: &Bytes,
-) -> api::Expression {
-    api::Expression {
-        text: text.to_owned(),
-        names: if has_names(text) {
-            names()
-        } else {
-            BTreeMap::new()
-        },
-        values: if memchr(b':', text.as_bytes()).is_some() {
-            values.clone()
-        } else {
-            Bytes::new()
-        },
-    }
+/// The kinds of placeholders that an expression has: only those travel with it.
+#[derive(Clone, Copy, Debug)]
+struct Uses {
+    names: bool,
+    values: bool,
 }
 
-fn has_names(text: &str) -> bool {
-    memchr(b'#', text.as_bytes()).is_some()
+impl Uses {
+    fn of(text: &str) -> Uses {
+        Uses {
+            names: memchr(b'#', text.as_bytes()).is_some(),
+            values: memchr(b':', text.as_bytes()).is_some(),
+        }
+    }
 }
 
 /// Values by placeholder, and what is wrong with the first wrong one.

@@ -9,8 +9,8 @@ use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Kind, Limits, Path, Update, parse_condition, parse_update};
 
-use super::forms::{Form, Touched};
-use super::{Expressions, check_condition_keys, has_names, wire};
+use super::forms::{Form, Known, Touched};
+use super::{Expressions, Uses, check_condition_keys};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Names, Values};
 use crate::dynamo::values::Layer;
@@ -67,14 +67,16 @@ impl OfWrite {
             });
         }
         let form = Form::of(&sent, limits);
-        if let Some(touched) = form.as_ref().and_then(Form::known) {
-            return Ok(Self::of_known(sent, touched));
+        if let Some(known) = form.as_ref().and_then(Form::known) {
+            return Ok(Self::of_known(sent, known));
         }
+        let uses = [sent.update, sent.condition].map(|text| Uses::of(text.unwrap_or_default()));
         let parsed = Self::parse(sent, layer, limits)?;
         if let (Some(form), Meaning::Parsed(trees)) = (form, &parsed.meaning)
             && trees.condition.iter().all(Condition::is_valid_by_types)
         {
-            form.remember(trees.touched());
+            let touched = trees.touched();
+            form.remember(Known { touched, uses });
         }
         Ok(parsed)
     }
@@ -91,24 +93,34 @@ impl OfWrite {
         })
     }
 
-    fn of_known(sent: Sent<'_>, touched: Touched) -> Self {
+    fn of_known(sent: Sent<'_>, known: Known) -> Self {
         let values = sent.values.map(|Values(all)| {
             item::encode_ascending(all.iter().map(|(placeholder, value)| {
                 let value = value.0.as_ref();
                 (&**placeholder, value.expect("a form has no wrong value"))
             }))
         });
-        let (mut names, values) = (sent.names.unwrap_or_default().0, values.unwrap_or_default());
-        let for_update = || match sent.condition.is_some_and(has_names) {
-            true => names.clone(),
-            false => std::mem::take(&mut names),
+        let mut names = sent.names.unwrap_or_default().0;
+        let mut values = values.unwrap_or_default();
+        let [of_update, of_condition] = known.uses;
+        let wire = |text: &str, names, values| Expression {
+            text: text.to_owned(),
+            names,
+            values,
         };
-        let update = sent.update.map(|text| wire(text, for_update, &values));
-        let condition = sent.condition.map(|text| wire(text, || names, &values));
+        let update = sent.update.map(|text| {
+            let names = share(&mut names, of_update.names, of_condition.names);
+            let values = share(&mut values, of_update.values, of_condition.values);
+            wire(text, names, values)
+        });
+        let condition = sent.condition.map(|text| {
+            let names = share(&mut names, of_condition.names, false);
+            wire(text, names, share(&mut values, of_condition.values, false))
+        });
         OfWrite {
             update,
             condition,
-            meaning: Meaning::Known(touched),
+            meaning: Meaning::Known(known.touched),
         }
     }
 
@@ -142,6 +154,15 @@ impl OfWrite {
             update: self.update.as_ref().map(update).transpose()?,
             condition: self.condition.as_ref().map(condition).transpose()?,
         })
+    }
+}
+
+/// Placeholders for an expression that may not need them; copied only if the next one needs them too.
+fn share<T: Clone + Default>(all: &mut T, is_needed: bool, is_needed_again: bool) -> T {
+    match (is_needed, is_needed_again) {
+        (false, _) => T::default(),
+        (true, false) => std::mem::take(all),
+        (true, true) => all.clone(),
     }
 }
 

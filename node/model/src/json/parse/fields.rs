@@ -46,7 +46,7 @@ impl Visitor<'_> for TagSeed {
         f.write_str("a type's name")
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
         Ok(Some(match name {
             "S" => Tag::S,
@@ -65,24 +65,19 @@ impl Visitor<'_> for TagSeed {
 }
 
 impl Tag {
-    /// Reads the value under this name.
+    /// Reads the value under this name into `place`; answers whether there was one.
     pub(super) fn read<'de, A: MapAccess<'de>>(
         self,
         map: &mut A,
         problems: &mut Problems,
         level: usize,
-    ) -> Result<Option<AttributeValue>, A::Error> {
+        place: &mut AttributeValue,
+    ) -> Result<bool, A::Error> {
         let level = level + 1;
-        Ok(match self {
-            Self::S => map
-                .next_value_seed(TextSeed::new(problems))?
-                .map(AttributeValue::S),
-            Self::N => map
-                .next_value_seed(TextSeed::new(problems))?
-                .map(AttributeValue::N),
-            Self::B => map
-                .next_value_seed(TextSeed::new(problems))?
-                .map(AttributeValue::B),
+        let value = match self {
+            Self::S => return text(map, problems, |text| *place = AttributeValue::S(text)),
+            Self::N => return text(map, problems, |number| *place = AttributeValue::N(number)),
+            Self::B => return text(map, problems, |bytes| *place = AttributeValue::B(bytes)),
             Self::Bool => map
                 .next_value_seed(FlagSeed { problems })?
                 .map(AttributeValue::Bool),
@@ -105,8 +100,19 @@ impl Tag {
             Self::Ss => set(map, problems, AttributeValue::string_set)?,
             Self::Ns => set(map, problems, AttributeValue::number_set)?,
             Self::Bs => set(map, problems, AttributeValue::binary_set)?,
-        })
+        };
+        Ok(value.map(|value| *place = value).is_some())
     }
+}
+
+/// Reads what a string carries and has it kept; answers whether there was anything.
+fn text<'de, A: MapAccess<'de>, T: FromText>(
+    map: &mut A,
+    problems: &mut Problems,
+    keep: impl FnOnce(T),
+) -> Result<bool, A::Error> {
+    let read = map.next_value_seed(TextSeed::new(problems, keep))?;
+    Ok(read.is_some())
 }
 
 /// Reads the members of a set and makes it.
@@ -128,7 +134,8 @@ trait FromText: Sized {
     /// What to say of a null in a set.
     const NULL_IN_SET: Invalid;
 
-    fn from_text(text: &str) -> Result<Self, Error>;
+    /// Hands what it reads to `keep`.
+    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error>;
 
     /// What the service says of another scalar.
     fn not_text(found: Scalar) -> TypeError {
@@ -140,8 +147,9 @@ impl FromText for String {
     const NULL_IN_SET: Invalid = Invalid::NullInStringSet;
 
     #[inline]
-    fn from_text(text: &str) -> Result<Self, Error> {
-        Ok(text.to_owned())
+    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
+        keep(text.to_owned());
+        Ok(())
     }
 }
 
@@ -149,8 +157,12 @@ impl FromText for Number {
     const NULL_IN_SET: Invalid = Invalid::NullInNumberSet;
 
     #[inline]
-    fn from_text(text: &str) -> Result<Self, Error> {
-        text.parse().map_err(|error| Invalid::Number(error).into())
+    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
+        match Number::of_digits(text) {
+            Some(number) => keep(number),
+            None => keep(text.parse().map_err(Invalid::Number)?),
+        }
+        Ok(())
     }
 }
 
@@ -158,7 +170,7 @@ impl FromText for Bytes {
     const CLASS: &'static str = "class java.nio.ByteBuffer";
     const NULL_IN_SET: Invalid = Invalid::NullInBinarySet;
 
-    fn from_text(text: &str) -> Result<Self, Error> {
+    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
         if !text.len().is_multiple_of(4) {
             return Err(TypeError::Base64Length(text.len()).into());
         }
@@ -169,7 +181,8 @@ impl FromText for Bytes {
             }
             _ => TypeError::Base64Last,
         })?;
-        Ok(decoded.into())
+        keep(decoded.into());
+        Ok(())
     }
 
     fn not_text(_: Scalar) -> TypeError {
@@ -186,15 +199,20 @@ pub(super) fn not_a_list(found: Found) -> TypeError {
 }
 
 /// A string, and what is read from it: text, a number or base64.
-struct TextSeed<'p, T> {
+struct TextSeed<'p, T, K> {
     problems: &'p mut Problems,
+    keep: K,
     read: PhantomData<T>,
 }
 
-impl<'p, T: FromText> TextSeed<'p, T> {
-    fn new(problems: &'p mut Problems) -> Self {
+impl<'p, T: FromText, K: FnOnce(T)> TextSeed<'p, T, K> {
+    fn new(problems: &'p mut Problems, keep: K) -> Self {
         let read = PhantomData;
-        Self { problems, read }
+        Self {
+            problems,
+            keep,
+            read,
+        }
     }
 
     fn mismatch(self, found: Found) {
@@ -206,16 +224,16 @@ impl<'p, T: FromText> TextSeed<'p, T> {
     }
 }
 
-impl<'de, T: FromText> DeserializeSeed<'de> for TextSeed<'_, T> {
-    type Value = Option<T>;
+impl<'de, T: FromText, K: FnOnce(T)> DeserializeSeed<'de> for TextSeed<'_, T, K> {
+    type Value = Option<()>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de, T: FromText> Visitor<'de> for TextSeed<'_, T> {
-    type Value = Option<T>;
+impl<'de, T: FromText, K: FnOnce(T)> Visitor<'de> for TextSeed<'_, T, K> {
+    type Value = Option<()>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a string")
@@ -223,7 +241,7 @@ impl<'de, T: FromText> Visitor<'de> for TextSeed<'_, T> {
 
     #[inline]
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(T::from_text(text)
+        Ok(T::read(text, self.keep)
             .map_err(|error| self.problems.note(error))
             .ok())
     }
@@ -316,14 +334,16 @@ impl<'de, T: FromText> Visitor<'de> for TextListSeed<'_, T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut members = Vec::new();
         let mut all_right = true;
-        while let Some(member) = list.next_element_seed(TextSeed::new(&mut *self.problems))? {
-            match member {
-                Some(member) => members.push(member),
-                None => {
+        loop {
+            let seed = TextSeed::new(&mut *self.problems, |member| members.push(member));
+            match list.next_element_seed(seed)? {
+                Some(Some(())) => {}
+                Some(None) => {
                     // What else was wrong with it was noted before, and the first note counts.
                     self.problems.note(T::NULL_IN_SET);
                     all_right = false;
                 }
+                None => break,
             }
         }
         Ok(all_right.then_some(members))
