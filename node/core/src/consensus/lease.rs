@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use raft::eraftpb::ConfState;
+use smallvec::SmallVec;
 
 use crate::ids::ReplicaId;
 use crate::mutants::{Mutant, active};
@@ -65,19 +66,15 @@ impl Lease {
     }
 
     fn majority(&self, me: ReplicaId, voters: &[u64]) -> u64 {
-        let mut bounds: Vec<u64> = voters
-            .iter()
-            .map(|&voter| match self.echoes.get(&ReplicaId(voter)) {
-                _ if voter == me.0 => u64::MAX,
-                Some(sent_at) => sent_at + LEASE_US,
-                None => 0,
-            })
-            .collect();
-        if bounds.is_empty() {
-            return 0;
-        }
+        let bound = |voter: u64| match self.echoes.get(&ReplicaId(voter)) {
+            _ if voter == me.0 => u64::MAX,
+            Some(sent_at) => sent_at + LEASE_US,
+            None => 0,
+        };
+        // Asked with every step of a group: the few voters that there are need no allocation.
+        let mut bounds: SmallVec<[u64; 8]> = voters.iter().copied().map(bound).collect();
         bounds.sort_unstable_by(|a, b| b.cmp(a));
-        bounds[bounds.len() / 2]
+        bounds.get(bounds.len() / 2).copied().unwrap_or(0)
     }
 }
 

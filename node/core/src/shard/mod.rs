@@ -407,24 +407,16 @@ impl Shard {
 
     /// Bytes and counts that are bounded: (log bytes, requests remembered, requests under way).
     pub fn memory(&self) -> (usize, usize, usize) {
-        let log = self.replicas.values().map(|r| r.group.log().bytes()).sum();
-        let remembered = self
-            .replicas
-            .values()
-            .filter_map(Replica::partition)
-            .map(|p| p.requests.len())
-            .sum();
-        let load: usize = self
-            .replicas
-            .values()
-            .filter_map(Replica::partition)
-            .map(|p| p.load())
-            .sum();
-        (
-            log,
-            remembered,
-            load + self.gateway.len() + self.coordinator.len(),
-        )
+        let (mut log, mut remembered) = (0, 0);
+        let mut load = self.gateway.len() + self.coordinator.len();
+        for replica in self.replicas.values() {
+            log += replica.group.log().bytes();
+            if let Some(partition) = replica.partition() {
+                remembered += partition.requests.len();
+                load += partition.load();
+            }
+        }
+        (log, remembered, load)
     }
 
     /// Hands one group's leadership to another replica (tests and balance).

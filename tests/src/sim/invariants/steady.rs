@@ -75,23 +75,25 @@ pub struct Steady {
 
 /// By node and shard.
 #[derive(Debug, Default)]
-pub struct Shards(BTreeMap<(u64, u32), Steady>);
+pub struct Shards(BTreeMap<(u64, u32), Option<Box<Steady>>>);
 
 impl Shards {
     /// What was known of a shard, if it still counts.
-    pub fn take(&mut self, place: Place<'_>, shard: &Shard, removed: usize) -> Steady {
+    pub fn take(&mut self, place: Place<'_>, shard: &Shard, removed: usize) -> Box<Steady> {
         let groups = shard.inspect().count();
         let scene = (place.life, shard.is_ready(), removed, groups);
-        let known = self.0.remove(&(place.node, place.shard));
+        let known = self.0.entry((place.node, place.shard)).or_default().take();
         known
             .filter(|known| known.scene == scene)
-            .unwrap_or_else(|| Steady {
-                scene,
-                ..Steady::default()
+            .unwrap_or_else(|| {
+                Box::new(Steady {
+                    scene,
+                    ..Steady::default()
+                })
             })
     }
 
-    pub fn put(&mut self, place: Place<'_>, steady: Steady) {
-        self.0.insert((place.node, place.shard), steady);
+    pub fn put(&mut self, place: Place<'_>, steady: Box<Steady>) {
+        self.0.insert((place.node, place.shard), Some(steady));
     }
 }

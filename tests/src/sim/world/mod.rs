@@ -1,5 +1,6 @@
 //! The world of a run: nodes, network, clients, and the events that move true time on.
 
+mod agenda;
 mod clients;
 mod frames;
 mod lives;
@@ -34,6 +35,7 @@ use crate::sim::topology::Missing;
 use crate::sim::trace::Trace;
 use crate::sim::workload::PARTITIONS;
 use crate::sim::workload::Workload;
+use agenda::Agenda;
 use bytes::Bytes;
 use kv_core::api::Operation;
 use kv_core::ids::GroupId;
@@ -77,7 +79,7 @@ pub(super) enum Event {
         shard: u32,
         id: u64,
         group: GroupId,
-        operation: Operation,
+        operation: Box<Operation>,
         raw: bool,
     },
     Input {
@@ -146,9 +148,7 @@ pub struct World {
     pub(super) random: Random,
     pub(super) at_us: u64,
     pub(super) sequence: u64,
-    /// What will happen, by when (true µs) and in the order in which it was planned.
-    pending: BTreeMap<(u64, u64), Box<What>>,
-    planned: u64,
+    agenda: Agenda<What>,
     pub(super) nodes: Vec<Node>,
     /// Events of suspended nodes.
     parked: BTreeMap<u64, Vec<Event>>,
@@ -216,8 +216,7 @@ impl World {
             random,
             at_us: 0,
             sequence: 0,
-            pending: BTreeMap::new(),
-            planned: 0,
+            agenda: Agenda::default(),
             nodes,
             parked: BTreeMap::new(),
             network: Network::default(),
@@ -293,7 +292,7 @@ impl World {
     /// Runs to the end, or to the first thing that is broken.
     pub fn run(mut self) -> Outcome {
         while self.failure.is_none() {
-            let Some(((at, _), what)) = self.pending.pop_first() else {
+            let Some((at, what)) = self.agenda.pop() else {
                 break;
             };
             if at > RUN_US && (at > RUN_US + LED_WITHIN_US || self.is_led()) {
@@ -302,7 +301,7 @@ impl World {
             self.at_us = at;
             self.sequence += 1;
             self.counts.events += 1;
-            self.happen(*what);
+            self.happen(what);
         }
         if self.failure.is_none() {
             self.finish();
@@ -337,8 +336,7 @@ impl World {
     }
 
     pub(super) fn push(&mut self, at: u64, what: What) {
-        self.planned += 1;
-        self.pending.insert((at, self.planned), Box::new(what));
+        self.agenda.push(at, what);
     }
 
     /// In the present life of a node.

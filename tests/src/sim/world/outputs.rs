@@ -80,7 +80,7 @@ impl World {
                     shard,
                     id: read,
                     group,
-                    operation,
+                    operation: Box::new(operation),
                     raw,
                 };
                 if after == 0 {
