@@ -1,10 +1,14 @@
 //! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
 //! before. All of the build counts. Its first 20 s would flatter it: the compactions that follow from it begin later, and cost more than it does itself.
 //! The time after it is shown too: it has the upkeep of the index, and the compactions that the build has left behind.
+//!
+//! A shared machine changes its speed within minutes, and with it the p99 by more than the floor. So short builds, each given up and compared with the
+//! seconds right before it, come first: they lack the compactions, and the drift too.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use bytes::Bytes;
 use tokio::time::sleep;
 
@@ -27,8 +31,14 @@ const ALIKE: u64 = 30;
 const SETTLE: Duration = Duration::from_secs(10);
 const BEFORE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(200);
+/// Of each short build, and of the calm before it.
+const TURN: Duration = Duration::from_secs(8);
+/// After an index is gone: nodes count five seconds as not calm yet.
+const TURN_SETTLE: Duration = Duration::from_secs(6);
+const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const FLOOR: f64 = 2.0;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
+const NO_INDEX: &str = r#""GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"by-g"}}]"#;
 
 type Times = (Instant, Instant);
 
@@ -63,11 +73,14 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut link = Link::to(servers[0]).await?;
     // What saturation has put off is done by then.
     sleep(SETTLE).await;
+    let mut turns = Vec::new();
+    for _ in 0..setup.backfill_turns {
+        turns.push(turn(&mut link).await?);
+    }
     let calm = (Instant::now(), Instant::now() + BEFORE);
     sleep(BEFORE).await;
     let begin = Instant::now();
-    let body = format!(r#"{{"TableName":"{TABLE}",{INDEX}}}"#);
-    link.ask("UpdateTable", body).await?;
+    update(&mut link, INDEX).await?;
     let is_built = await_index(&mut link, setup, report).await?;
     let building = (begin, Instant::now());
     let mut built = None;
@@ -76,6 +89,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         built = Some((building.1, Instant::now()));
     }
     let ended = foreground.stop().await?;
+    judge_turns(report, &turns, &ended)?;
     judge(
         report,
         Phases {
@@ -94,14 +108,50 @@ fn item(n: u64, variant: u64) -> String {
     )
 }
 
+async fn update(link: &mut Link, members: &str) -> anyhow::Result<()> {
+    let body = format!(r#"{{"TableName":"{TABLE}",{members}}}"#);
+    link.ask("UpdateTable", body).await.map(drop)
+}
+
+/// As the table describes it; null if there is none.
+async fn describe_index(link: &mut Link) -> anyhow::Result<serde_json::Value> {
+    let body = format!(r#"{{"TableName":"{TABLE}"}}"#);
+    let described = link.ask("DescribeTable", body).await?;
+    Ok(described["Table"]["GlobalSecondaryIndexes"][0].clone())
+}
+
+/// A calm, and a build that is given up.
+async fn turn(link: &mut Link) -> anyhow::Result<Phases> {
+    let begin = Instant::now();
+    sleep(TURN).await;
+    let asked = Instant::now();
+    update(link, INDEX).await?;
+    sleep(TURN).await;
+    let end = Instant::now();
+    let status = &describe_index(link).await?["IndexStatus"];
+    ensure!(
+        status == "CREATING",
+        "too few items: the index is {status} after {TURN:?}"
+    );
+    update(link, NO_INDEX).await?;
+    while !describe_index(link).await?.is_null() {
+        ensure!(end.elapsed() < DELETED_WITHIN, "the index does not go");
+        sleep(LOOK).await;
+    }
+    sleep(TURN_SETTLE).await;
+    Ok(Phases {
+        calm: (begin, asked),
+        building: (asked, end),
+        built: None,
+    })
+}
+
 /// Until all items are in it, or time is up; answers whether they are.
 async fn await_index(link: &mut Link, setup: &Setup, report: &mut Report) -> anyhow::Result<bool> {
     let (items, seconds) = (setup.backfill_items, setup.backfill_seconds);
     let begin = Instant::now();
     loop {
-        let body = format!(r#"{{"TableName":"{TABLE}"}}"#);
-        let described = link.ask("DescribeTable", body).await?;
-        let index = &described["Table"]["GlobalSecondaryIndexes"][0];
+        let index = describe_index(link).await?;
         let (is_built, took) = (index["IndexStatus"] == "ACTIVE", begin.elapsed());
         if is_built || took.as_secs() >= seconds {
             let found = format!("{} of {items} items in {took:.0?}", index["ItemCount"]);
@@ -145,6 +195,30 @@ fn ratio(what: &str, phases: Phases, answers: &Answers) -> anyhow::Result<f64> {
         println!("  after, each second, ms: {}", by_second(answers, built));
     }
     Ok(f64::from(meanwhile) / f64::from(before.max(1)))
+}
+
+fn judge_turns(report: &mut Report, turns: &[Phases], ended: &Ended) -> anyhow::Result<()> {
+    if turns.is_empty() {
+        return Ok(());
+    }
+    for (what, answers) in [("writes", &ended.writes), ("reads", &ended.reads)] {
+        let (mut ratios, mut shown) = (Vec::new(), Vec::new());
+        for Phases { calm, building, .. } in turns {
+            let before = answers.p99_us(calm.0, calm.1)?;
+            let meanwhile = answers.p99_us(building.0, building.1)?;
+            ratios.push(f64::from(meanwhile) / f64::from(before.max(1)));
+            shown.push(format!("{before} → {meanwhile}"));
+        }
+        println!("short builds, p99 of {what}, µs: {}", shown.join(", "));
+        ratios.sort_by(f64::total_cmp);
+        let median = ratios[ratios.len() / 2];
+        report.floor(
+            &format!("short builds: p99 of {what}, times the seconds before, median (at most 2)"),
+            format!("{median:.2}"),
+            median <= FLOOR,
+        );
+    }
+    Ok(())
 }
 
 fn judge(report: &mut Report, phases: Phases, ended: &Ended) -> anyhow::Result<()> {
