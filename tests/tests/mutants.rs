@@ -29,7 +29,9 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
         Mutant::KeepsNoTail => run_with_growth,
-        Mutant::LogsNothingWhileFilling | Mutant::FillsOnePage => run_with_backfill,
+        Mutant::LogsNothingWhileFilling | Mutant::LogsNoOldItems | Mutant::FillsOnePage => {
+            run_with_backfill
+        }
         _ => run,
     }
 }

@@ -87,6 +87,8 @@ mutants! {
     PermitForgotten,
     /// Leaves writes out of the change log while an index is filled, as if the fill were yet to come to them.
     LogsNothingWhileFilling,
+    /// Logs no old items for indexes, also where an entry moves.
+    LogsNoOldItems,
     /// Takes a partition's items for entered in a new index after their first page.
     FillsOnePage,
 }

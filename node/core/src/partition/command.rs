@@ -357,6 +357,7 @@ pub struct Change {
     pub row: Bytes,
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub new: Option<Bytes>,
+    /// None also where no reader needs it (`logging.rs`); a stream always has it.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub old: Option<Bytes>,
     /// [`ReplicaState::logged`] after it.

@@ -46,6 +46,7 @@ pub mod evaluate;
 pub mod feeds;
 pub mod intents;
 pub mod latch;
+mod logging;
 mod reads;
 mod replies;
 pub mod requests;

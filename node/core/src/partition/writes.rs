@@ -10,9 +10,9 @@ use prost::Message;
 
 use super::command::{Command, Do, Outcome, RowChange, RowWrite};
 use super::counts::Count;
-use super::feeds::{Feed, FeedKind};
 use super::intents::{Intent, PrepareRow};
 use super::latch::Acquired;
+use super::logging::Needed;
 use super::replies::{misdated, pressed, refusal, rests_on_read};
 use super::{
     Effects, Guarded, Mood, Partition, ReadResult, Reading, ReplyTo, Stage, Writing, evaluate,
@@ -298,14 +298,16 @@ impl Partition {
         };
         let is_read = self.is_logged() || self.definition.as_ref().is_some_and(|d| d.is_read());
         // Between a transaction's preparation and its end a reader of the change log may come.
-        let unlogged = attempt.is_none()
-            && is_read
-            && self.spares_readers(&write.row, old_item.as_ref(), mutation.new.as_ref());
-        let keep_old = attempt.is_some() || is_read && !unlogged;
+        let needed = match (attempt, is_read) {
+            (Some(_), _) => Needed::OldAndNew,
+            (None, true) => self.readers_need(&write.row, old_item.as_ref(), mutation.new.as_ref()),
+            // Apply logs nothing anyway.
+            (None, false) => Needed::New,
+        };
         let what = RowWrite {
             row: write.row.clone(),
             record: mutation.new.map(|item| record_of(stamp, &item)),
-            old: if keep_old { old } else { None },
+            old: old.filter(|_| needed == Needed::OldAndNew),
             outcome: Outcome {
                 written: Some(written.clone()),
                 ..Default::default()
@@ -315,7 +317,7 @@ impl Partition {
             entries,
             cause: u32::from(expires(forward)),
             counts,
-            unlogged,
+            unlogged: needed == Needed::Nothing,
         };
         let what = match attempt {
             None => Do::Write(what),
@@ -371,35 +373,6 @@ impl Partition {
         };
         let unreadable = |error| format!("an item can't be read: {error}");
         Ok((entries.map_err(unreadable)?, counted.map_err(unreadable)?))
-    }
-
-    /// Whether changes are logged.
-    pub(super) fn is_logged(&self) -> bool {
-        let mut feeds = self.state.feeds.iter();
-        !self.state.consumers.is_empty() || feeds.any(|feed| feed.ended.is_empty())
-    }
-
-    /// Whether no reader of the change log would make anything of this change of an item. Who reads when it is applied is among the readers of the
-    /// state, if an earlier leader named them, or among those of the definition, if this one did. An index that is named later is filled with the item.
-    fn spares_readers(&self, row: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
-        let Some(definition) = &self.definition else {
-            return false;
-        };
-        let is_known = |feed: &Feed| match feed.kind() {
-            FeedKind::Index => definition.index(feed.id).is_some(),
-            FeedKind::Sweep => true,
-            FeedKind::Stream => false,
-        };
-        let is_spared = |index| {
-            let entries = definition.entries(index, row, old, new);
-            entries.is_ok_and(|(before, after)| before == after)
-        };
-        let is_filling = || definition.record.indexes.iter().any(|i| i.backfilling);
-        self.state.consumers.is_empty()
-            && definition.record.streams.is_empty()
-            && self.state.feeds.iter().all(is_known)
-            && (definition.global.iter().all(is_spared)
-                || active(Mutant::LogsNothingWhileFilling) && is_filling())
     }
 
     pub(super) fn propose(
@@ -511,80 +484,10 @@ mod tests {
     use super::*;
     use crate::api::Caller;
     use crate::ids::NodeId;
-    use crate::meta::records::{Index, KeyAttribute, ProjectionKind, Stream, Table};
+    use crate::meta::records::Table;
     use crate::partition::Effect;
     use crate::partition::command::ReplicaState;
-
-    #[test]
-    fn a_write_is_left_out_of_the_change_log_only_if_no_reader_needs_it() {
-        use kv_model::encoding::item;
-        use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
-        use kv_model::value::AttributeValue;
-
-        let key = |name: &str| KeyAttribute {
-            name: name.into(),
-            kind: "S".into(),
-        };
-        let indexed = Table {
-            id: 1,
-            hash: key("pk"),
-            indexes: vec![Index {
-                id: 9,
-                hash: vec![key("indexed")],
-                projection: ProjectionKind::KeysOnly as i32,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let item = |changed: &str| {
-            let value = |name| AttributeValue::S(if name == changed { "b" } else { "a" }.into());
-            let all = ["pk", "indexed", "other"].map(|name| (name.to_owned(), value(name)));
-            item::encode(&all.into())
-        };
-        let is_logged = |table: &Table, feeds: &[(u64, FeedKind)], changed: &str| {
-            let feed = |(id, kind): &(u64, FeedKind)| Feed {
-                id: *id,
-                kind: *kind as i32,
-                ..Default::default()
-            };
-            let mut partition = Partition::new(ReplicaState {
-                table: 1,
-                feeds: feeds.iter().map(feed).collect(),
-                ..Default::default()
-            });
-            partition.define(Some(table), 1);
-            let write = Write {
-                row: row_key(1, 7, &partition_key(&[Part::S("a")]), ITEM_INDEX, &[]).into(),
-                action: Some(Action::Put(item(changed))),
-                ..Default::default()
-            };
-            let forward = Forward {
-                deadline: Hybrid::from_wall(3).0,
-                ..Default::default()
-            };
-            let old = Some(record_of(Hybrid::from_wall(1), &item("")));
-            let decided = partition.decide(&forward, &write, old, 1, Hybrid::from_wall(2));
-            let Some(Do::Write(write)) = decided.expect("it is taken").0.what else {
-                panic!("no write");
-            };
-            assert_eq!(write.old.is_none(), write.unlogged);
-            !write.unlogged
-        };
-        let own = [(9, FeedKind::Index), (feeds::SWEEP, FeedKind::Sweep)];
-        assert!(!is_logged(&indexed, &own, "other"));
-        assert!(is_logged(&indexed, &own, "indexed"));
-        // Its reader may be on its way through the log.
-        assert!(is_logged(&indexed, &[], "indexed"));
-        // An earlier leader had newer metadata.
-        for kind in [FeedKind::Index, FeedKind::Stream] {
-            assert!(is_logged(&indexed, &[own[0], (10, kind)], "other"));
-        }
-        let streamed = Table {
-            streams: vec![Stream::default()],
-            ..indexed.clone()
-        };
-        assert!(is_logged(&streamed, &own, "other"));
-    }
+    use crate::partition::feeds::{Feed, FeedKind};
 
     /// Whether a leader takes a write of this class, with such a reader of its log.
     fn is_taken(class: RequestClass, reader: Option<FeedKind>, mood: Mood) -> bool {

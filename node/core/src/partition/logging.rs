@@ -1,0 +1,196 @@
+//! How much of a write goes into the change log: the leader decides, by what the log's readers would make of it.
+//!
+//! | the entry of each global index | logged |
+//! | --- | --- |
+//! | stays as it is | nothing |
+//! | is new, or changes where it lies; or there is none | the new item |
+//! | otherwise: one goes or moves, or some stay while others change | both items |
+//!
+//! A stream may show either item, so with one all is logged.
+
+use bytes::Bytes;
+
+use super::Partition;
+use super::feeds::{Feed, FeedKind};
+use crate::mutants::{Mutant, active};
+
+/// What the readers of the change log need of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Needed {
+    Nothing,
+    /// They do the same whether the item was there before or not.
+    New,
+    OldAndNew,
+}
+
+impl Partition {
+    /// Whether changes are logged.
+    pub(super) fn is_logged(&self) -> bool {
+        let mut feeds = self.state.feeds.iter();
+        !self.state.consumers.is_empty() || feeds.any(|feed| feed.ended.is_empty())
+    }
+
+    /// Of this change of an item. Who reads when it is applied is among the readers of the state, if an earlier leader named them, or among those of
+    /// the definition, if this one did. An index that is named later is filled with the item.
+    pub(super) fn readers_need(
+        &self,
+        row: &[u8],
+        old: Option<&Bytes>,
+        new: Option<&Bytes>,
+    ) -> Needed {
+        let Some(definition) = &self.definition else {
+            return Needed::OldAndNew;
+        };
+        let is_known = |feed: &Feed| match feed.kind() {
+            FeedKind::Index => definition.index(feed.id).is_some(),
+            FeedKind::Sweep => true,
+            FeedKind::Stream => false,
+        };
+        let are_indexes = self.state.consumers.is_empty()
+            && definition.record.streams.is_empty()
+            && self.state.feeds.iter().all(is_known);
+        if !are_indexes {
+            return Needed::OldAndNew;
+        }
+        if active(Mutant::LogsNothingWhileFilling)
+            && definition.record.indexes.iter().any(|i| i.backfilling)
+        {
+            return Needed::Nothing;
+        }
+        let (mut changes, mut needs_old) = (false, false);
+        for index in &definition.global {
+            let Ok((before, after)) = definition.entries(index, row, old, new) else {
+                return Needed::OldAndNew;
+            };
+            let is_same = before == after;
+            changes |= !is_same;
+            // Without the old item an entry that stays would be written again, and one that is left behind would not be taken away.
+            needs_old |= before
+                .is_some_and(|before| is_same || after.is_none_or(|after| after.row != before.row));
+        }
+        match (changes, needs_old && !active(Mutant::LogsNoOldItems)) {
+            (false, _) => Needed::Nothing,
+            (true, false) => Needed::New,
+            (true, true) => Needed::OldAndNew,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_model::encoding::item;
+    use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
+    use kv_model::value::AttributeValue;
+
+    use super::*;
+    use crate::api::{Action, Write};
+    use crate::meta::records::{Index, KeyAttribute, ProjectionKind, Stream, Table};
+    use crate::partition::command::{Do, ReplicaState};
+    use crate::partition::feeds::SWEEP;
+    use crate::partition::record_of;
+    use crate::time::Hybrid;
+    use crate::wire::Forward;
+
+    const OWN: [(u64, FeedKind); 2] = [(9, FeedKind::Index), (SWEEP, FeedKind::Sweep)];
+
+    /// With an index for each of these: the attribute that is its key, and what it holds.
+    fn table(indexes: &[(&str, ProjectionKind)]) -> Table {
+        let key = |name: &str| KeyAttribute {
+            name: name.into(),
+            kind: "S".into(),
+        };
+        let index = |(id, (name, projection)): (u64, &(&str, ProjectionKind))| Index {
+            id,
+            hash: vec![key(name)],
+            projection: *projection as i32,
+            ..Default::default()
+        };
+        Table {
+            id: 1,
+            hash: key("pk"),
+            indexes: (9..).zip(indexes).map(index).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn item(changed: &str) -> Bytes {
+        let value = |name| AttributeValue::S(if name == changed { "b" } else { "a" }.into());
+        let all = ["pk", "indexed", "other"].map(|name| (name.to_owned(), value(name)));
+        item::encode(&all.into())
+    }
+
+    fn put(changed: &str) -> Action {
+        Action::Put(item(changed))
+    }
+
+    /// What the command carries that a leader with these readers makes of a write to an item that is there.
+    fn logged(table: &Table, feeds: &[(u64, FeedKind)], action: Action) -> Needed {
+        let feed = |(id, kind): &(u64, FeedKind)| Feed {
+            id: *id,
+            kind: *kind as i32,
+            ..Default::default()
+        };
+        let mut partition = Partition::new(ReplicaState {
+            table: 1,
+            feeds: feeds.iter().map(feed).collect(),
+            ..Default::default()
+        });
+        partition.define(Some(table), 1);
+        let write = Write {
+            row: row_key(1, 7, &partition_key(&[Part::S("a")]), ITEM_INDEX, &[]).into(),
+            action: Some(action),
+            ..Default::default()
+        };
+        let forward = Forward {
+            deadline: Hybrid::from_wall(3).0,
+            ..Default::default()
+        };
+        let old = Some(record_of(Hybrid::from_wall(1), &item("")));
+        let decided = partition.decide(&forward, &write, old, 1, Hybrid::from_wall(2));
+        let Some(Do::Write(write)) = decided.expect("it is taken").0.what else {
+            panic!("no write");
+        };
+        match (write.unlogged, write.old) {
+            (true, None) => Needed::Nothing,
+            (false, None) => Needed::New,
+            (false, Some(_)) => Needed::OldAndNew,
+            (true, Some(_)) => panic!("an old item for nobody"),
+        }
+    }
+
+    #[test]
+    fn a_write_is_left_out_only_if_no_reader_needs_it() {
+        let keys = table(&[("indexed", ProjectionKind::KeysOnly)]);
+        assert_eq!(logged(&keys, &OWN, put("other")), Needed::Nothing);
+        assert_eq!(logged(&keys, &OWN, put("indexed")), Needed::OldAndNew);
+        // Its reader may be on its way through the log.
+        assert_eq!(logged(&keys, &[], put("indexed")), Needed::OldAndNew);
+        // An earlier leader had newer metadata.
+        for kind in [FeedKind::Index, FeedKind::Stream] {
+            let feeds = [OWN[0], (10, kind)];
+            assert_eq!(logged(&keys, &feeds, put("other")), Needed::OldAndNew);
+        }
+        let streamed = Table {
+            streams: vec![Stream::default()],
+            ..keys
+        };
+        assert_eq!(logged(&streamed, &OWN, put("other")), Needed::OldAndNew);
+    }
+
+    #[test]
+    fn the_old_item_is_left_out_only_if_indexes_do_the_same_without_it() {
+        let whole = ("indexed", ProjectionKind::All);
+        let one = table(&[whole]);
+        assert_eq!(logged(&one, &OWN, put("other")), Needed::New);
+        for action in [put("indexed"), Action::Delete(true)] {
+            assert_eq!(logged(&one, &OWN, action), Needed::OldAndNew);
+        }
+        let beside = |second| logged(&table(&[whole, second]), &OWN, put("other"));
+        assert_eq!(beside(("absent", ProjectionKind::All)), Needed::New);
+        assert_eq!(beside(("other", ProjectionKind::All)), Needed::OldAndNew);
+        assert_eq!(
+            beside(("indexed", ProjectionKind::KeysOnly)),
+            Needed::OldAndNew
+        );
+    }
+}
