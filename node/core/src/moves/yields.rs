@@ -26,14 +26,16 @@ const UNLIMITED: u64 = 32 << 20;
 const BYTES_MIN: u64 = 8 << 20;
 /// All that the building of indexes may take of a shard's time, in parts.
 const BUILD_WHOLE: u32 = 1024;
-/// What it begins with where requests are served, and what it always gets: on a disk that is slow anyhow it would never end otherwise.
+/// What it begins with where requests are served.
 const BUILD_FIRST: u32 = BUILD_WHOLE / 32;
+/// What it always gets: on a disk that is slow anyhow it would never end otherwise.
+const BUILD_LEAST: u32 = BUILD_FIRST / 2;
 /// It grows by one part in so many with each look at which nobody suffers.
 const BUILD_GROWS: u32 = 16;
 /// The same as [`PERCENT`] and [`FLOOR_US`] while an index is built.
 const BUILD_PERCENT: u64 = 150;
 const BUILD_FLOOR_US: u64 = 5_000;
-/// It never pauses for longer, µs.
+/// It pauses for no longer, µs; with less than [`BUILD_FIRST`] for so much longer as it has less.
 const BUILD_PAUSE_US: u64 = 200_000;
 /// Half octaves from [`LEAST_LOG`] on: a minute is within.
 const BUCKETS: usize = 42;
@@ -52,7 +54,7 @@ pub struct Yield {
     usual_us: u64,
     /// 1..=[`WHOLE`].
     share: u32,
-    /// [`BUILD_FIRST`]..=[`BUILD_WHOLE`].
+    /// [`BUILD_LEAST`]..=[`BUILD_WHOLE`].
     build: u32,
 }
 
@@ -130,7 +132,7 @@ impl Yield {
             None => (self.build * 2).min(BUILD_WHOLE),
             Some(_) if !beside.builds => BUILD_FIRST,
             Some(us) if us > self.bearable_us(BUILD_PERCENT, BUILD_FLOOR_US) => {
-                (self.build / 2).max(BUILD_FIRST)
+                (self.build / 2).max(BUILD_LEAST)
             }
             Some(_) => (self.build + (self.build / BUILD_GROWS).max(1)).min(BUILD_WHOLE),
         };
@@ -144,7 +146,8 @@ impl Yield {
     /// How long the building of indexes pauses after a step that took so long, µs.
     pub fn pause_us(&self, took_us: u64) -> u64 {
         let (build, rest) = (u64::from(self.build), u64::from(BUILD_WHOLE - self.build));
-        (took_us.min(BUILD_PAUSE_US) * rest / build).min(BUILD_PAUSE_US)
+        let most_us = BUILD_PAUSE_US * u64::from(BUILD_FIRST.max(self.build)) / build;
+        (took_us.min(most_us) * rest / build).min(most_us)
     }
 
     /// What writes may take: so many hundredths of what they take in calm times, or `floor_us`.
@@ -238,6 +241,7 @@ mod tests {
         run(&mut pace, CALM, 8_000, 20);
         let first = pace.pause_us(1_000);
         assert_eq!(first, 31_000, "it begins slowly");
+        assert_eq!(pace.pause_us(20_000), BUILD_PAUSE_US);
         run(&mut pace, BUILDS, 9_000, 20);
         let grown = pace.pause_us(1_000);
         assert!((1_000..first / 4).contains(&grown), "{grown}");
@@ -245,7 +249,8 @@ mod tests {
         let halved = pace.pause_us(1_000);
         assert!((2 * grown..6 * grown).contains(&halved), "{halved}");
         run(&mut pace, BUILDS, 25_000, 60);
-        assert_eq!(pace.pause_us(20_000), BUILD_PAUSE_US, "never for good");
+        assert_eq!(pace.pause_us(1_000), 63_000, "slower than it began");
+        assert_eq!(pace.pause_us(20_000), 400_000, "never for good");
         for _ in 0..20 {
             let at = pace.looked_at + LOOK_US;
             pace.look(BUILDS, at);
