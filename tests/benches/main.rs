@@ -105,7 +105,7 @@ pub struct Setup {
     /// Items that the table has on which it is built.
     #[arg(long, default_value_t = 300_000)]
     backfill_items: u64,
-    /// Short builds before the whole one, 22 s each.
+    /// Short builds after the whole one, 22 s each.
     #[arg(long, default_value_t = 7)]
     backfill_turns: u32,
     /// The puts beside the build change no entry of the index.

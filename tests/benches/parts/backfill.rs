@@ -3,7 +3,7 @@
 //! The time after it is shown too: it has the upkeep of the index, and the compactions that the build has left behind.
 //!
 //! A shared machine changes its speed within minutes, and with it the p99 by more than the floor. So short builds, each given up and compared with the
-//! seconds right before it, come first: they lack the compactions, and the drift too.
+//! seconds right before it, follow: they drift less, but a build's start weighs much in them, and its later compactions not at all.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -73,10 +73,6 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut link = Link::to(servers[0]).await?;
     // What saturation has put off is done by then.
     sleep(SETTLE).await;
-    let mut turns = Vec::new();
-    for _ in 0..setup.backfill_turns {
-        turns.push(turn(&mut link).await?);
-    }
     let calm = (Instant::now(), Instant::now() + BEFORE);
     sleep(BEFORE).await;
     let begin = Instant::now();
@@ -87,6 +83,11 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     if is_built {
         sleep(BEFORE).await;
         built = Some((building.1, Instant::now()));
+    }
+    // Last: what they leave to compact would lengthen the p99 that the whole build is held against.
+    let mut turns = Vec::new();
+    for _ in 0..setup.backfill_turns {
+        turns.push(turn(&mut link).await?);
     }
     let ended = foreground.stop().await?;
     judge_turns(report, &turns, &ended)?;
@@ -120,8 +121,15 @@ async fn describe_index(link: &mut Link) -> anyhow::Result<serde_json::Value> {
     Ok(described["Table"]["GlobalSecondaryIndexes"][0].clone())
 }
 
-/// A calm, and a build that is given up.
+/// The index goes; then a calm, and the begin of another build.
 async fn turn(link: &mut Link) -> anyhow::Result<Phases> {
+    let deleted = Instant::now();
+    update(link, NO_INDEX).await?;
+    while !describe_index(link).await?.is_null() {
+        ensure!(deleted.elapsed() < DELETED_WITHIN, "the index does not go");
+        sleep(LOOK).await;
+    }
+    sleep(TURN_SETTLE).await;
     let begin = Instant::now();
     sleep(TURN).await;
     let asked = Instant::now();
@@ -133,12 +141,6 @@ async fn turn(link: &mut Link) -> anyhow::Result<Phases> {
         status == "CREATING",
         "too few items: the index is {status} after {TURN:?}"
     );
-    update(link, NO_INDEX).await?;
-    while !describe_index(link).await?.is_null() {
-        ensure!(end.elapsed() < DELETED_WITHIN, "the index does not go");
-        sleep(LOOK).await;
-    }
-    sleep(TURN_SETTLE).await;
     Ok(Phases {
         calm: (begin, asked),
         building: (asked, end),
