@@ -43,13 +43,15 @@ def test_changed_resources_roll_one_pod_at_a_time_without_a_failed_request(opera
 
 
 @pytest.mark.alone
-def test_operators_that_die_on_the_way_roll_them_one_by_one_too(operator, cluster, say):
+def test_operators_that_die_on_the_way_roll_them_one_by_one_too(kind, operator, cluster, say):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
     load = loaded(rides)
     with operator.dying() as killed:
-        say(f"rolled in {roll(rides, '25m', 600):.0f} s")
+        eventually("an operator to be killed", lambda: killed)
+        # As one leaves it that dies while a node catches up: the next has a few seconds to loosen it and to evict.
+        kind.kubectl("patch", "pdb", rides.name, "-n", rides.namespace, "--type=merge", "-p", '{"spec": {"minAvailable": 3}}')
+        say(f"rolled in {roll(rides, '25m', 300):.0f} s")
     say(f"{len(killed)} operators killed while they led")
-    assert killed
     finish(load, say)
     operator.wait_up()
 

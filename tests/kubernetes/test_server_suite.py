@@ -5,5 +5,5 @@ from kube.kind import BIN, run
 
 def test_the_real_server_passes_the_suite_of_the_model(kind, namespace, say):
     passed = run(BIN / "server-suite", namespace, env=kind.env, seconds=120).split()
-    assert len(passed) == 13, passed
+    assert len(passed) == 14, passed
     say(f"{len(passed)} cases of the API server's suite hold for the real one")

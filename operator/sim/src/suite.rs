@@ -76,6 +76,7 @@ async fn ask_all(place: &Place) -> Result<Vec<&'static str>, Failure> {
         a_write_of_what_was_read_before_conflicts,
         a_delete_meets_only_the_one_that_was_meant,
         an_eviction_meets_only_the_pod_that_was_seen,
+        an_eviction_that_a_budget_holds_is_refused_at_once,
         what_is_there_is_not_created_again,
         an_apply_with_a_uid_creates_nothing,
         a_finalizer_holds_a_delete,
@@ -274,6 +275,41 @@ async fn an_eviction_meets_only_the_pod_that_was_seen(place: &Place) -> Checked 
     same(
         &left.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()),
         &true,
+    )
+}
+
+/// By the operator's own client: a round that waited for the budget would wait for what it has yet to write itself.
+async fn an_eviction_that_a_budget_holds_is_refused_at_once(place: &Place) -> Checked {
+    let api: Api<Pod> = Api::namespaced(place.client.clone(), &place.namespace);
+    let pod: Pod = serde_json::from_value(json!({
+        "metadata": {"name": "held", "labels": {"held": "yes"}},
+        "spec": {
+            "schedulerName": "nobody", "terminationGracePeriodSeconds": 0,
+            "containers": [{"name": "none", "image": "none"}],
+        },
+    }))?;
+    api.create(&PostParams::default(), &pod).await?;
+    // Budgets hold only what serves.
+    let serves = json!({
+        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
+    });
+    let seen = api
+        .patch_status("held", &PatchParams::default(), &Patch::Merge(&serves))
+        .await?;
+    let budget: PodDisruptionBudget = serde_json::from_value(json!({
+        "metadata": {"name": "held"},
+        "spec": {"minAvailable": 1, "selector": {"matchLabels": {"held": "yes"}}},
+    }))?;
+    place
+        .budgets()
+        .create(&PostParams::default(), &budget)
+        .await?;
+    let writer = Writer::new(place.client.clone(), &place.namespace, Metrics::default());
+    let refusal = writer.evict(&seen).await.err();
+    api.delete("held", &DeleteParams::default()).await?;
+    same(
+        &refusal.map(|error| error.class()),
+        &Some(Class::Disruption),
     )
 }
 

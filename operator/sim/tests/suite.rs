@@ -30,7 +30,7 @@ async fn the_model_passes_the_suite() {
     let passed = suite::all(&place)
         .await
         .unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(passed.len(), 13, "{passed:?}");
+    assert_eq!(passed.len(), 14, "{passed:?}");
     suite::a_watch_from_too_long_ago_is_refused(&place)
         .await
         .unwrap_or_else(|error| panic!("{error}"));

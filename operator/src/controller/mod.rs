@@ -49,7 +49,7 @@ use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::dataplane::{AdminClients, DataPlane, TlsSource};
 use crate::exit::Exit;
 use crate::metrics::Metrics;
-use crate::platform::kubernetes::api::Kind;
+use crate::platform::kubernetes::api::{Kind, connect};
 use crate::platform::kubernetes::error::{Class, class};
 use crate::platform::kubernetes::watches::Listed;
 use crate::platform::kubernetes::{Caches, Shown, caches, names, watches};
@@ -123,7 +123,7 @@ impl Error {
 pub async fn run(options: Options) -> Result<(), Error> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
-    let client = Client::try_default()
+    let client = connect()
         .await
         .map_err(|source| Error::Client(Box::new(source)))?;
     let (metrics, readiness) = (Metrics::default(), Readiness::default());

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use kube::Client;
+use kv_operator::platform::kubernetes::api::connect;
 use kv_operator_sim::suite::{self, Place};
 
 #[tokio::main(flavor = "current_thread")]
@@ -11,7 +11,7 @@ async fn main() -> ExitCode {
         eprintln!("server-suite NAMESPACE");
         return ExitCode::from(64);
     };
-    let client = match Client::try_default().await {
+    let client = match connect().await {
         Ok(client) => client,
         Err(error) => {
             eprintln!("there is no API server to be found: {error}");

@@ -375,8 +375,8 @@ impl KubernetesPlatform {
             return Ok(());
         };
         match self.writer.evict(&pod).await {
-            // The budget may follow the permit a moment later. Some API servers wait for it themselves, for longer than we do.
-            Err(Error::Held { .. } | Error::Slow { .. }) if self.is_held_for_now(id) => {
+            // The budget may follow the permit a moment later, at the end of this round.
+            Err(Error::Held { .. }) if self.is_held_for_now(id) => {
                 self.overtaken += 1;
                 Ok(())
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Api, Client, Config, Resource, ResourceExt};
 use kv_ring::Token;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,6 +24,19 @@ use crate::mutants::{Mutant, active};
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// For so long what was sent counts as there though no watch has shown it yet.
 pub const SENT_KEPT: Duration = Duration::from_secs(10);
+
+/// A client of the API server that the environment names. It asks once: what is refused is tried again by a later round, which looks first.
+///
+/// `kube` would repeat what is answered with 429 by itself, and that is how a budget refuses an eviction: the round would stand for all of
+/// [`TIMEOUT`], and not get to the budget, which is ours to loosen.
+///
+/// # Errors
+/// There is no API server to be found.
+pub async fn connect() -> Result<Client, kube::Error> {
+    let mut config = Config::infer().await.map_err(kube::Error::InferConfig)?;
+    config.default_retry = false;
+    Client::try_from(config)
+}
 
 /// One namespace of the API server, as one cluster's objects are written to it.
 pub struct Writer {
