@@ -132,6 +132,16 @@ fn what_is_on_disks_means_what_it_did() {
     );
 }
 
+/// A field that came after the file was made.
+#[test]
+fn a_write_that_is_not_logged_says_so() {
+    let write = RowWrite {
+        unlogged: true,
+        ..RowWrite::default()
+    };
+    assert_eq!(hex::encode(write.encode_to_vec()), "c80201");
+}
+
 #[test]
 fn a_replica_knows_itself_again() {
     let state = ReplicaState::decode(bytes_of("replica")).unwrap();
