@@ -1,6 +1,6 @@
 //! `sim --seed N [--trace]` runs one seed of the simulation; `sim --soak` goes on until it is stopped or something is broken.
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -35,6 +35,12 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
+    // A reader that has seen enough closes the pipe.
+    simulate_all(Arguments::parse()).unwrap_or(ExitCode::FAILURE)
+}
+
+fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
+    let mut out = io::stdout();
     let Arguments {
         seed,
         count,
@@ -43,7 +49,7 @@ fn main() -> ExitCode {
         growth,
         backfill,
         soak,
-    } = Arguments::parse();
+    } = arguments;
     let end = if soak {
         u64::MAX
     } else {
@@ -70,33 +76,34 @@ fn main() -> ExitCode {
         });
         total.add(&counts);
         if let Some(text) = text {
-            // A reader that has seen enough closes the pipe.
-            if std::io::stdout().write_all(text.as_bytes()).is_err() {
-                return ExitCode::FAILURE;
-            }
+            out.write_all(text.as_bytes())?;
         }
         if let Some(why) = failure {
-            println!("seed {seed}: {why}\nreplay it with: make sim SEED={seed}{world}");
+            writeln!(
+                out,
+                "seed {seed}: {why}\nreplay it with: make sim SEED={seed}{world}"
+            )?;
             broken = true;
             if soak {
                 break;
             }
         }
         if !soak && count == 1 {
-            println!(
+            writeln!(
+                out,
                 "seed {seed}: {} events, trace {:016x}",
                 counts.events, digest.0
-            );
+            )?;
         } else if done % 100 == 0 {
-            println!("{done} seeds");
+            writeln!(out, "{done} seeds")?;
         }
     }
     for (name, number) in total.list() {
-        println!("{number:>12} {}", name.replace('_', " "));
+        writeln!(out, "{number:>12} {}", name.replace('_', " "))?;
     }
-    if broken {
+    Ok(if broken {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
-    }
+    })
 }
