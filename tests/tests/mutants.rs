@@ -25,6 +25,20 @@ fn seeds_max(mutant: Mutant) -> u64 {
     }
 }
 
+/// The seed that caught it when this was written, where that is a late one. It is tried first, which spares those before; if it catches it no
+/// more, they all have their turn.
+fn likely_seed(mutant: Mutant) -> u64 {
+    match mutant {
+        Mutant::EvaluatesBeforeOwnTerm => 16,
+        Mutant::CommitsDeposedCommand | Mutant::HandsOverWithLoans => 33,
+        Mutant::VotesWithinLeaseAfterRestart => 12,
+        Mutant::StaysFullOfRequests => 45,
+        Mutant::DeadlinesOfWallClock | Mutant::RequestIdsLostAtSplit => 17,
+        Mutant::LeaseKeptOverSplit => 27,
+        _ => 1,
+    }
+}
+
 /// The world that shows it.
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
@@ -39,7 +53,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
 /// How a mutant fared.
 struct Hunt {
     mutant: Mutant,
-    /// First seed that caught it, and by what.
+    /// A seed that caught it, and by what.
     caught: Option<(u64, String)>,
     /// Seeds of the sample that did.
     rate: (u64, u64),
@@ -52,7 +66,9 @@ fn hunt(mutant: Mutant, sample: u64) -> Hunt {
         caught: None,
         rate: (0, 0),
     };
-    for seed in 1..=seeds_max(mutant) {
+    let first = if sample == 0 { likely_seed(mutant) } else { 1 };
+    let others = (1..=seeds_max(mutant)).filter(|seed| *seed != first);
+    for seed in [first].into_iter().chain(others) {
         if hunt.caught.is_some() && seed > sample {
             break;
         }

@@ -10,17 +10,26 @@ use kv_operator_sim::sim::{Options, run};
 /// Seeds that hold without a mutant: what fails there is the mutant's doing.
 const SEEDS_MAX: u64 = 200;
 
-/// The first seeds that catch it, tried by all cores: some bugs need one moment in a hundred seeds.
+/// Where the hunt begins: at the seed that caught it when this was written, if that is a late one. Those before come last.
+fn likely_seed(mutant: Mutant) -> u64 {
+    match mutant {
+        Mutant::ActsOnStaleCache => 99,
+        _ => 1,
+    }
+}
+
+/// A seed that catches it, tried by all cores: some bugs need one moment in a hundred seeds.
 fn hunt(mutant: Mutant) -> Option<(u64, String)> {
-    let next = AtomicU64::new(1);
+    let tried = AtomicU64::new(0);
     let caught = Mutex::new(None);
     let work = || {
         activate(Some(mutant));
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed > SEEDS_MAX || caught.lock().unwrap().is_some() {
+            let turn = tried.fetch_add(1, Ordering::Relaxed);
+            if turn >= SEEDS_MAX || caught.lock().unwrap().is_some() {
                 break;
             }
+            let seed = (likely_seed(mutant) - 1 + turn) % SEEDS_MAX + 1;
             let outcome = run(Options {
                 seed,
                 with_text: false,
