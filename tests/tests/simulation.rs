@@ -1,5 +1,5 @@
 //! Seeds of sixty simulated seconds, and a look at what happened in them. `SEEDS` says how many, `FIRST_SEED` from where on.
-//! Made for the release profile; there a seed takes a fraction of a second.
+//! Made for the release profile; there a seed takes one to three seconds of a core of 2 GHz.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,10 +9,11 @@ use kv_tests::sim::{
     Counts, Options, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
 };
 
-/// Seeds by default, unless they take longer than [`SHARE`]: what CI runs.
+/// Seeds by default, unless they take longer than their share: what CI runs.
 const SEEDS: u64 = 1000;
-/// A slow machine runs fewer seeds rather than end too late. In CI they have what the tests on Kubernetes leave of the machine, for as long as those take.
-const SHARE: Duration = Duration::from_secs(30 * 60);
+/// A slow machine runs fewer seeds rather than end too late. They have so many seconds, or `SECONDS_LEFT` if that is more: `scripts/test` says
+/// what is left of its ceiling.
+const SHARE_SECONDS: u64 = 30 * 60;
 /// Fewer seeds need not have seen everything.
 const SEEDS_THAT_SEE_ALL: u64 = 200;
 const FAILURES_MAX: usize = 5;
@@ -46,9 +47,10 @@ fn write_trace(seed: u64) -> String {
 fn all_seeds_of_the_nodes_hold_and_everything_happened() {
     let (seeds, first) = (number("SEEDS", SEEDS), number("FIRST_SEED", 1));
     let (begin, is_asked) = (Instant::now(), std::env::var_os("SEEDS").is_some());
+    let share = Duration::from_secs(number("SECONDS_LEFT", 0).max(SHARE_SECONDS));
     let is_over = |seed| {
         seed >= first + seeds
-            || !is_asked && seed >= first + SEEDS_THAT_SEE_ALL && begin.elapsed() > SHARE
+            || !is_asked && seed >= first + SEEDS_THAT_SEE_ALL && begin.elapsed() > share
     };
     let done = AtomicU64::new(0);
     let next = AtomicU64::new(first);
@@ -76,7 +78,7 @@ fn all_seeds_of_the_nodes_hold_and_everything_happened() {
     let threads = std::thread::available_parallelism().map_or(2, |n| n.get());
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     let total = total.into_inner().unwrap();
-    println!("{} seeds:", done.load(Ordering::Relaxed));
+    println!("{} of {seeds} seeds:", done.load(Ordering::Relaxed));
     for (name, count) in total.list() {
         println!("{count:>12} {}", name.replace('_', " "));
     }
