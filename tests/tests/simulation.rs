@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kv_tests::sim::{
     Counts, Options, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
@@ -11,9 +11,9 @@ use kv_tests::sim::{
 
 /// Seeds by default, unless they take longer than their share: what CI runs.
 const SEEDS: u64 = 1000;
-/// A slow machine runs fewer seeds rather than end too late. They have so many seconds, or `SECONDS_LEFT` if that is more: `scripts/test` says
-/// what is left of its ceiling.
-const SHARE_SECONDS: u64 = 30 * 60;
+/// A slow machine runs fewer seeds rather than end too late. They have so long, unless `UNTIL` names their end in seconds since 1970, as
+/// `scripts/test` does: a moment, since cargo may wait minutes for another build before this begins.
+const SHARE: Duration = Duration::from_secs(30 * 60);
 /// Fewer seeds need not have seen everything.
 const SEEDS_THAT_SEE_ALL: u64 = 200;
 const FAILURES_MAX: usize = 5;
@@ -47,7 +47,12 @@ fn write_trace(seed: u64) -> String {
 fn all_seeds_of_the_nodes_hold_and_everything_happened() {
     let (seeds, first) = (number("SEEDS", SEEDS), number("FIRST_SEED", 1));
     let (begin, is_asked) = (Instant::now(), std::env::var_os("SEEDS").is_some());
-    let share = Duration::from_secs(number("SECONDS_LEFT", 0).max(SHARE_SECONDS));
+    let share = match number("UNTIL", 0) {
+        0 => SHARE,
+        until => (UNIX_EPOCH + Duration::from_secs(until))
+            .duration_since(SystemTime::now())
+            .unwrap_or_default(),
+    };
     let is_over = |seed| {
         seed >= first + seeds
             || !is_asked && seed >= first + SEEDS_THAT_SEE_ALL && begin.elapsed() > share
