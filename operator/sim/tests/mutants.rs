@@ -13,7 +13,7 @@ const SEEDS_MAX: u64 = 200;
 /// Where the hunt begins: at the seed that caught it when this was written, if that is a late one. Those before come last.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::ActsOnStaleCache => 99,
+        Mutant::ActsOnStaleCache => 102,
         _ => 1,
     }
 }

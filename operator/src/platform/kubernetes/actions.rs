@@ -25,7 +25,7 @@ use crate::platform::node_config::{
 
 /// Annotation of a volume: its class was named by the spec, not by admission.
 const CLASS_OURS: &str = "ringkv.dev/class-named";
-/// For so long a budget may hold an eviction before that is told: the API server may wait for 10 s itself before it says so.
+/// For so long a budget may hold an eviction before that is told: one that was loosened counts only once its controller has seen that.
 const HELD_PATIENCE: Duration = Duration::from_secs(30);
 
 /// An eviction that a budget holds: since when, and when that was seen last.
