@@ -82,6 +82,17 @@ enum Part {
     Parse,
 }
 
+/// The puts beside the building of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum BackfillPuts {
+    /// Nearly each changes an entry.
+    Changing,
+    /// None changes an entry.
+    Sparing,
+    /// There are reads alone.
+    None,
+}
+
 /// What is measured, how, and where everything is.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Setup {
@@ -108,9 +119,12 @@ pub struct Setup {
     /// Short builds after the whole one, 22 s each.
     #[arg(long, default_value_t = 7)]
     backfill_turns: u32,
-    /// The puts beside the build change no entry of the index.
-    #[arg(long)]
-    backfill_spared: bool,
+    /// What the puts beside the build do to entries of the index.
+    #[arg(long, value_enum, default_value_t = BackfillPuts::Changing)]
+    backfill_puts: BackfillPuts,
+    /// Of saturation, what requests beside moves and builds come to.
+    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u8).range(1..=100))]
+    foreground_percent: u8,
     /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,

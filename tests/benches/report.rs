@@ -2,15 +2,46 @@
 
 use crate::load::Measured;
 
+/// From so many hundredths of the time on that the host of a virtual machine gave to others, latencies are the host's.
+const STOLEN_PERCENT: u64 = 5;
+
 /// Collects the floors and shows them at the end.
 #[derive(Debug, Default)]
 pub struct Report {
     floors: Vec<(String, String, bool)>,
+    began: Option<CpuTicks>,
+}
+
+/// Of all cores since the machine's start.
+#[derive(Clone, Copy, Debug)]
+struct CpuTicks {
+    all: u64,
+    stolen: u64,
+}
+
+impl CpuTicks {
+    /// From the first line of `/proc/stat`, whose eighth number is `steal` (proc_stat(5)).
+    fn now() -> Option<CpuTicks> {
+        let stat = std::fs::read_to_string("/proc/stat").ok()?;
+        let numbers = stat.split_whitespace().skip(1).take(8);
+        let ticks: Vec<u64> = numbers.map_while(|word| word.parse().ok()).collect();
+        Some(CpuTicks {
+            all: ticks.iter().sum(),
+            stolen: *ticks.get(7)?,
+        })
+    }
+
+    fn stolen_percent_since(self, then: CpuTicks) -> u64 {
+        self.stolen.saturating_sub(then.stolen) * 100 / self.all.saturating_sub(then.all).max(1)
+    }
 }
 
 impl Report {
     pub fn new() -> Report {
-        Report::default()
+        Report {
+            floors: Vec::new(),
+            began: CpuTicks::now(),
+        }
     }
 
     /// Where this was measured.
@@ -55,6 +86,14 @@ impl Report {
         println!("\n## Floors");
         for (what, found, holds) in &self.floors {
             println!("{} {what}: {found}", if *holds { "ok  " } else { "MISS" });
+        }
+        if let Some((began, now)) = self.began.zip(CpuTicks::now()) {
+            let percent = now.stolen_percent_since(began);
+            let advice = match percent >= STOLEN_PERCENT {
+                true => ": latencies and their ratios say little, measure again",
+                false => "",
+            };
+            println!("\nThe host gave {percent} % of this machine's time to others{advice}.");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation: what requests take then, against
+//! A global index is built on a table of many items that is read and written meanwhile, at a quarter of saturation unless another share is asked for: what requests take then, against
 //! before. All of the build counts. Its first 20 s would flatter it: the compactions that follow from it begin later, and cost more than it does itself.
 //! The time after it is shown too: it has the upkeep of the index, and the compactions that the build has left behind.
 //!
@@ -14,12 +14,12 @@ use tokio::time::sleep;
 
 use super::foreground::{Ended, Foreground};
 use super::local::Local;
-use crate::Setup;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{Link, Requests, TABLE, create_table};
 use crate::clients::{key_name, value_of};
 use crate::load::Answers;
 use crate::report::Report;
+use crate::{BackfillPuts, Setup};
 
 /// Those that requests are of.
 const KEYS: u64 = 10_000;
@@ -60,7 +60,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     })
     .await?;
     sleep(SETTLE).await;
-    let variants = if setup.backfill_spared { 1 } else { VARIANTS };
+    let variants = match setup.backfill_puts {
+        BackfillPuts::Changing => VARIANTS,
+        BackfillPuts::Sparing | BackfillPuts::None => 1,
+    };
     let put = |n| {
         let item = item(n % KEYS, n / KEYS);
         Bytes::from(format!(r#"{{"TableName":"{TABLE}","Item":{item}}}"#))
@@ -69,12 +72,13 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let puts = Requests::of("PutItem", (0..bodies).map(put).collect(), Vec::new());
     let gets = Requests::strong_gets(KEYS, BYTES).repeated(variants as usize);
     report.heading("A global index is built on a live table");
-    let foreground = Foreground::start(setup, report, &nodes, bodies, &puts, &gets).await?;
-    let mut link = Link::to(servers[0]).await?;
+    let puts = (setup.backfill_puts != BackfillPuts::None).then_some(&puts);
+    let foreground = Foreground::start(setup, report, &nodes, bodies, puts, &gets).await?;
     // What saturation has put off is done by then.
     sleep(SETTLE).await;
     let calm = (Instant::now(), Instant::now() + BEFORE);
     sleep(BEFORE).await;
+    let mut link = Link::to(servers[0]).await?;
     let begin = Instant::now();
     update(&mut link, INDEX).await?;
     let is_built = await_index(&mut link, setup, report).await?;
@@ -92,6 +96,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let ended = foreground.stop().await?;
     judge_turns(report, &turns, &ended)?;
     judge(
+        setup,
         report,
         Phases {
             calm,
@@ -203,7 +208,7 @@ fn judge_turns(report: &mut Report, turns: &[Phases], ended: &Ended) -> anyhow::
     if turns.is_empty() {
         return Ok(());
     }
-    for (what, answers) in [("writes", &ended.writes), ("reads", &ended.reads)] {
+    for (what, answers) in ended.kinds() {
         let (mut ratios, mut shown) = (Vec::new(), Vec::new());
         for Phases { calm, building, .. } in turns {
             let before = answers.p99_us(calm.0, calm.1)?;
@@ -223,13 +228,14 @@ fn judge_turns(report: &mut Report, turns: &[Phases], ended: &Ended) -> anyhow::
     Ok(())
 }
 
-fn judge(report: &mut Report, phases: Phases, ended: &Ended) -> anyhow::Result<()> {
+fn judge(setup: &Setup, report: &mut Report, phases: Phases, ended: &Ended) -> anyhow::Result<()> {
+    let percent = setup.foreground_percent;
     println!("p99, µs:");
     ratio("fdatasync", phases, &ended.disk)?;
-    for (what, answers) in [("writes", &ended.writes), ("reads", &ended.reads)] {
+    for (what, answers) in ended.kinds() {
         let ratio = ratio(what, phases, answers)?;
         report.floor(
-            &format!("an index is built: p99 of {what} at a quarter of saturation, times before (at most 2)"),
+            &format!("an index is built: p99 of {what} at {percent} % of saturation, times before (at most 2)"),
             format!("{ratio:.2}"),
             ratio <= FLOOR,
         );

@@ -1,4 +1,4 @@
-//! Requests that go on while something else is done to a cluster: puts and strong gets by half, in an open loop at a quarter of saturation;
+//! Requests that go on while something else is done to a cluster: puts and strong gets by half, or gets alone, in an open loop at a share of saturation;
 //! and beside them what the disk takes for an fdatasync.
 
 use std::fs::File;
@@ -14,14 +14,13 @@ use crate::clients::roam::Roamer;
 use crate::load::{Answers, Connection, OpenLoop, drive};
 use crate::report::Report;
 
-const SHARE_OF_SATURATION: f64 = 0.25;
 const SYNC_EVERY: Duration = Duration::from_millis(50);
 const SYNC_BYTES: usize = 4096;
 
 /// Ends when it is dropped.
 #[derive(Debug)]
 pub struct Foreground {
-    writes: OpenLoop,
+    writes: Option<OpenLoop>,
     reads: OpenLoop,
     disk: OpenLoop,
 }
@@ -32,6 +31,14 @@ pub struct Ended {
     pub writes: Answers,
     pub reads: Answers,
     pub disk: Answers,
+}
+
+impl Ended {
+    /// The kinds of requests that were sent.
+    pub fn kinds(&self) -> impl Iterator<Item = (&'static str, &Answers)> {
+        let all = [("writes", &self.writes), ("reads", &self.reads)].into_iter();
+        all.filter(|(_, answers)| answers.answered.len() + answers.failed > 0)
+    }
 }
 
 /// The disk that all data lie on, as a connection of a loop: each call is a small write and an fdatasync.
@@ -56,25 +63,31 @@ impl Foreground {
         report: &Report,
         nodes: &[Node],
         keys: u64,
-        puts: &Arc<Requests>,
+        puts: Option<&Arc<Requests>>,
         gets: &Arc<Requests>,
     ) -> anyhow::Result<Foreground> {
         let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
         let pids: Vec<u32> = nodes.iter().map(|node| node.pid).collect();
-        let half = setup.connections / 2;
-        let mut connections = Http::connect(&servers, half, puts).await?;
-        connections.extend(Http::connect(&servers, half, gets).await?);
+        let (what, kinds) = match puts {
+            Some(puts) => ("saturation, puts and gets by half", vec![puts, gets]),
+            None => ("saturation, gets", vec![gets]),
+        };
+        let each = setup.connections / kinds.len();
+        let mut connections = Vec::new();
+        for requests in &kinds {
+            connections.extend(Http::connect(&servers, each, requests).await?);
+        }
         let saturation = drive(connections, keys, &pids, setup.time()).await?;
-        report.side("saturation, puts and gets by half", &saturation);
-        // Half of the rate each.
-        let every = Duration::from_secs_f64(2.0 / (saturation.per_second * SHARE_OF_SATURATION));
+        report.side(what, &saturation);
+        let per_second = saturation.per_second * f64::from(setup.foreground_percent) / 100.0;
+        let every = Duration::from_secs_f64(kinds.len() as f64 / per_second);
         let start = |requests| {
-            let clients = Roamer::several(&servers, half, requests);
+            let clients = Roamer::several(&servers, each, requests);
             OpenLoop::start(clients, keys, every)
         };
         let disk = Disk(Arc::new(File::create(setup.dir("disk")?.join("file"))?));
         Ok(Foreground {
-            writes: start(puts),
+            writes: puts.map(start),
             reads: start(gets),
             disk: OpenLoop::start(vec![disk], 1, SYNC_EVERY),
         })
@@ -82,8 +95,12 @@ impl Foreground {
 
     /// Waits for what is under way.
     pub async fn stop(self) -> anyhow::Result<Ended> {
+        let writes = match self.writes {
+            Some(writes) => writes.stop().await?,
+            None => Answers::default(),
+        };
         Ok(Ended {
-            writes: self.writes.stop().await?,
+            writes,
             reads: self.reads.stop().await?,
             disk: self.disk.stop().await?,
         })

@@ -56,7 +56,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     .await?;
     sleep(SETTLE).await;
     report.heading("3 → 5 → 3 nodes");
-    let foreground = Foreground::start(setup, report, &nodes, KEYS, &puts, &gets).await?;
+    let foreground = Foreground::start(setup, report, &nodes, KEYS, Some(&puts), &gets).await?;
     let before = calm(&cluster).await?;
     let changes = [
         change(&cluster, "3 → 5", 5).await?,
@@ -66,7 +66,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut answers = ended.writes;
     answers.add(ended.reads);
     judge_bytes(report, &changes);
-    judge_times(report, before, &changes, &answers, &ended.disk)
+    judge_times(setup, report, before, &changes, &answers, &ended.disk)
 }
 
 /// A time without a change, looked at as often as one with.
@@ -117,6 +117,7 @@ fn judge_bytes(report: &mut Report, changes: &[Change]) {
 }
 
 fn judge_times(
+    setup: &Setup,
     report: &mut Report,
     before: Times,
     changes: &[Change],
@@ -138,8 +139,8 @@ fn judge_times(
         let sync = f64::from(*sync) / f64::from(p99s[0].1.max(1));
         report.floor(
             &format!(
-                "{}: p99 at a quarter of saturation, times before (at most 3)",
-                change.name
+                "{}: p99 at {} % of saturation, times before (at most 3)",
+                change.name, setup.foreground_percent
             ),
             format!("{ratio:.2} (fdatasync's p99: {sync:.2})"),
             ratio <= P99_FLOOR,
