@@ -12,6 +12,7 @@
 //! something in the file's range. So little content, as most partitions on the move have, comes without files, and what is cleared for a
 //! file is flushed before.
 
+mod hot;
 mod job;
 mod options;
 mod pace;
@@ -34,6 +35,7 @@ use rocksdb::{
     SingleThreaded, WriteBatch, WriteOptions,
 };
 
+use self::hot::HotRows;
 use self::job::Job;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
@@ -76,6 +78,8 @@ pub struct RocksStore {
     db: Arc<Db>,
     all: Live,
     cached: Live,
+    /// Told of every change of items before the engine is.
+    hot: Arc<HotRows>,
     dir: PathBuf,
     staging: Staging,
     options: Options,
@@ -126,9 +130,11 @@ impl RocksStore {
         let staging = Staging::new(staging.into(), config.staged_file_bytes);
         let room = Room::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
+        let hot = Arc::new(HotRows::new(config.hot_rows_bytes()));
         let store = RocksStore {
-            all: Live::new(&db, ReadTier::All),
-            cached: Live::new(&db, ReadTier::BlockCache),
+            all: Live::new(&db, &hot, ReadTier::All),
+            cached: Live::new(&db, &hot, ReadTier::BlockCache),
+            hot,
             db,
             dir,
             staging,
@@ -282,6 +288,7 @@ impl Store for RocksStore {
     }
 
     fn write(&self, batch: &Batch) -> Result<()> {
+        let _writing = self.hot.writing(batch);
         self.write_batch(self.translate(batch)?)
     }
 
@@ -289,6 +296,7 @@ impl Store for RocksStore {
         let Some(_shared) = self.ingesting.try_read() else {
             return Ok(false);
         };
+        let _writing = self.hot.writing(batch);
         match self.write_with(self.translate(batch)?, &options::write_at_once()) {
             // RocksDB has one word for whatever it would have to wait for.
             Err(Error::NotCached) => Ok(false),
@@ -326,6 +334,7 @@ impl Store for RocksStore {
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let _alone = self.installing.lock();
         self.translate(batch)?; // a batch that can't be written must be found before it is decided on
+        let _writing = self.hot.writing_any();
         if let Some(little) = self.staging.take_little(stage, WRITTEN_BYTES_MAX) {
             let installed = self.install_written(&little, clear, batch);
             if installed.is_err() {

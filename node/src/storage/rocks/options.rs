@@ -17,6 +17,9 @@ const CACHE_LEAST: usize = 32 << 20;
 const PARTS_OF_LIMIT: u64 = 4;
 /// Of a machine that the node shares with others.
 const PARTS_OF_MACHINE: u64 = 16;
+/// Hot rows take one part in so many of the cache's size beside it, and no more than can be dropped at once without requests noticing.
+const HOT_ROWS_PARTS: usize = 16;
+const HOT_ROWS_BYTES_MAX: usize = 8 << 20;
 /// Tables that are kept open.
 const TABLES_MAX: usize = 512;
 /// Of the files that the process may have open, tables get one part in so many; the rest is for connections and the log.
@@ -57,6 +60,10 @@ impl RocksConfig {
             cache_bytes: cache_bytes(Memory::here()),
             ..RocksConfig::default()
         }
+    }
+
+    pub(super) fn hot_rows_bytes(&self) -> usize {
+        (self.cache_bytes / HOT_ROWS_PARTS).min(HOT_ROWS_BYTES_MAX)
     }
 
     /// One memtable of one family. Nearly all is in that of items, and few large flushes cost less than many small ones.

@@ -9,6 +9,7 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
+use super::hot::HotRows;
 use super::{Db, family, store_error};
 
 /// Calls `visit` for the pairs of `range` that `iterator` sees.
@@ -53,30 +54,40 @@ pub fn bounds(range: &KeyRange) -> Option<ReadOptions> {
 /// The engine as it is by now, or only what is in its memory.
 pub struct Live {
     db: Arc<Db>,
+    hot: Arc<HotRows>,
     tier: ReadTier,
     /// Made once: point reads are many.
     get: ReadOptions,
 }
 
 impl Live {
-    pub fn new(db: &Arc<Db>, tier: ReadTier) -> Live {
+    pub fn new(db: &Arc<Db>, hot: &Arc<HotRows>, tier: ReadTier) -> Live {
         let mut get = ReadOptions::default();
         get.set_read_tier(tier);
         Live {
             db: db.clone(),
+            hot: hot.clone(),
             tier,
             get,
         }
     }
-}
 
-impl Reader for Live {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get_from_engine(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
         let found = self
             .db
             .get_pinned_cf_opt(family(&self.db, keyspace), key, &self.get)
             .map_err(|error| store_error("get", error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+    }
+}
+
+impl Reader for Live {
+    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+        let read = || self.get_from_engine(keyspace, key);
+        match keyspace {
+            Keyspace::Data => self.hot.get(key, read),
+            _ => read(),
+        }
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visitor: &mut Visitor<'_>) -> Result<()> {

@@ -55,6 +55,50 @@ impl StoreBench for Killed {
 }
 
 #[test]
+fn a_hot_row_is_never_older_than_a_scan_has_shown_it() {
+    const LAST: u64 = 3000;
+    const ROW: &[u8] = b"row";
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let items = [everything(Keyspace::Data)];
+    let number = |value: &[u8]| u64::from_be_bytes(value.try_into().unwrap());
+    let write = |n: u64| {
+        let value = Bytes::copy_from_slice(&n.to_be_bytes());
+        let mut batch = Batch::default();
+        batch.put(Keyspace::Data, ROW, value.clone());
+        if n.is_multiple_of(301) {
+            let pairs = [(Keyspace::Data, ROW.into(), value)];
+            store.stage(n, &pairs).unwrap();
+            store.install(n, &items, &Batch::default()).unwrap();
+        } else if n.is_multiple_of(2) || !store.write_at_once(&batch).unwrap() {
+            store.write(&batch).unwrap();
+        }
+    };
+    let read = |least: u64| {
+        let got = number(&store.get(Keyspace::Data, ROW).unwrap().unwrap());
+        assert!(got >= least, "{got} after {least}");
+    };
+    write(1);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for n in 2..=LAST {
+                write(n);
+                (0..20).for_each(|_| read(n));
+            }
+        });
+        while !writer.is_finished() {
+            let mut seen = 0;
+            let mut see = |_: &[u8], value: &[u8]| {
+                seen = number(value);
+                false
+            };
+            store.scan(&items[0], false, &mut see).unwrap();
+            read(seen);
+        }
+    });
+}
+
+#[test]
 fn who_can_not_wait_writes_nothing_while_writers_are_held_back() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
