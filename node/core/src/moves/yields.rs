@@ -2,8 +2,10 @@
 //!
 //! While there is neither, the latency of writes is learned; while something moves, moves are halved as often as writes take twice as long, and
 //! go on a little faster otherwise. They never stand still: what was begun ends. An index is built by the same rule, but begins slowly where
-//! writes are served, and is in no hurry: it takes no more than what they leave, but for a little that it always gets. Reads alone slow neither
-//! down.
+//! writes are served, and is in no hurry: it takes no more than what they leave, but for a little that it always gets.
+//!
+//! Reads pass the shard by, and mostly wait where no node sees it: for a core. So what they take is not known, and where there are any an index
+//! gets a fixed small share at most. Reads do not slow moves down.
 
 /// All of the pace, in parts.
 pub const WHOLE: u32 = 128;
@@ -30,6 +32,9 @@ const BUILD_WHOLE: u32 = 1024;
 const BUILD_FIRST: u32 = BUILD_WHOLE / 32;
 /// What it always gets: on a disk that is slow anyhow it would never end otherwise.
 const BUILD_LEAST: u32 = BUILD_FIRST / 2;
+/// All that it gets where so many reads a second are served.
+const BUILD_BESIDE_READS: u32 = BUILD_FIRST;
+const READS_MIN: f64 = 10.0;
 /// It grows by one part in so many with each look at which nobody suffers.
 const BUILD_GROWS: u32 = 16;
 /// The same as [`PERCENT`] and [`FLOOR_US`] while an index is built.
@@ -108,8 +113,8 @@ impl Yield {
         now_us >= self.looked_at + LOOK_US
     }
 
-    /// Looks at the writes since the last time.
-    pub fn look(&mut self, beside: Beside, now_us: u64) {
+    /// Looks at the writes since the last time, and at the reads a second that the partitions led here serve.
+    pub fn look(&mut self, beside: Beside, reads: f64, now_us: u64) {
         self.looked_at = now_us;
         if beside.moves || beside.builds {
             self.calm_from = now_us + CALM_US;
@@ -136,6 +141,9 @@ impl Yield {
             }
             Some(_) => (self.build + (self.build / BUILD_GROWS).max(1)).min(BUILD_WHOLE),
         };
+        if reads >= READS_MIN {
+            self.build = self.build.min(BUILD_BESIDE_READS);
+        }
     }
 
     /// Whether the building of indexes leaves room for requests now.
@@ -230,7 +238,7 @@ mod tests {
             }
             let at = pace.looked_at + LOOK_US;
             assert!(pace.is_due(at) && !pace.is_due(at - 1));
-            pace.look(beside, at);
+            pace.look(beside, 0.0, at);
         }
     }
 
@@ -253,9 +261,25 @@ mod tests {
         assert_eq!(pace.pause_us(20_000), 400_000, "never for good");
         for _ in 0..20 {
             let at = pace.looked_at + LOOK_US;
-            pace.look(BUILDS, at);
+            pace.look(BUILDS, 0.0, at);
         }
         assert_eq!(pace.pause_us(20_000), 0);
+    }
+
+    #[test]
+    fn an_index_gives_way_to_reads_from_its_first_step_on() {
+        let mut pace = Yield::default();
+        let mut pause_us = |beside, reads| {
+            for _ in 0..20 {
+                let at = pace.looked_at + LOOK_US;
+                pace.look(beside, reads, at);
+            }
+            assert_eq!(pace.held_back(), 0);
+            pace.pause_us(1_000)
+        };
+        assert_eq!(pause_us(CALM, READS_MIN), 31_000);
+        assert_eq!(pause_us(BUILDS, READS_MIN), 31_000);
+        assert_eq!(pause_us(BUILDS, READS_MIN / 2.0), 0);
     }
 
     #[test]
@@ -285,7 +309,7 @@ mod tests {
             (0..fast).for_each(|_| pace.note(1000));
             pace.note(500_000);
             let at = pace.looked_at + LOOK_US;
-            pace.look(MOVES, at);
+            pace.look(MOVES, 0.0, at);
             assert_eq!(pace.held_back() > 0, slows, "1 of {fast}");
         }
     }
@@ -300,7 +324,7 @@ mod tests {
         assert!(pace.held_back() > 0);
         for _ in 0..200 {
             let at = pace.looked_at + LOOK_US;
-            pace.look(MOVES, at);
+            pace.look(MOVES, 0.0, at);
         }
         assert_eq!(pace.held_back(), 0, "nobody is there to suffer");
     }

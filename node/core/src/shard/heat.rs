@@ -46,6 +46,13 @@ pub(super) struct Heats {
     led: BTreeMap<GroupId, Led>,
 }
 
+impl Heats {
+    /// Of all together.
+    pub(super) fn reads_per_second(&self) -> f64 {
+        self.led.values().map(|led| led.rates.reads).sum()
+    }
+}
+
 impl Shard {
     /// A request that this node's replica is asked to serve.
     pub(super) fn meter(&self, group: GroupId, forward: &Forward) {

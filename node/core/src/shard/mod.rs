@@ -558,7 +558,8 @@ impl Shard {
                 moves: moving,
                 builds: tables.flat_map(|t| &t.indexes).any(|i| i.backfilling),
             };
-            self.yielding.look(beside, self.now.mono_us);
+            let reads = self.heats.reads_per_second();
+            self.yielding.look(beside, reads, self.now.mono_us);
         }
         // Each shard gives way to its own writes, but for the sake of what has too few replicas.
         let limit = match self.repairs {
