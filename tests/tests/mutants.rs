@@ -43,9 +43,10 @@ fn likely_seed(mutant: Mutant) -> u64 {
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
         Mutant::KeepsNoTail => run_with_growth,
-        Mutant::LogsNothingWhileFilling | Mutant::LogsNoOldItems | Mutant::FillsOnePage => {
-            run_with_backfill
-        }
+        Mutant::LogsNothingWhileFilling
+        | Mutant::LogsNoOldItems
+        | Mutant::FillsOnePage
+        | Mutant::FillsBeyondReach => run_with_backfill,
         _ => run,
     }
 }

@@ -91,6 +91,8 @@ mutants! {
     LogsNoOldItems,
     /// Takes a partition's items for entered in a new index after their first page.
     FillsOnePage,
+    /// Fills a new index with rows whose changes are not logged for it yet.
+    FillsBeyondReach,
 }
 
 /// Whether this build has them at all.

@@ -176,10 +176,12 @@ impl Partition {
         entry: &Entry,
         fx: &mut Effects,
     ) {
-        if self.is_logged() && !write.unlogged {
+        if !write.unlogged && self.is_row_logged(&write.row) {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
             let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
             self.state.logged += bytes as u64;
+            let feeds = self.state.feeds.iter();
+            let short = feeds.filter(|feed| feed.is_short_of(&write.row));
             let change = Change {
                 format: 1,
                 id: Some(id),
@@ -190,6 +192,7 @@ impl Partition {
                 new: write.record.clone(),
                 old: write.old,
                 logged: self.state.logged,
+                unreached_by: short.map(|feed| feed.id).collect(),
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

@@ -47,6 +47,7 @@ pub mod feeds;
 pub mod intents;
 pub mod latch;
 mod logging;
+mod reach;
 mod reads;
 mod replies;
 pub mod requests;

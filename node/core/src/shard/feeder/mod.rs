@@ -20,7 +20,7 @@ mod tasks;
 
 use bytes::Bytes;
 
-use self::plan::EXPIRE_PAGE_US;
+use self::plan::{EXPIRE_PAGE_US, fill_until};
 pub(super) use self::tasks::Feeder;
 use self::tasks::{Batch, Job, Progress, TOKEN, TaskId};
 use super::Shard;
@@ -84,7 +84,17 @@ impl Shard {
         let next_id = self.view.state.cluster.next_table;
         let wanted = partition.wanted_feeds(definition, next_id);
         let mut change = wanted.unwrap_or_default();
-        for feed in &partition.state.feeds {
+        let state = &partition.state;
+        // Where nobody is to be given way to, a fill is through sooner without a reach.
+        if self.fills_give_way() {
+            let indexes = definition.record.indexes.iter();
+            for index in indexes.filter(|index| index.backfilling) {
+                if let Some(new) = change.set.iter_mut().find(|new| new.id == index.id) {
+                    new.reach = state.reach_from(&state.start, false);
+                }
+            }
+        }
+        for feed in &state.feeds {
             let done = |job| {
                 let task = TaskId {
                     group: id,
@@ -112,7 +122,10 @@ impl Shard {
             if let Some(done) = done(Job::Fill) {
                 moved.fill = moved.fill.clone().max(done.at.clone());
             }
-            if moved.at != feed.at || moved.fill != feed.fill {
+            if !feed.reach.is_empty() && feed.reach < state.end {
+                moved.reach = state.reach_from(&moved.fill, moved.fill >= feed.reach);
+            }
+            if moved.at != feed.at || moved.fill != feed.fill || moved.reach > feed.reach {
                 change.set.push(moved);
             }
         }
@@ -184,7 +197,8 @@ impl Shard {
                         ..Default::default()
                     };
                     let may = self.feeder.may_fill(self.now.mono_us);
-                    self.start_task(task(Job::Fill), term, fill, |done| may && done.at < end);
+                    let until = fill_until(feed, &end);
+                    self.start_task(task(Job::Fill), term, fill, |done| may && done.at < until);
                 }
                 FeedKind::Sweep if feed.parent_group > 0 => {
                     self.ask_parent(task(Job::Settle), term, feed.parent_group);
@@ -248,6 +262,7 @@ impl Shard {
         }
         if let Some(task) = self.feeder.tasks.get_mut(&id) {
             (task.reads, task.asked_at) = (true, now.mono_us);
+            task.until = operation.end.clone();
             if task.behind_ms == 0 {
                 task.behind_ms = now.wall_ms;
             }
@@ -288,9 +303,10 @@ impl Shard {
         let Some((_, partition)) = self.leading(group) else {
             return self.feeder.forget(id);
         };
-        let Some((operations, next)) = self.plan(id, partition, rows) else {
+        let Some((mut operations, next)) = self.plan(id, partition, rows) else {
             return self.fail_task(id);
         };
+        let gives_way = id.job == Job::Fill && self.fills_give_way();
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
             return;
         };
@@ -302,6 +318,9 @@ impl Shard {
         });
         if operations.is_empty() {
             return self.settle_task(id);
+        }
+        if gives_way {
+            task.hold_most(&mut operations);
         }
         self.send_operations(id, read, operations, asked_at + WRITE_US);
     }
@@ -457,7 +476,6 @@ impl Shard {
             return;
         };
         batch.left -= 1;
-        let is_last = batch.left == 0;
         match (&result, id.job) {
             (Ok(Answer::Rows(read)), Job::Settle) => {
                 let log = read.log.clone().unwrap_or_default();
@@ -471,7 +489,19 @@ impl Shard {
             (Ok(_), _) => self.counts.index_entries += 1,
             (Err(_), _) => (task.failed, batch.failed) = (true, true),
         }
-        if is_last {
+        self.follow_reply(id, read);
+    }
+
+    /// Sends a request that waited for an answer, or settles a batch that has all of its own.
+    fn follow_reply(&mut self, id: TaskId, read: u64) {
+        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+            return;
+        };
+        let deadline_us = task.asked_at + WRITE_US;
+        let is_answered = |batch: &Batch| batch.read == read && batch.left == 0;
+        if let Some(next) = task.release(self.now.mono_us >= deadline_us) {
+            self.send_operations(id, read, vec![next], deadline_us);
+        } else if task.batches.iter().any(is_answered) {
             self.settle_task(id);
         }
     }

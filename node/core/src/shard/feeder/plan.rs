@@ -13,7 +13,7 @@ use crate::api::{Action, Entry, Expired, Operation, Row, Rows, RowsOf, RowsRead,
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::command::Change;
-use crate::partition::feeds::{FeedKind, key_after, log_end};
+use crate::partition::feeds::{Feed, FeedKind, key_after, log_end};
 use crate::partition::{Partition, record_of, tombstone_of};
 use crate::time::Hybrid;
 
@@ -44,6 +44,11 @@ const TRIM_MAX_US: u64 = 600_000_000;
 const POSITION_AT: usize = 8;
 
 impl Shard {
+    /// Whether fills leave room for requests at present. Where the size of their pages is set they always do.
+    pub(super) fn fills_give_way(&self) -> bool {
+        self.yielding.gives_way() || self.config.fill_bytes > 0
+    }
+
     pub(super) fn what_to_read(&self, id: TaskId, at: &Bytes) -> Option<Rows> {
         let (_, partition) = self.leading(id.group)?;
         let log = |start| Rows {
@@ -65,14 +70,19 @@ impl Shard {
         Some(match id.job {
             Job::Feed | Job::Sweep | Job::Trim => log(key_after(id.group, at)),
             Job::Settle => return None,
-            Job::Fill => Rows {
-                max_bytes: match self.config.fill_bytes {
-                    0 if self.yielding.gives_way() => READ_BESIDE_BYTES,
-                    0 => READ_BYTES,
-                    set => set,
-                },
-                ..data()
-            },
+            Job::Fill => {
+                let state = &partition.state;
+                let feed = state.feeds.iter().find(|feed| feed.id == id.feed)?;
+                Rows {
+                    end: fill_until(feed, &state.end),
+                    max_bytes: match self.config.fill_bytes {
+                        0 if self.yielding.gives_way() => READ_BESIDE_BYTES,
+                        0 => READ_BYTES,
+                        set => set,
+                    },
+                    ..data()
+                }
+            }
             Job::Expire => {
                 let expiry = partition.definition()?.record.expiry.as_ref()?;
                 let now_s = self.now.wall_ms / 1000;
@@ -150,8 +160,9 @@ impl Shard {
                 let index = definition.index(id.feed)?;
                 let entries = entries_of_items(definition, index, &read.rows)?;
                 let at = match &read.last {
-                    Some(last) if !active(Mutant::FillsOnePage) => behind(last),
-                    _ => partition.state.end.clone(),
+                    Some(_) if active(Mutant::FillsOnePage) => partition.state.end.clone(),
+                    Some(last) => behind(last),
+                    None => task.until.clone().min(partition.state.end.clone()),
                 };
                 let next = Progress {
                     at,
@@ -220,6 +231,14 @@ impl Shard {
             }
         }
         Some(operations)
+    }
+}
+
+/// The first row that the fill of an index may not read, in a partition that ends at `end`.
+pub(super) fn fill_until(feed: &Feed, end: &Bytes) -> Bytes {
+    match feed.is_short_of(end) && !active(Mutant::FillsBeyondReach) {
+        true => feed.reach.clone(),
+        false => end.clone(),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::ripe::Ripe;
+use crate::api::Operation;
 use crate::ids::GroupId;
 
 /// Distinguishes the feeder's tokens from the rim's.
@@ -13,6 +14,9 @@ pub(super) const TOKEN: u64 = 1 << 63;
 /// all later changes waiting.
 const BATCHES_MAX: usize = 4;
 const BETWEEN_US: u64 = 10_000;
+/// What follows from a page of a fill that gives way is sent in so many parts, one after the other: all at once would keep every node busy at the
+/// same moment, and requests would wait for all of it.
+const PARTS: usize = 4;
 /// The second pause after a failure, µs; each is twice the one before. The first try again is at once: it sends to the partitions that there are by then.
 const PAUSE_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 200_000;
@@ -73,8 +77,12 @@ pub(super) struct Task {
     pub(super) reads: bool,
     /// When it last began to read, monotonic µs.
     pub(super) asked_at: u64,
+    /// Where that read ended at the latest.
+    pub(super) until: Bytes,
     /// What is on its way, in the order in which it was read.
     pub(super) batches: VecDeque<Batch>,
+    /// Requests of its only batch that wait for answers to others.
+    held: Vec<Operation>,
     /// A read or a batch failed: all behind `done` is read again, once nothing is on its way any more.
     pub(super) failed: bool,
     /// Times that it failed since it last got on.
@@ -107,6 +115,23 @@ impl Task {
             && !self.failed
             && now_us >= self.not_before
             && (self.batches.is_empty() || may_join)
+    }
+
+    /// Holds back all but a part of the requests of its only batch. Not after a failure: time may have been too short for that.
+    pub(super) fn hold_most(&mut self, operations: &mut Vec<Operation>) {
+        if self.failures == 0 {
+            self.held = operations.split_off(operations.len().div_ceil(PARTS));
+        }
+    }
+
+    /// A request was answered: the one that takes its place. What is held fails with its batch, and once it is late.
+    pub(super) fn release(&mut self, is_late: bool) -> Option<Operation> {
+        let batch = self.batches.front_mut().filter(|_| !self.held.is_empty())?;
+        if batch.failed || is_late {
+            batch.left -= std::mem::take(&mut self.held).len();
+            (self.failed, batch.failed) = (true, true);
+        }
+        self.held.pop()
     }
 
     /// Moves on by what is done, in the order in which it was read: all before a position has reached its reader. The partition has logged
@@ -289,6 +314,31 @@ mod tests {
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
         assert!(!task.is_free(Job::Feed, u64::MAX));
+    }
+
+    #[test]
+    fn requests_that_are_held_follow_one_by_one_or_fail_together() {
+        let mut task = Task::default();
+        let sent_at_once = |task: &mut Task| {
+            let mut operations = vec![Operation::Rows(Default::default()); 2 * PARTS];
+            task.batches.push_back(batch(1, operations.len()));
+            task.hold_most(&mut operations);
+            operations.len()
+        };
+        let answer = |task: &mut Task, is_late| {
+            task.batches[0].left -= 1;
+            let next = task.release(is_late);
+            task.settle(9, 0);
+            next.is_some()
+        };
+        assert_eq!(sent_at_once(&mut task), 2);
+        assert!(answer(&mut task, false));
+        assert!(!answer(&mut task, true));
+        assert!(!task.is_idle(), "one is still on its way");
+        assert!(!answer(&mut task, true));
+        assert!(task.is_idle());
+        assert_eq!(task.done.logged, 0, "the page is read again");
+        assert_eq!(sent_at_once(&mut task), 2 * PARTS);
     }
 
     #[test]
