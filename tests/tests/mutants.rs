@@ -29,9 +29,9 @@ fn seeds_max(mutant: Mutant) -> u64 {
 /// more, they all have their turn.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::EvaluatesBeforeOwnTerm => 16,
+        Mutant::EvaluatesBeforeOwnTerm => 25,
         Mutant::CommitsDeposedCommand | Mutant::HandsOverWithLoans => 33,
-        Mutant::VotesWithinLeaseAfterRestart => 12,
+        Mutant::VotesWithinLeaseAfterRestart => 37,
         Mutant::StaysFullOfRequests => 45,
         Mutant::DeadlinesOfWallClock | Mutant::RequestIdsLostAtSplit => 17,
         Mutant::LeaseKeptOverSplit => 27,
