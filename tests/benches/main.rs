@@ -114,7 +114,7 @@ pub struct Setup {
     #[arg(long, default_value_t = 900)]
     backfill_seconds: u64,
     /// Items that the table has on which it is built.
-    #[arg(long, default_value_t = 300_000)]
+    #[arg(long, default_value_t = 100_000)]
     backfill_items: u64,
     /// Short builds after the whole one, 22 s each.
     #[arg(long, default_value_t = 7)]

@@ -1,4 +1,4 @@
-//! Three nodes become five and three again under an open loop at a quarter of saturation: the bytes that replicas' moves take against the least that
+//! Three nodes become five and three again under an open loop, by default at a quarter of saturation: the bytes that replicas' moves take against the least that
 //! zones allow, and what requests take meanwhile.
 //!
 //! Bytes are the payload of snapshots, as the nodes count what they send on the lane that carries nothing else; log entries that follow are not in it.

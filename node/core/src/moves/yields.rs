@@ -5,7 +5,7 @@
 //! writes are served, and is in no hurry: it takes no more than what they leave, but for a little that it always gets.
 //!
 //! Reads pass the shard by, and mostly wait where no node sees it: for a core. So what they take is not known, and where there are any an index
-//! gets a fixed small share at most. Reads do not slow moves down.
+//! gets a small share at most, the smaller the more is read. Reads do not slow moves down.
 
 /// All of the pace, in parts.
 pub const WHOLE: u32 = 128;
@@ -30,11 +30,14 @@ const BYTES_MIN: u64 = 8 << 20;
 const BUILD_WHOLE: u32 = 1024;
 /// What it begins with where requests are served.
 const BUILD_FIRST: u32 = BUILD_WHOLE / 32;
-/// What it always gets: on a disk that is slow anyhow it would never end otherwise.
+/// What it gets however long writes take: on a disk that is slow anyhow it would never end otherwise.
 const BUILD_LEAST: u32 = BUILD_FIRST / 2;
-/// All that it gets where so many reads a second are served.
-const BUILD_BESIDE_READS: u32 = BUILD_FIRST;
+/// From so many reads a second of a shard on it gets no more than it begins with.
 const READS_MIN: f64 = 10.0;
+/// From so many on it gets as much less as there are more: they queue up behind each of its steps, and take the longer to get through.
+const READS_MANY: f64 = 200.0;
+/// What it gets however much is read: less than the hundredth of the time that a p99 overlooks.
+const BUILD_BESIDE_READS: u32 = BUILD_WHOLE / 128;
 /// It grows by one part in so many with each look at which nobody suffers.
 const BUILD_GROWS: u32 = 16;
 /// The same as [`PERCENT`] and [`FLOOR_US`] while an index is built.
@@ -59,7 +62,7 @@ pub struct Yield {
     usual_us: u64,
     /// 1..=[`WHOLE`].
     share: u32,
-    /// [`BUILD_LEAST`]..=[`BUILD_WHOLE`].
+    /// [`BUILD_BESIDE_READS`]..=[`BUILD_WHOLE`].
     build: u32,
 }
 
@@ -142,7 +145,8 @@ impl Yield {
             Some(_) => (self.build + (self.build / BUILD_GROWS).max(1)).min(BUILD_WHOLE),
         };
         if reads >= READS_MIN {
-            self.build = self.build.min(BUILD_BESIDE_READS);
+            let most = (f64::from(BUILD_FIRST) * READS_MANY / reads) as u32;
+            self.build = self.build.min(most.clamp(BUILD_BESIDE_READS, BUILD_FIRST));
         }
     }
 
@@ -279,6 +283,10 @@ mod tests {
         };
         assert_eq!(pause_us(CALM, READS_MIN), 31_000);
         assert_eq!(pause_us(BUILDS, READS_MIN), 31_000);
+        assert_eq!(pause_us(BUILDS, READS_MANY), 31_000);
+        assert_eq!(pause_us(BUILDS, 2.0 * READS_MANY), 63_000);
+        assert_eq!(pause_us(BUILDS, 4.0 * READS_MANY), 127_000);
+        assert_eq!(pause_us(BUILDS, f64::INFINITY), 127_000, "never for good");
         assert_eq!(pause_us(BUILDS, READS_MIN / 2.0), 0);
     }
 
