@@ -122,6 +122,9 @@ pub struct Setup {
     /// What the puts beside the build do to entries of the index.
     #[arg(long, value_enum, default_value_t = BackfillPuts::Changing)]
     backfill_puts: BackfillPuts,
+    /// The gets beside the build are eventual ones, not strong.
+    #[arg(long)]
+    backfill_eventual: bool,
     /// Of saturation, what requests beside moves and builds come to.
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u8).range(1..=100))]
     foreground_percent: u8,

@@ -39,6 +39,8 @@ pub struct Meter {
     reads: AtomicU64,
     writes: AtomicU64,
     bytes: AtomicU64,
+    /// Reads and their bytes since they were taken last: served by this replica, whoever leads.
+    served: [AtomicU64; 2],
     rows: Mutex<TopRows>,
 }
 
@@ -46,22 +48,32 @@ impl Meter {
     /// A read of a row, or of rows from there on.
     pub fn read(&self, row: &[u8], bytes: usize) {
         let number = self.reads.fetch_add(1, Ordering::Relaxed);
-        self.count(number, row, bytes);
+        self.served[0].fetch_add(1, Ordering::Relaxed);
+        self.found(bytes);
+        self.sample(number, row);
     }
 
     /// A write of a row.
     pub fn write(&self, row: &[u8], bytes: usize) {
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
-        self.count(number, row, bytes);
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.sample(number, row);
     }
 
     /// A read that was counted when it came has found so many bytes.
     pub fn found(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.served[1].fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    fn count(&self, number: u64, row: &[u8], bytes: usize) {
-        self.found(bytes);
+    /// The [`cost`] of the reads that were served here since this was asked last.
+    pub fn take_served(&self) -> f64 {
+        let served = self.served.each_ref();
+        let [reads, bytes] = served.map(|count| count.swap(0, Ordering::Relaxed) as f64);
+        cost(reads, bytes)
+    }
+
+    fn sample(&self, number: u64, row: &[u8]) {
         // Nobody waits for a sample.
         if number.is_multiple_of(SAMPLE)
             && let Some(mut rows) = self.rows.try_lock()
@@ -268,6 +280,16 @@ mod tests {
 
     fn shape(meter: &Meter) -> Shape {
         Shape::of(&meter.rows(), |row| Some(row.clone()))
+    }
+
+    #[test]
+    fn reads_count_as_served_where_they_were_and_by_their_size() {
+        let (leader, follower) = (Meter::default(), Meter::default());
+        follower.read(b"a", 3 * REQUEST_BYTES as usize);
+        leader.add_reads(&follower.take_reads());
+        leader.write(b"a", 1000);
+        assert_eq!((leader.take_served(), follower.take_served()), (0.0, 4.0));
+        assert_eq!(follower.take_served(), 0.0);
     }
 
     #[test]

@@ -60,6 +60,10 @@ impl Requests {
         Requests::strong_gets_of(&numbered(keys), bytes)
     }
 
+    pub fn eventual_gets(keys: u64, bytes: usize) -> Arc<Requests> {
+        Requests::gets_of(&numbered(keys), bytes, false)
+    }
+
     /// Of tables and keys; the value is that of the place in the list.
     pub fn puts_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
         let body = |(number, (table, name)): (usize, &(String, String))| {
@@ -75,9 +79,13 @@ impl Requests {
 
     /// As they were put.
     pub fn strong_gets_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
+        Requests::gets_of(items, bytes, true)
+    }
+
+    fn gets_of(items: &[(String, String)], bytes: usize, strong: bool) -> Arc<Requests> {
         let body = |(table, name): &(String, String)| {
             format!(
-                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":true}}"#
+                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":{strong}}}"#
             )
             .into()
         };

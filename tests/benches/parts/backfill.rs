@@ -37,6 +37,7 @@ const TURN: Duration = Duration::from_secs(8);
 const TURN_SETTLE: Duration = Duration::from_secs(6);
 const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const FLOOR: f64 = 2.0;
+const UNREST_MAX: f64 = 1.5;
 const INDEX: &str = r#""AttributeDefinitions":[{"AttributeName":"g","AttributeType":"S"}],"GlobalSecondaryIndexUpdates":[{"Create":{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]"#;
 const NO_INDEX: &str = r#""GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"by-g"}}]"#;
 
@@ -70,7 +71,11 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     };
     let bodies = KEYS * variants;
     let puts = Requests::of("PutItem", (0..bodies).map(put).collect(), Vec::new());
-    let gets = Requests::strong_gets(KEYS, BYTES).repeated(variants as usize);
+    let gets = match setup.backfill_eventual {
+        true => Requests::eventual_gets(KEYS, BYTES),
+        false => Requests::strong_gets(KEYS, BYTES),
+    };
+    let gets = gets.repeated(variants as usize);
     report.heading("A global index is built on a live table");
     let puts = (setup.backfill_puts != BackfillPuts::None).then_some(&puts);
     let foreground = Foreground::start(setup, report, &nodes, bodies, puts, &gets).await?;
@@ -204,6 +209,13 @@ fn ratio(what: &str, phases: Phases, answers: &Answers) -> anyhow::Result<f64> {
     Ok(f64::from(meanwhile) / f64::from(before.max(1)))
 }
 
+/// How many times the p99 of its calmer half that of the whole time is. What disturbed the time before a build would excuse the build.
+fn unrest(answers: &Answers, (from, to): Times) -> anyhow::Result<f64> {
+    let middle = from + (to - from) / 2;
+    let calmer = (answers.p99_us(from, middle)?).min(answers.p99_us(middle, to)?);
+    Ok(f64::from(answers.p99_us(from, to)?) / f64::from(calmer.max(1)))
+}
+
 fn judge_turns(report: &mut Report, turns: &[Phases], ended: &Ended) -> anyhow::Result<()> {
     if turns.is_empty() {
         return Ok(());
@@ -238,6 +250,12 @@ fn judge(setup: &Setup, report: &mut Report, phases: Phases, ended: &Ended) -> a
             &format!("an index is built: p99 of {what} at {percent} % of saturation, times before (at most 2)"),
             format!("{ratio:.2}"),
             ratio <= FLOOR,
+        );
+        let unrest = unrest(answers, phases.calm)?;
+        report.floor(
+            &format!("an index is built: {what} were calm before it: their p99, times that of the calmer half (at most {UNREST_MAX})"),
+            format!("{unrest:.2}"),
+            unrest <= UNREST_MAX,
         );
     }
     let failed = ended.writes.failed + ended.reads.failed;

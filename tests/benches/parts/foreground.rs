@@ -1,4 +1,4 @@
-//! Requests that go on while something else is done to a cluster: puts and strong gets by half, or gets alone, in an open loop at a share of saturation;
+//! Requests that go on while something else is done to a cluster: puts and gets by half, or gets alone, in an open loop at a share of saturation;
 //! and beside them what the disk takes for an fdatasync.
 
 use std::fs::File;

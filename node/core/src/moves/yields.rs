@@ -116,7 +116,7 @@ impl Yield {
         now_us >= self.looked_at + LOOK_US
     }
 
-    /// Looks at the writes since the last time, and at the reads a second that the partitions led here serve.
+    /// Looks at the writes since the last time, and at the small reads a second that the replicas here serve.
     pub fn look(&mut self, beside: Beside, reads: f64, now_us: u64) {
         self.looked_at = now_us;
         if beside.moves || beside.builds {

@@ -558,7 +558,7 @@ impl Shard {
                 moves: moving,
                 builds: tables.flat_map(|t| &t.indexes).any(|i| i.backfilling),
             };
-            let reads = self.heats.reads_per_second();
+            let reads = self.reads_served();
             self.yielding.look(beside, reads, self.now.mono_us);
         }
         // Each shard gives way to its own writes, but for the sake of what has too few replicas.
