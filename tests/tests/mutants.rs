@@ -46,6 +46,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         Mutant::LogsNothingWhileFilling
         | Mutant::LogsNoOldItems
         | Mutant::FillsOnePage
+        | Mutant::SweepsPastTombstones
         | Mutant::FillsBeyondReach => run_with_backfill,
         _ => run,
     }

@@ -93,6 +93,8 @@ mutants! {
     FillsOnePage,
     /// Fills a new index with rows whose changes are not logged for it yet.
     FillsBeyondReach,
+    /// Cuts changes from the log without purging the tombstones that they made.
+    SweepsPastTombstones,
 }
 
 /// Whether this build has them at all.

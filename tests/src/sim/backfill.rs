@@ -12,7 +12,7 @@ use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
 
-use super::invariants::{Result, built_indexes};
+use super::invariants::{Result, built_indexes, tombstones};
 use super::schedule::FAULTS_END_US;
 use super::workload::{ACCOUNT, caller, number};
 use super::world::{QUIET_US, What, World};
@@ -144,17 +144,15 @@ impl World {
         let Some(table) = newest.and_then(|view| view.state.table_named(ACCOUNT, TABLE)) else {
             return Ok(());
         };
-        let shards = self.nodes.iter().flat_map(|node| {
-            let cells = node.cells.iter();
-            cells.map(|cell| (&cell.shard, &node.disk.store))
-        });
-        let shards: Vec<_> = shards.collect();
+        let (shards, mut entries) = (self.shards(), 0);
         for index in &table.indexes {
             if index.state() != TableState::Active {
                 return Err(format!("index {} is still {:?}", index.name, index.state()));
             }
-            self.entries_built += built_indexes::check(&shards, table, index)?;
+            entries += built_indexes::check(&shards, table, index)?;
         }
+        tombstones::check(&shards, table)?;
+        self.entries_built += entries;
         Ok(())
     }
 }

@@ -32,6 +32,7 @@ mod same_state;
 mod short_logs;
 mod steady;
 mod stream_shards;
+pub mod tombstones;
 mod votes;
 
 use std::collections::BTreeMap;

@@ -11,11 +11,14 @@ use crate::sim::invariants::coverage;
 use crate::sim::invariants::indexes::Indexes;
 use crate::sim::invariants::no_leftovers;
 use crate::sim::invariants::quorum_kept;
+use crate::sim::invariants::tombstones;
 use crate::sim::ledger::LEDGER;
 use crate::sim::schedule::FAULTS_END_US;
 use crate::sim::workload::ACCOUNT;
 use crate::sim::workload::TABLE;
 use kv_core::ids::GroupId;
+use kv_core::shard::Shard;
+use kv_core::store::memory::MemoryStore;
 
 impl World {
     pub(super) fn sample(&mut self) {
@@ -52,24 +55,33 @@ impl World {
         Ok(())
     }
 
+    /// All of them, each with its node's engine.
+    pub(in crate::sim) fn shards(&self) -> Vec<(&Shard, &MemoryStore)> {
+        let shards = self.nodes.iter().flat_map(|node| {
+            let cells = node.cells.iter();
+            cells.map(|cell| (&cell.shard, &node.disk.store))
+        });
+        shards.collect()
+    }
+
     /// What leaders hold of the checked table's indexes against what they hold of the table.
     pub(super) fn indexes_match(&self) -> Result<(), String> {
         let views = self.nodes.iter().map(|node| &node.view);
         let Some(view) = views.max_by_key(|view| view.revision()) else {
             return Ok(());
         };
+        let shards = self.shards();
         for name in [TABLE, LEDGER] {
             let Some(table) = view.state.table_named(ACCOUNT, name) else {
                 continue;
             };
             let mut indexes = Indexes::default();
-            for node in &self.nodes {
-                for cell in &node.cells {
-                    indexes.add(&cell.shard, &node.disk.store, table)?;
-                }
+            for (shard, store) in &shards {
+                indexes.add(shard, store, table)?;
             }
             indexes
                 .check()
+                .and_then(|()| tombstones::check(&shards, table))
                 .map_err(|why| format!("table {name}: {why}"))?;
         }
         Ok(())

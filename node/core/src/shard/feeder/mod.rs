@@ -4,7 +4,7 @@
 //!   job of a reader:  read rows (engine) ─► writes for other partitions ─► gateway ─► all acknowledged ─► position, by a command
 //!      Feed   changes behind the index's position        ─► entries, tombstones                              │
 //!      Fill   items that were there before the index     ─► entries of their versions                        └─► next read
-//!      Sweep  changes that all indexes have, a while old ─► purges of their tombstones
+//!      Sweep  changes that all indexes have, a while old ─► purges of their tombstones (`sweep.rs`: unread where they made none)
 //!      Settle (after a split)                            ─► has the parent sent all that it had logged?
 //!      Trim   changes that no stream needs any more      ─► nothing: the position alone
 //!      Expire items whose time has come                  ─► deletes of the version seen
@@ -16,6 +16,7 @@
 mod entries;
 mod plan;
 mod ripe;
+mod sweep;
 mod tasks;
 
 use bytes::Bytes;
@@ -40,8 +41,6 @@ const WRITE_US: u64 = 4_000_000;
 const TOMBSTONE_MS: u64 = 60_000;
 /// Pause between two sweeps that found nothing, and the shortest after such a trim, µs.
 const SWEEP_US: u64 = 5_000_000;
-/// Ticks between two cuts of a log.
-const TRIM_TICKS: u64 = 50;
 
 impl Shard {
     /// Lets a partition know what the metadata say of its table.
@@ -59,6 +58,7 @@ impl Shard {
     /// In one pass over all replicas, as most have no readers and this is done at each tick.
     pub(super) fn tick_feeds(&mut self) {
         for id in self.rounds.readers.clone() {
+            self.pass_unburied(id);
             self.keep_feeds(id);
             self.work_feeds(id);
         }
@@ -129,8 +129,7 @@ impl Shard {
                 change.set.push(moved);
             }
         }
-        // Seldom, since reads of the log pass over what each cut leaves; but also where readers have come to rest.
-        change.trim = self.ticks.is_multiple_of(TRIM_TICKS) && partition.is_uncut();
+        change.trim = partition.is_uncut() && self.is_time_to_cut(id);
         if change == FeedsChange::default() {
             return;
         }
@@ -310,6 +309,9 @@ impl Shard {
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
             return;
         };
+        if id.job == Job::Feed && sweep::has_tombstone(&operations) {
+            task.buried = task.buried.max(next.logged);
+        }
         task.batches.push_back(Batch {
             read,
             left: operations.len(),
@@ -554,11 +556,11 @@ mod tests {
     use crate::store::memory::MemoryStore;
     use crate::time::{Now, TICK_US};
 
-    const GROUP: GroupId = GroupId(3);
+    pub(super) const GROUP: GroupId = GroupId(3);
     const WALL_MS: u64 = 1_700_000_000_000;
     const HOUR_MS: u64 = 3_600_000;
 
-    fn feed(id: u64, kind: FeedKind) -> Feed {
+    pub(super) fn feed(id: u64, kind: FeedKind) -> Feed {
         Feed {
             id,
             kind: kind as i32,
@@ -569,7 +571,7 @@ mod tests {
     }
 
     /// A shard that leads a partition with these readers, who lack something of its log.
-    fn leader(feeds: Vec<Feed>) -> Shard {
+    pub(super) fn leader(feeds: Vec<Feed>) -> Shard {
         let at = |ticks: u64| Now {
             mono_us: ticks * TICK_US,
             wall_ms: WALL_MS + ticks * TICK_US / 1000,

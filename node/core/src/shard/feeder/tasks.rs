@@ -94,6 +94,10 @@ pub(super) struct Task {
     /// Monotonic ms since when the parent is known to have sent everything.
     pub(super) sent_ms: Option<u64>,
     pub(super) ripe: Ripe,
+    /// Of a feed: behind this `logged` nothing that it has read made a tombstone. What lies before its beginning may have.
+    pub(super) buried: u64,
+    /// Of a sweep: its `logged` when the log was last cut in this term.
+    pub(super) cut: u64,
 }
 
 impl Task {
@@ -199,10 +203,15 @@ impl Feeder {
         if self.tasks.get(&id).is_some_and(|task| task.term != term) {
             self.forget(id);
         }
-        self.tasks.entry(id).or_insert_with(|| Task {
-            term,
-            done: begin(),
-            ..Default::default()
+        self.tasks.entry(id).or_insert_with(|| {
+            let done = begin();
+            Task {
+                term,
+                buried: done.logged,
+                cut: done.logged,
+                done,
+                ..Default::default()
+            }
         })
     }
 
