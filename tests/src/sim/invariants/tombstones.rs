@@ -1,5 +1,5 @@
-//! No tombstone of a global index stays for ever: the change that made it is still in a log of the table, where the sweep will find it
-//! (DESIGN §6, "GSI": versioned tombstones stay until the lineage's cursors have passed).
+//! No tombstone of a global index stays for ever: the change that made it is still in a log of the table
+//! (DESIGN §6, "GSI": versioned tombstones stay until the lineage's cursors have passed). A change that the sweep has passed wrongly shows once it is cut.
 
 use std::collections::BTreeSet;
 

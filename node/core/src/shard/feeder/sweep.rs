@@ -4,8 +4,8 @@
 //!   change log  ├── cut ──┼── sent; made no tombstone ──┼── not sent ──►
 //!                         sweep ───── at once, unread ──► the slowest index
 //! ```
-//! Changes are kept behind the indexes so that their tombstones can be purged a minute later. Those that made none are passed at once, and the log is cut
-//! while most of it is still in the engine's memory: so it is neither flushed, nor compacted, nor read a second time.
+//! Changes are kept behind the indexes so that their tombstones can be purged a minute later. Those behind the last that made one are passed at once, and
+//! not read a second time. The log is cut while most of them are still in the engine's memory, and these are never flushed.
 //!
 //! Invariant: the sweep passes unread only what this leader has read for every index, in this term. A tombstone of another reading that this one
 //! did not make is replaced by an entry of this one: a later change of the same batch has brought the row back.
