@@ -30,11 +30,13 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::EvaluatesBeforeOwnTerm => 25,
-        Mutant::CommitsDeposedCommand | Mutant::HandsOverWithLoans => 33,
-        Mutant::VotesWithinLeaseAfterRestart => 37,
+        Mutant::HandsOverWithLoans => 48,
+        Mutant::VotesWithinLeaseAfterRestart => 50,
         Mutant::StaysFullOfRequests => 45,
-        Mutant::DeadlinesOfWallClock | Mutant::RequestIdsLostAtSplit => 17,
-        Mutant::LeaseKeptOverSplit => 27,
+        Mutant::DeadlinesOfWallClock => 17,
+        Mutant::RequestIdsLostAtSplit => 26,
+        Mutant::LeaseKeptOverSplit => 16,
+        Mutant::PermitForgotten => 32,
         _ => 1,
     }
 }
@@ -47,6 +49,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::LogsNoOldItems
         | Mutant::FillsOnePage
         | Mutant::SweepsPastTombstones
+        | Mutant::NamesReadersBesideIntents
         | Mutant::FillsBeyondReach => run_with_backfill,
         _ => run,
     }

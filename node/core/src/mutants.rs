@@ -95,6 +95,8 @@ mutants! {
     FillsBeyondReach,
     /// Cuts changes from the log without purging the tombstones that they made.
     SweepsPastTombstones,
+    /// Lets a new index read the change log while a transaction has prepared a row without its old item.
+    NamesReadersBesideIntents,
 }
 
 /// Whether this build has them at all.

@@ -1,12 +1,14 @@
 //! Global indexes come and go on a table that is written to, under all faults.
 //!
 //! The table has no stream, so writes that change no entry are left out of its change log; attributes have so few values that many are.
-//! Each item is written for some seconds and then never again: no later write mends an entry that was missed.
+//! Each item is written for some seconds and then hardly ever again: no later write mends an entry that was missed.
+//! Some writes are transactions, many with so little time that their intents are left behind; in half of the runs the table is at times without any index.
 
 use bytes::Bytes;
 use kv_core::api::{Action, Operation, Write};
 use kv_core::meta::records::{Index, KeyAttribute, ProjectionKind, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, UpdateTable};
+use kv_core::shard::io::Transact;
 use kv_core::shard::{Input, Request};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
@@ -29,8 +31,10 @@ const AT_A_TIME: u64 = 6;
 /// The longest pause between two writes, µs.
 const PAUSE_US: u64 = 120_000;
 /// Indexes at a time: each has partitions, whose moves must end with the run.
-const INDEXES_MAX: usize = 2;
-/// The last index is asked for by then, and must be built by the end, µs.
+const INDEXES_MAX: u64 = 2;
+/// A transaction has so long at most, µs: about what it takes.
+const TRANSACTION_US: u64 = 40_000;
+/// The last index is asked for, and the last transaction begins, by then; the index must be built by the end, µs.
 const LAST_US: u64 = FAULTS_END_US + 4 * SECOND;
 
 impl World {
@@ -52,7 +56,13 @@ impl World {
         let Some((node, Some(table))) = self.backfill_client() else {
             return;
         };
-        let name = (self.at_us * ITEMS / RUN_US + self.random.below(AT_A_TIME)).to_string();
+        let number = self.at_us * ITEMS / RUN_US + self.random.below(AT_A_TIME);
+        let is_transaction = self.at_us < LAST_US && self.random.chance(200);
+        self.write_item(node, &table, number, is_transaction);
+    }
+
+    fn write_item(&mut self, node: u64, table: &Table, number: u64, is_transaction: bool) {
+        let name = number.to_string();
         let hash = partition_key(&[Part::S(&name)]);
         let key: Item = [("pk".to_owned(), AttributeValue::S(name))].into();
         let action = match self.random.chance(100) {
@@ -66,13 +76,25 @@ impl World {
             action: Some(action),
             ..Default::default()
         };
-        let request = Request {
-            token: 0,
-            caller: caller(),
-            operation: Operation::Write(write),
-            deadline_us: self.nodes[node as usize - 1].clock.mono_us(self.at_us) + 2 * SECOND,
+        let now_us = self.nodes[node as usize - 1].clock.mono_us(self.at_us);
+        // As with the ledger: where few requests are remembered the ends of transactions would wait.
+        let input = match is_transaction && self.plan.requests_max == 0 {
+            true => Input::Transact(Transact {
+                token: 0,
+                caller: caller(),
+                client_token: None,
+                digest: Bytes::new(),
+                writes: vec![write],
+                deadline_us: now_us + self.random.below(TRANSACTION_US),
+            }),
+            false => Input::Request(Request {
+                token: 0,
+                caller: caller(),
+                operation: Operation::Write(write),
+                deadline_us: now_us + 2 * SECOND,
+            }),
         };
-        self.feed(node, 0, Input::Request(request));
+        self.feed(node, 0, input);
     }
 
     fn some_item(&mut self, mut item: Item) -> Bytes {
@@ -101,11 +123,18 @@ impl World {
             }
             return self.ask_meta(node, 0, change);
         };
+        if table.indexes.is_empty() {
+            // Items that nobody else writes any more keep their intents while the first index comes.
+            for number in 0..self.at_us * ITEMS / RUN_US {
+                self.write_item(node, &table, number, true);
+            }
+        }
         let mut change = IndexChange::default();
-        if table.indexes.len() < INDEXES_MAX {
+        let most = 1 + self.seed % INDEXES_MAX;
+        if (table.indexes.len() as u64) < most {
             change.create = Some(self.some_index());
         } else if self.random.chance(300) {
-            let going = self.random.below(INDEXES_MAX as u64) as usize;
+            let going = self.random.below(most) as usize;
             change.delete = table.indexes[going].name.clone();
         } else {
             return;

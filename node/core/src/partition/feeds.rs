@@ -322,6 +322,11 @@ impl Partition {
         }
         let here = position(self.state.range_version, entry.index, 0);
         for mut feed in change.set {
+            let is_new = self.state.feeds.iter().all(|old| old.id != feed.id);
+            // Its leader asks again at each tick.
+            if is_new && !self.may_name_readers() {
+                continue;
+            }
             match self.state.feeds.iter_mut().find(|old| old.id == feed.id) {
                 Some(old) => {
                     if feed.at > old.at {
@@ -441,6 +446,7 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
 mod tests {
     use super::*;
     use crate::meta::records::{Index, Stream, Table, TableState};
+    use crate::partition::intents::Intent;
     use crate::store::Op;
 
     fn feed(id: u64, kind: FeedKind) -> Feed {
@@ -520,6 +526,27 @@ mod tests {
         assert_eq!(apply(&mut partition, change, 21), 1);
         assert!(partition.is_emptied() && !partition.is_logged());
         assert_eq!(partition.wanted_feeds(&deleted, 10), None);
+    }
+
+    #[test]
+    fn a_reader_begins_only_behind_transactions_that_were_prepared_without_their_old_items() {
+        for lacks_old in [false, true] {
+            let mut partition = partition(Vec::new());
+            let streamed = definition(&[], &[(9, 0)]);
+            let change = partition.wanted_feeds(&streamed, 10).unwrap();
+            let intent = Intent {
+                lacks_old,
+                ..Default::default()
+            };
+            partition.intents.load(Bytes::from_static(b"row"), intent);
+            apply(&mut partition, change.clone(), 20);
+            assert_eq!(partition.is_logged(), !lacks_old);
+            let again = partition.wanted_feeds(&streamed, 10);
+            assert_eq!(again, lacks_old.then(|| change.clone()));
+            partition.intents = Default::default();
+            apply(&mut partition, change, 21);
+            assert!(partition.is_logged());
+        }
     }
 
     #[test]

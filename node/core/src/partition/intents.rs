@@ -10,6 +10,7 @@
 //! Invariants:
 //! - A row has at most one intent, and while it has one nothing else changes the row: what was evaluated stays true.
 //! - Only the record decides; an intent goes only by a `Finish` that follows from the record, or from a coordinator that will never commit.
+//! - No reader of the change log is named while an intent lacks the old item ([`Intent::lacks_old`]). A leader that knows of a reader makes no more such intents.
 //! - A read under a ticket is not served while there are intents, nor in the step in which the last one went.
 //!
 //! Intents are rows of the state, keyed by their rows: snapshots carry them, and a split divides them with the range.
@@ -52,6 +53,9 @@ pub struct Intent {
     /// Hybrid time of this partition past which the attempt has had its time; 0: as the attempt itself says.
     #[prost(uint64, tag = "4")]
     pub late_from: u64,
+    /// The row has an item that `write` does not carry, since nobody read the change log: so nobody may begin to while this is there.
+    #[prost(bool, tag = "5")]
+    pub lacks_old: bool,
 }
 
 impl Intent {
@@ -205,6 +209,12 @@ impl Partition {
     /// Whether reads that don't ask the leader's state machine may show what a transaction has changed elsewhere already.
     pub fn has_intents(&self) -> bool {
         !self.intents.is_empty()
+    }
+
+    /// Whether a reader of the change log that began now would get all of each change.
+    pub(super) fn may_name_readers(&self) -> bool {
+        !self.intents.by_row.values().any(|intent| intent.lacks_old)
+            || active(Mutant::NamesReadersBesideIntents)
     }
 
     // ---- what meets an intent ----

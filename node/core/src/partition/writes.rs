@@ -297,13 +297,14 @@ impl Partition {
             _ => None,
         };
         let is_read = self.is_logged() || self.definition.as_ref().is_some_and(|d| d.is_read());
-        // Between a transaction's preparation and its end a reader of the change log may come.
         let needed = match (attempt, is_read) {
-            (Some(_), _) => Needed::OldAndNew,
+            // Between a transaction's preparation and its end more readers of the change log may come. The first one waits for that end.
+            (Some(_), true) => Needed::OldAndNew,
             (None, true) => self.readers_need(&write.row, old_item.as_ref(), mutation.new.as_ref()),
             // Apply logs nothing anyway.
-            (None, false) => Needed::New,
+            (_, false) => Needed::New,
         };
+        let lacks_old = old.is_some() && !is_read;
         let what = RowWrite {
             row: write.row.clone(),
             record: mutation.new.map(|item| record_of(stamp, &item)),
@@ -336,6 +337,7 @@ impl Partition {
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
                         late_from: stamp.0 + (ATTEMPT_MS << 16),
+                        lacks_old: lacks_old && !checks,
                     },
                 })
             }

@@ -144,7 +144,7 @@ pub(super) enum What {
 }
 
 pub struct World {
-    seed: u64,
+    pub(super) seed: u64,
     pub(super) random: Random,
     pub(super) at_us: u64,
     pub(super) sequence: u64,

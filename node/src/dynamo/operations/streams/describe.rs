@@ -1,5 +1,8 @@
 //! `DescribeStream`.
 
+use std::collections::BTreeMap;
+
+use kv_core::api::LogState;
 use kv_core::tables::{Stream, Table, TableStatus};
 use serde::Deserialize;
 
@@ -33,12 +36,15 @@ struct ShardFilter<'a> {
     shard_id: Option<Text<'a>>,
 }
 
-/// While a table is made or changed, its stream is too; unless an index of the table is what takes the time.
-fn status(table: &Table, stream: &Stream) -> &'static str {
+/// While a table is made or changed, its stream is too; unless an index of the table is what takes the time, and all partitions log for the stream.
+fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, LogState>) -> &'static str {
     let is_latest = table.stream().is_some_and(|latest| latest.id == stream.id);
     let changes = matches!(table.status, TableStatus::Creating | TableStatus::Updating);
     let mut indexes = table.indexes.iter();
-    let changes = changes && is_latest && indexes.all(|index| index.status == TableStatus::Active);
+    let is_for_index = indexes.any(|index| index.status != TableStatus::Active);
+    let lacks_it = |log: &LogState| log.feeds.iter().all(|feed| feed.id != stream.id);
+    let is_lacking = stream.ended_ms.is_none() && logs.values().any(lacks_it);
+    let changes = changes && is_latest && (is_lacking || !is_for_index);
     match (stream.ended_ms, changes) {
         (None, true) => "ENABLING",
         (None, false) => "ENABLED",
@@ -82,7 +88,7 @@ pub async fn run<D: Database>(
         o.object("StreamDescription", |o| {
             o.string("StreamArn", &found.arn);
             o.string("StreamLabel", &label(stream.created_ms));
-            o.string("StreamStatus", status(table, stream));
+            o.string("StreamStatus", status(table, stream, &logs));
             o.string("StreamViewType", view(stream.view));
             o.float("CreationRequestDateTime", stream.created_ms as f64 / 1000.0);
             o.string("TableName", &table.name);
