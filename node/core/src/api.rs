@@ -255,10 +255,14 @@ pub struct Entry {
     /// Forget the tombstone of this version: nothing older can come any more.
     #[prost(bool, tag = "3")]
     pub purge: bool,
+    /// If not 0 it is a transaction's record, which takes the place of this version and of no other; an empty `record` deletes that version.
+    /// It is left out while a write of its row is under way.
+    #[prost(uint64, tag = "4")]
+    pub only_version: u64,
 }
 
 /// Entries of a global index, all in one partition. Each is applied only if it is newer than what is there, so that it may come
-/// late, twice, and in any order.
+/// late, twice, and in any order. Records of transactions are closed and forgotten in the same way, many with one command.
 #[derive(Clone, PartialEq, Message)]
 pub struct Entries {
     /// Keyspace of the index.

@@ -1,5 +1,11 @@
 //! Transactions over gRPC: as those over HTTP, with typed reasons.
 
+use std::time::Duration;
+
+use kv_core::store::{KeyRange, Keyspace};
+use kv_core::transactions::record::EXPIRES;
+use kv_core::transactions::{ACCOUNT, TABLE};
+use kv_model::encoding::{self, record::Record};
 use kv_proto::kv::transact_write::Action;
 use kv_proto::kv::*;
 use prost::Message;
@@ -201,4 +207,52 @@ async fn what_is_invalid_is_refused_in_the_words_of_http() {
     let empty = server.kv.transact_get(TransactGetRequest::default()).await;
     let empty = empty.expect_err("nothing to read");
     assert_eq!(empty.code(), Code::InvalidArgument);
+}
+
+/// For each record of a transaction, whether it says when it may be forgotten.
+fn closed_records(server: &Server) -> Vec<bool> {
+    let control = &server.node.control;
+    let view = control.mailboxes.view.load();
+    let table = view.state.table_named(ACCOUNT, TABLE).expect("the records");
+    let range = KeyRange {
+        keyspace: Keyspace::Data,
+        start: table.id.to_be_bytes().to_vec().into(),
+        end: (table.id + 1).to_be_bytes().to_vec().into(),
+    };
+    let mut closed = Vec::new();
+    let scanned = control.store.scan(&range, false, &mut |_, stored| {
+        let record = Record::parse(stored).expect("a record");
+        let expires = encoding::item::get(record.payload, EXPIRES).expect("an item");
+        closed.push(expires.is_some());
+        true
+    });
+    scanned.expect("reads");
+    closed
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_are_closed_by_their_coordinator_and_still_hold_their_tokens() {
+    let mut server = Server::start(&[]).await;
+    let tokens = || (0..20).map(|number| format!("token-{number}"));
+    for token in tokens() {
+        let sent = send(&mut server, vec![add("x", "1")], &token).await;
+        sent.expect("done");
+    }
+    let mut looks = tokio::time::interval(Duration::from_millis(20));
+    let all_closed = async {
+        while closed_records(&server) != [true; 20] {
+            looks.tick().await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(30), all_closed).await;
+    waited.expect("all are closed");
+    let mailboxes = &server.node.control.mailboxes;
+    let orphans = mailboxes.inspect(|shard| shard.counts.orphans_found).await;
+    assert_eq!(orphans.into_iter().sum::<u64>(), 0);
+    for token in tokens() {
+        let sent = send(&mut server, vec![add("x", "1")], &token).await;
+        sent.expect("done before");
+    }
+    let counted = item(&[("a", text("x")), ("n", number("20"))]);
+    assert_eq!(read(&mut server, &["x"]).await, [Some(counted)]);
 }

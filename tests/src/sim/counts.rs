@@ -31,7 +31,7 @@ counts! {
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, hand_overs, leaders_isolated, forgetful_followers,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
     replicas_left, leads_moved, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
-    transactions_unknown, transactions_repeated, transactional_reads, intents_resolved,
+    transactions_unknown, transactions_repeated, transactional_reads, intents_resolved, orphans_found,
     splits_asked, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,
     splits_of_stuck_leaders, splits_of_mute_leaders, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
     permits_asked, permits_given, permits_refused, restarts_by_permit, misdated, ids_full,
@@ -78,10 +78,12 @@ impl Counts {
             transactions_committed,
             transactions_aborted,
             intents_resolved,
+            orphans_found,
         } = core;
         self.transactions_committed += transactions_committed;
         self.transactions_aborted += transactions_aborted;
         self.intents_resolved += intents_resolved;
+        self.orphans_found += orphans_found;
         self.tombstones_purged += tombstones_purged;
         self.expired_items += expired_items;
         self.elections += elections;

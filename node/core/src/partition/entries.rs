@@ -5,8 +5,11 @@
 //! ```
 //! Invariant: of a row the entry of the newest version of the item is applied last, whatever comes late, twice or in another order.
 //! So entries need no request id. A tombstone stays until nothing older than it can come; then it is purged.
+//!
+//! Records of transactions are closed and forgotten by such requests too ([`Entry::only_version`]). Their rows also get writes, so a request holds
+//! their latches from its read to its end. It waits for none: a row that is at work is left out, and its partition's sweeps meet it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_model::encoding::record::Record;
@@ -34,6 +37,8 @@ struct Taken {
     before: usize,
     /// Requests that wait for a row of it, once for each.
     behind: Vec<u64>,
+    /// Rows whose latches it holds.
+    latched: BTreeSet<Bytes>,
 }
 
 /// Requests with entries that are under way. Those that share a row follow one another as they came, and hold up no others.
@@ -81,6 +86,7 @@ impl EntriesAtWork {
             to,
             before,
             behind: Vec::new(),
+            latched: BTreeSet::new(),
         };
         self.taken.insert(number, taken);
         (before == 0).then_some(number)
@@ -91,8 +97,8 @@ impl EntriesAtWork {
         let Taken {
             forward,
             to,
-            before: _,
             behind,
+            ..
         } = self.taken.remove(&number)?;
         for entry in entries_of(&forward) {
             if self.last.get(&entry.row) == Some(&number) {
@@ -129,33 +135,39 @@ fn size(record: &[u8]) -> Option<u64> {
 }
 
 /// The entries that are newer than what is there, as changes of rows.
-fn newer(entries: &[Entry], found: &[Option<Bytes>]) -> RowChanges {
+fn newer(entries: &[Entry], found: &[Option<Bytes>], latched: &BTreeSet<Bytes>) -> RowChanges {
     let clock = |record: &[u8]| Record::parse(record).map(|r| (r.clock, r.tombstone));
     let mut rows = Vec::new();
     let mut counts = Vec::new();
     // Of rows that come twice in one request: what the first makes of them.
     let mut sizes = BTreeMap::new();
     for (entry, found) in entries.iter().zip(found) {
-        let Ok((version, _)) = clock(&entry.record) else {
-            continue;
-        };
         let there = found.as_deref().map(clock).and_then(Result::ok);
         let row = entry.row.clone();
-        if entry.purge {
-            if there == Some((version, true)) {
-                rows.push(RowChange { row, record: None });
+        let news = match clock(&entry.record) {
+            _ if entry.only_version > 0 => {
+                there == Some((entry.only_version, false)) && latched.contains(&row)
             }
-            continue;
-        }
-        let news = there.is_none_or(|(there, _)| there < version);
-        if news || active(Mutant::AppliesOlderEntries) {
+            Ok((version, _)) if entry.purge => {
+                if there == Some((version, true)) {
+                    rows.push(RowChange { row, record: None });
+                }
+                continue;
+            }
+            Ok((version, _)) => {
+                there.is_none_or(|(there, _)| there < version)
+                    || active(Mutant::AppliesOlderEntries)
+            }
+            Err(_) => false,
+        };
+        if news {
             let new = size(&entry.record);
             let old = match sizes.insert(&entry.row, new) {
                 Some(earlier) => earlier,
                 None => found.as_deref().and_then(size),
             };
             counts::add(&mut counts, Count::of_change(0, old, new).as_slice());
-            let record = Some(entry.record.clone());
+            let record = Some(entry.record.clone()).filter(|record| !record.is_empty());
             rows.push(RowChange { row, record });
         }
     }
@@ -187,6 +199,11 @@ impl Partition {
             let words = "the disk is nearly full: no index is filled until there is space";
             return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
         }
+        let is_record = |entry: &Entry| entry.only_version > 0;
+        if mood.refuse_entries && entries_of(&forward).iter().any(is_record) {
+            let words = "the disk is full: records of transactions stay as they are";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+        }
         if self.entries.waiting >= WAITING_MAX {
             let words = "too many entries wait in this partition";
             return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
@@ -197,10 +214,17 @@ impl Partition {
     }
 
     fn start_entries(&mut self, number: u64, fx: &mut Effects) {
-        let taken = self.entries.taken.get(&number);
-        let Some(operation) = taken.and_then(|taken| taken.forward.operation.clone()) else {
+        let Some(taken) = self.entries.taken.get_mut(&number) else {
             return;
         };
+        let Some(operation) = taken.forward.operation.clone() else {
+            return;
+        };
+        for entry in entries_of(&taken.forward) {
+            if entry.only_version > 0 && self.latches.try_acquire(&entry.row) {
+                taken.latched.insert(entry.row.clone());
+            }
+        }
         let read = fx.read(operation);
         self.entries.reads.insert(read, number);
     }
@@ -229,7 +253,7 @@ impl Partition {
                 return self.end_entries(number, reply, fx);
             }
         };
-        let changes = newer(entries_of(forward), &found);
+        let changes = newer(entries_of(forward), &found, &taken.latched);
         if changes.rows.is_empty() {
             let reply = self.answer(forward, Answer::Written(Written::default()));
             return self.end_entries(number, reply, fx);
@@ -311,6 +335,11 @@ impl Partition {
 
     /// Gives a request back, and starts those that waited for its rows alone.
     fn free_entries(&mut self, number: u64, fx: &mut Effects) -> Option<(Forward, ReplyTo)> {
+        for row in std::mem::take(&mut self.entries.taken.get_mut(&number)?.latched) {
+            if let Some(write) = self.latches.release(&row) {
+                self.start(write, fx);
+            }
+        }
         let (forward, to, ready) = self.entries.end(number)?;
         for next in ready {
             self.start_entries(next, fx);
@@ -318,7 +347,7 @@ impl Partition {
         Some((forward, to))
     }
 
-    /// Not the leader any more: whoever sent entries sends them again.
+    /// Not the leader any more, and all latches are free: whoever sent entries sends them again.
     pub(super) fn drop_entries(&mut self, leader: u64, fx: &mut Effects) {
         let taken = std::mem::take(&mut self.entries).taken;
         for Taken { forward, to, .. } in taken.into_values() {
@@ -336,12 +365,13 @@ mod tests {
     use raft::eraftpb::{ConfState, HardState};
 
     use super::*;
-    use crate::api::{Caller, Entries};
+    use crate::api::{Caller, Entries, Write};
     use crate::consensus::GroupLog;
     use crate::ids::{GroupId, NodeId, ReplicaId};
     use crate::partition::Effect;
     use crate::partition::command::ReplicaState;
     use crate::time::Hybrid;
+    use crate::wire::RequestId;
 
     fn record(clock: u64, tombstone: bool) -> Bytes {
         let mut out = Vec::new();
@@ -363,6 +393,7 @@ mod tests {
             row: Bytes::from_static(b"row"),
             record: record(clock, purge),
             purge,
+            only_version: 0,
         }
     }
 
@@ -378,12 +409,35 @@ mod tests {
             (entry(5, true), Some(record(6, true)), false),
             (entry(5, true), None, false),
         ] {
-            let changes = newer(std::slice::from_ref(&entry), std::slice::from_ref(&there));
+            let (entries, found) = ([entry.clone()], [there.clone()]);
+            let changes = newer(&entries, &found, &BTreeSet::new());
             assert_eq!(
                 !changes.rows.is_empty(),
                 applied,
                 "{entry:?} over {there:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_record_is_closed_or_forgotten_only_as_the_version_that_was_seen() {
+        let latched = BTreeSet::from([Bytes::from_static(b"row")]);
+        for new in [Some(record(6, false)), None] {
+            let entries = [Entry {
+                record: new.clone().unwrap_or_default(),
+                only_version: 5,
+                ..entry(0, false)
+            }];
+            let changed = |there: Option<u64>, latched| {
+                let found = [there.map(|clock| record(clock, false))];
+                let mut rows = newer(&entries, &found, latched).rows;
+                rows.pop().map(|change| change.record)
+            };
+            assert_eq!(changed(Some(5), &latched), Some(new));
+            for other in [None, Some(4), Some(6)] {
+                assert_eq!(changed(other, &latched), None, "{other:?}");
+            }
+            assert_eq!(changed(Some(5), &BTreeSet::new()), None);
         }
     }
 
@@ -397,7 +451,7 @@ mod tests {
         let entries = rows.iter().map(|row| Entry {
             row: Bytes::from_static(row.as_bytes()),
             record: record(5, false),
-            purge: false,
+            ..Default::default()
         });
         Forward {
             caller: Some(Caller {
@@ -432,6 +486,7 @@ mod tests {
 
     fn partition() -> Partition {
         Partition::new(ReplicaState {
+            table: 1,
             end: Bytes::from_static(b"z"),
             ..Default::default()
         })
@@ -463,8 +518,61 @@ mod tests {
         }
     }
 
+    /// Closes records that are of version 4.
+    fn records(rows: &[&'static str]) -> Forward {
+        let mut forward = request(rows, RequestClass::Foreground);
+        if let Some(Operation::Entries(Entries { entries, .. })) = &mut forward.operation {
+            entries.iter_mut().for_each(|entry| entry.only_version = 4);
+        }
+        forward
+    }
+
     #[test]
-    fn who_leads_no_longer_says_so() {
+    fn records_are_left_alone_on_a_disk_that_is_wholly_full() {
+        for (refuse_entries, refusal) in [(false, None), (true, Some(Refusal::Throttled))] {
+            let mood = Mood {
+                refuse_writes: true,
+                refuse_entries,
+                ..Default::default()
+            };
+            let mut fx = Effects::default();
+            partition().on_entries(records(&["a"]), TO, mood, Now::default(), &mut fx);
+            assert_eq!(refused(&fx), refusal);
+        }
+    }
+
+    #[test]
+    fn a_record_is_not_written_to_between_the_look_at_its_version_and_its_change() {
+        let (mut partition, mut fx) = (partition(), Effects::default());
+        partition.define(Some(&Default::default()), 1);
+        let write = |partition: &mut Partition, number, row: &'static str, fx: &mut Effects| {
+            let forward = Forward {
+                id: RequestId { origin: 1, number },
+                operation: Some(Operation::Write(Write {
+                    row: row.into(),
+                    ..Default::default()
+                })),
+                ..request(&[], RequestClass::Foreground)
+            };
+            partition.on_write(forward, TO, Mood::default(), Now::default(), fx);
+        };
+        write(&mut partition, 1, "a", &mut fx);
+        let forward = records(&["a", "b"]);
+        partition.on_entries(forward, TO, Mood::default(), Now::default(), &mut fx);
+        let latched = &partition.entries.taken[&1].latched;
+        assert_eq!(Vec::from_iter(latched), ["b"], "the other is at work");
+        let read = fx.next_read;
+        write(&mut partition, 2, "b", &mut fx);
+        assert_eq!(fx.next_read, read, "it waits");
+        let found = Ok(vec![Some(record(4, false)), None]);
+        partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
+        let is_done =
+            |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.refusal.is_none());
+        assert!(fx.list.iter().any(is_done), "nothing was to be proposed");
+        assert_eq!(fx.next_read, read + 1, "the write goes on");
+    }
+
+    fn follower() -> Group {
         let hard_state = HardState {
             term: 1,
             commit: 1,
@@ -477,7 +585,12 @@ mod tests {
         let log = GroupLog::new((1, 1), Vec::new(), hard_state, conf, (1, 1));
         let (id, replica, now) = (GroupId(3), ReplicaId(1), Now::default());
         let group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now);
-        let mut group = group.expect("a replica that follows");
+        group.expect("a replica that follows")
+    }
+
+    #[test]
+    fn who_leads_no_longer_says_so() {
+        let (mut group, now) = (follower(), Now::default());
         let (mut partition, mut fx) = (partition(), Effects::default());
         let forward = request(&["a"], RequestClass::Index);
         partition.on_entries(forward, TO, Mood::default(), now, &mut fx);

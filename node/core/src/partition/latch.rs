@@ -38,6 +38,15 @@ impl Latches {
         }
     }
 
+    /// Takes a latch that nobody holds; false if somebody does.
+    pub fn try_acquire(&mut self, row: &Bytes) -> bool {
+        let is_free = !self.held.contains_key(row);
+        if is_free {
+            self.held.insert(row.clone(), VecDeque::new());
+        }
+        is_free
+    }
+
     /// Gives the latch to the next in line, who holds it from now on.
     pub fn release(&mut self, row: &Bytes) -> Option<RequestId> {
         let next = self.held.get_mut(row)?.pop_front();

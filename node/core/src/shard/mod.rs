@@ -153,6 +153,8 @@ pub struct Counts {
     pub transactions_aborted: u64,
     /// Intents of attempts whose coordinator is late or gone that were ended.
     pub intents_resolved: u64,
+    /// Committed records that their coordinators had not closed.
+    pub orphans_found: u64,
     /// Changes of members that were proposed, and replicas that were left behind by one.
     pub member_changes: u64,
     pub replicas_left: u64,

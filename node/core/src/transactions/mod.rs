@@ -8,7 +8,7 @@
 //!     ◄── committed ────────────────────────────────────────────────────────────────────────────
 //!     Finish ────────────────────────────────►  the intent becomes the item
 //!     ◄── all finished ──────────────────────      ─► the client is answered
-//!     the record may be forgotten in ten minutes ──────────────────────────────────────────────►  an expiry
+//!     close the record, together with others: it may be forgotten in ten minutes ──────────────►  an expiry
 //! ```
 //! Intents are locks that nobody waits for: whoever meets one asks the record, and conflicts if that has not decided. So the order in
 //! which transactions commit is an order that explains all that they, and single strong reads and writes, have seen.

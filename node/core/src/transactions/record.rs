@@ -5,8 +5,8 @@
 //! | `k` | account and token |
 //! | `s` | `c`: committed, `a`: aborted |
 //! | `a` | the attempt that it is about; of aborted ones the greatest |
-//! | `d` | digest of the request, `p`: its items, `t`: when it committed, ms (committed alone) |
-//! | `e` | from when on it may be forgotten, s; of a committed one not before all of its intents are finished |
+//! | `d` | digest of the request, `p`: its items, `t`: when it committed, ms (committed alone; the last two are needed until it is closed) |
+//! | `e` | from when on it may be forgotten, s; of a committed one not before all of its intents are finished: then it is *closed* |
 //!
 //! Attempts under one token share the record. What it has once said of an attempt it never takes back:
 //! - committed by an attempt: final, until it is forgotten, and that is long after any other attempt's time to commit has passed;
@@ -21,7 +21,8 @@ use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
 use prost::Message;
 
-use crate::api::{Action, Attempt, Consistency, Expression, Get, Page, Write};
+use crate::api::{Action, Attempt, Consistency, Entry, Expression, Get, Page, Write};
+use crate::partition::record_of;
 use crate::time::Hybrid;
 
 pub const KEY: &str = "k";
@@ -264,9 +265,32 @@ pub fn touch(attempt: &Attempt) -> Write {
     )
 }
 
-/// Lets the record of a committed attempt go, `TOKEN_S` after the hybrid time at which it was committed.
-pub fn expire(table: u64, row: Bytes, key: Bytes, attempt: &Bytes, committed: Hybrid) -> Write {
-    let at = committed.wall_ms() / 1000 + TOKEN_S;
+/// What becomes of the record that an attempt has written as `version`, once all of its intents are finished: it may go `TOKEN_S` after
+/// the hybrid time `committed`.
+pub fn closed(attempt: &Attempt, digest: &Bytes, version: u64, committed: Hybrid) -> Entry {
+    let mut whole = item::decode(&attempt.key).unwrap_or_default();
+    whole.extend(as_item([
+        (STATE, text(COMMITTED)),
+        (ATTEMPT, bytes(&attempt.id)),
+        (DIGEST, bytes(digest)),
+        (EXPIRES, number(expiry_s(committed))),
+    ]));
+    Entry {
+        row: attempt.record.clone(),
+        // The command that carries it has a later time than `version`, and each write behind it a later one still.
+        record: record_of(Hybrid(version + 1), &item::encode(&whole)),
+        purge: false,
+        only_version: version,
+    }
+}
+
+fn expiry_s(committed: Hybrid) -> u64 {
+    committed.wall_ms() / 1000 + TOKEN_S
+}
+
+/// As [`closed`], for who does not know the record's version.
+pub fn close(table: u64, row: Bytes, key: Bytes, attempt: &Bytes, committed: Hybrid) -> Write {
+    let at = expiry_s(committed);
     update(
         table,
         row,
@@ -434,7 +458,7 @@ mod tests {
             (1, &b"digest"[..])
         );
         assert_eq!(parsed.row(7), named(3).record);
-        let done = expire(
+        let done = close(
             7,
             parsed.row(7),
             parsed.key.clone(),
@@ -446,6 +470,15 @@ mod tests {
         assert_eq!(expires, Some(number(605)));
         assert!(apply(&mut record, &touch(&named(4))));
         assert_eq!(verdict(&record, 3), Verdict::Committed);
+        // Both ways to close it say the same.
+        let entry = closed(&named(3), &parsed.digest, 9, Hybrid::from_wall(5000));
+        let stored = kv_model::encoding::record::Record::parse(&entry.record).unwrap();
+        assert_eq!((entry.only_version, stored.clock), (9, 10));
+        assert_eq!(
+            Record::parse(stored.payload),
+            Record::parse(&record.unwrap())
+        );
+        assert_eq!(item::get(stored.payload, EXPIRES).unwrap(), expires);
     }
 
     #[test]

@@ -470,6 +470,9 @@ impl Shard {
         let Some((id, read)) = self.feeder.sends.remove(&token) else {
             return;
         };
+        // Records of transactions are nobody's items.
+        let expires_items = id.job == Job::Expire
+            && self.leading(id.group).map(|(_, p)| p.state.table) != self.records();
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
             return;
         };
@@ -484,7 +487,7 @@ impl Shard {
                 self.on_parent(id, &log);
             }
             (_, Job::Settle) => {}
-            (Ok(_), Job::Expire) => self.counts.expired_items += 1,
+            (Ok(_), Job::Expire) => self.counts.expired_items += u64::from(expires_items),
             // Changed meanwhile, or it will be met again: not at once, for its leader may have too much to do.
             (Err(_), Job::Expire) => batch.next.rest_us = batch.next.rest_us.max(EXPIRE_PAGE_US),
             (Ok(_), Job::Sweep) => self.counts.tombstones_purged += 1,

@@ -185,11 +185,14 @@ impl Shard {
                         ..Default::default()
                     },
                 };
-                let deletes = read
-                    .rows
-                    .iter()
-                    .filter_map(|row| delete_of(partition.state.table, row));
-                Some((deletes.collect(), next))
+                let table = partition.state.table;
+                let deletes = match self.records() == Some(table) {
+                    true => Vec::from_iter(forget_records(table, &read.rows)),
+                    false => {
+                        Vec::from_iter(read.rows.iter().filter_map(|row| delete_of(table, row)))
+                    }
+                };
+                Some((deletes, next))
             }
         }
     }
@@ -211,7 +214,12 @@ impl Shard {
                 Some(item) => record_of(Hybrid(version), &item),
                 None => tombstone_of(Hybrid(version)),
             };
-            let entry = Entry { row, record, purge };
+            let entry = Entry {
+                row,
+                record,
+                purge,
+                only_version: 0,
+            };
             by_group.entry(group).or_default().push(entry);
         }
         let mut operations = Vec::new();
@@ -309,6 +317,19 @@ fn delete_of(table: u64, row: &Row) -> Option<Operation> {
     }))
 }
 
+/// Deletes records of transactions that expired, all with one command: no index or stream follows their table, and each transaction leaves one.
+fn forget_records(table: u64, rows: &[Row]) -> Option<Operation> {
+    let forget = |row: &Row| {
+        Some(Entry {
+            row: row.key.clone(),
+            only_version: Record::parse(&row.value).ok()?.clock,
+            ..Default::default()
+        })
+    };
+    let entries: Vec<Entry> = rows.iter().filter_map(forget).collect();
+    (!entries.is_empty()).then(|| entries_to(table, entries))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -336,6 +357,20 @@ mod tests {
         ] {
             assert_eq!(expire_rest_us(&read, looks), rest_us, "{looks}");
         }
+    }
+
+    #[test]
+    fn expired_records_go_together_as_the_versions_that_were_read() {
+        assert_eq!(forget_records(7, &[]), None);
+        let rows = read(2, record_of(Hybrid(5), b"").into()).rows;
+        let entry = Entry {
+            only_version: 5,
+            ..Default::default()
+        };
+        assert_eq!(
+            forget_records(7, &rows),
+            Some(entries_to(7, vec![entry; 2]))
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The coordinator of transactions that came to this shard, and the questions that partitions ask about intents.
 //!
 //! ```text
-//!   prepare ─► all prepared ─► commit ─► committed ─► finish ─► answered, record may expire
+//!   prepare ─► all prepared ─► commit ─► committed ─► finish ─► answered; the record is closed
 //!       │                        │  └ not known ─► settle (the record is told to abort) ─► committed, or aborted
 //!       └ some refused ─► look ──┴─► was it done before? ─► finish (as aborted) ─► answered with the reasons
 //! ```
@@ -9,6 +9,7 @@
 //! It keeps nothing on disk: when it is gone the record says what became of the transaction, the leaders of the items' partitions find
 //! out about their intents, and the leader of the record's partition brings to its end what was committed.
 
+mod closing;
 mod orphans;
 mod questions;
 mod reads;
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use self::closing::Closing;
 use super::Shard;
 use super::io::{Request, TransactError, Transacted};
 use crate::api::{Answer, Attempt, Caller, Error, Get, Got, Operation, Written};
@@ -56,8 +58,8 @@ enum Sent {
     Settle(u64),
     Look(u64),
     Finish(u64, usize),
-    /// The last word to a record, which nobody waits for.
-    Expire,
+    /// The last word to records, which nobody waits for; with those that may be sent again.
+    Close(Vec<Closing>),
     Read(u64, usize),
     Ask(Question),
     Touch(Question),
@@ -100,6 +102,8 @@ struct Running {
     /// Some item could not be finished in time.
     unfinished: bool,
     committed: Hybrid,
+    /// Of the record as its commit wrote it, if that is known.
+    version: Option<u64>,
     /// What the client is told in the end.
     result: Option<Result<Transacted, TransactError>>,
 }
@@ -133,6 +137,8 @@ pub(super) struct Coordinator {
     /// What is sent again, by monotonic µs.
     again: BTreeMap<(u64, u64), (Sent, Operation, u64)>,
     sweeping: BTreeMap<GroupId, Bytes>,
+    /// Records that are closed at the next tick.
+    closing: Vec<Closing>,
 }
 
 impl Coordinator {
@@ -148,7 +154,7 @@ impl Coordinator {
 
 impl Shard {
     /// The table of records, where it is known and serves.
-    fn records(&self) -> Option<u64> {
+    pub(super) fn records(&self) -> Option<u64> {
         let table = self.view.state.table_named(ACCOUNT, TABLE)?;
         (table.state() == TableState::Active).then_some(table.id)
     }
@@ -197,6 +203,7 @@ impl Shard {
             let (sent, operation, deadline_us) = entry.remove();
             self.send_transaction(sent, Caller::default(), operation, deadline_us, None);
         }
+        self.close_records();
         for id in self.rounds.intents.clone() {
             self.with_partition(id, |partition, _, now, fx| partition.ask_expired(now, fx));
         }
@@ -229,7 +236,7 @@ impl Shard {
             Sent::Ask(question) => self.on_asked(question, result),
             Sent::Touch(question) => self.on_touched(question, result),
             Sent::Sweep(group) => self.on_swept(group, result),
-            Sent::Expire => {}
+            Sent::Close(closing) => self.on_closed(closing, &result),
         }
     }
 }

@@ -66,6 +66,7 @@ impl Shard {
                 return;
             }
             if let Ok(record) = Record::parse(&item) {
+                self.counts.orphans_found += 1;
                 self.take_over(table, record, None, deadline_us);
             }
         }

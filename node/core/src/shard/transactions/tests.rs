@@ -40,6 +40,7 @@ fn begun(items: usize, has_client_token: bool) -> Shard {
         ending: false,
         unfinished: false,
         committed: Hybrid::default(),
+        version: None,
         result: None,
     };
     shard.coordinator.running.insert(NUMBER, running);
@@ -130,6 +131,22 @@ fn a_refusal_under_a_token_is_none_as_long_as_its_record_can_not_be_read() {
     assert!(is_unknown(Err(Error::Unavailable(String::new()))));
     assert!(is_unknown(Ok(Some(Bytes::from_static(b"no record")))));
     assert!(!is_unknown(Ok(None)));
+}
+
+#[test]
+fn a_record_that_was_refused_is_closed_again_but_not_for_ever() {
+    let mut shard = begun(1, false);
+    shard.on_prepared(NUMBER, 0, prepared());
+    shard.on_committed(NUMBER, prepared());
+    assert!(matches!(end(&mut shard), Some(Ok(_))));
+    let sent_again = |shard: &mut Shard, result| {
+        let closing = std::mem::take(&mut shard.coordinator.closing);
+        shard.on_closed(closing, &result);
+        !shard.coordinator.closing.is_empty()
+    };
+    let refused = || Err(Error::Throttled(String::new()));
+    let again = (0..100).take_while(|_| sent_again(&mut shard, refused()));
+    assert_eq!(again.count(), 9);
 }
 
 /// A shard that reads so many items.

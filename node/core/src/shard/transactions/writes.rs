@@ -87,6 +87,7 @@ impl Shard {
             ending: false,
             unfinished: false,
             committed: Hybrid::default(),
+            version: None,
             result: None,
         };
         self.coordinator.running.insert(number, running);
@@ -164,6 +165,7 @@ impl Shard {
         match result {
             Ok(written) => {
                 running.committed = Hybrid(written.version);
+                running.version = Some(written.version);
                 self.finish_all(number, true);
             }
             Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
@@ -289,6 +291,7 @@ impl Shard {
             ending: false,
             unfinished: false,
             committed: Hybrid::from_wall(self.now.wall_ms),
+            version: None,
             result: Some(Ok(Transacted::Before)),
         };
         self.coordinator.running.insert(number, running);
@@ -434,11 +437,6 @@ impl Shard {
             let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
             return self.end_transaction(number, Some(Err(error)));
         }
-        let attempt = running.attempt.clone();
-        let caller = running.caller.clone();
-        // A partition whose clock is behind would let the token go early.
-        let now = Hybrid::from_wall(self.now.wall_ms);
-        let committed = running.committed.max(now);
         if running.result.is_none() {
             let written = running.prepared.drain(..);
             let written = written.map(|result| match result {
@@ -447,14 +445,8 @@ impl Shard {
             });
             running.result = Some(Ok(Transacted::Written(written.collect())));
         }
+        self.close_record(number);
         self.end_transaction(number, None);
-        let Attempt {
-            table, record, key, ..
-        } = attempt;
-        let write = record::expire(table, record, key, &attempt.id, committed);
-        let deadline_us = self.now.mono_us + BACKGROUND_US;
-        let operation = Operation::Write(write);
-        self.send_transaction(Sent::Expire, caller, operation, deadline_us, None);
     }
 
     pub(super) fn end_transaction(
