@@ -60,6 +60,13 @@ impl ExitStatus {
         self as u8
     }
 
+    /// Ends the process at once, whatever its other threads do; to the disk that is a crash.
+    ///
+    /// Not by `exit`: that destroys RocksDB's statics first, and a thread that still uses the engine makes a signal of the status.
+    pub fn end_process(self) -> ! {
+        signal_hook::low_level::exit(self.code().into())
+    }
+
     /// The status that a process ended with, if it is one of these.
     pub fn from_code(code: i32) -> Option<Self> {
         ExitStatus::ALL

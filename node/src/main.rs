@@ -170,7 +170,8 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             complain(format_args!("{failure}. {}", failure.status.advice()));
-            ExitCode::from(failure.status.code())
+            // A start that failed half way has left its threads running.
+            failure.status.end_process()
         }
     }
 }
@@ -222,7 +223,7 @@ async fn start(command: Command, otlp: Option<String>) -> Result<Node, Failure> 
 /// Ends a process that was told to while it starts. To its disk that is a crash, which it survives at any point.
 fn cut_short() -> ! {
     tracing::info!("stopped before the start was over");
-    std::process::exit(ExitStatus::Ok.code().into())
+    ExitStatus::Ok.end_process()
 }
 
 /// Without keys anyone may write: then only this machine, unless someone insists.

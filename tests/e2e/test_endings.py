@@ -13,7 +13,10 @@ import socket
 import stat
 import subprocess
 import tempfile
+import time
 import uuid
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -166,6 +169,28 @@ def test_a_node_that_is_told_to_end_while_it_starts(tmp_path):
             assert node.wait(20) == 0
         finally:
             os.close(writer)
+
+
+def test_a_node_that_is_told_to_end_while_it_opens_its_engine(tmp_path):
+    """With `exit` in place of `_exit` about one in a hundred ended by a signal."""
+
+    def status(number):
+        data = tmp_path / str(number)
+        command = (binary("kv-node"), "dev", "--listen", "127.0.0.1:0", "--data-dir", data)
+        with subprocess.Popen(command, env=clean_environment(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
+            try:
+                # It hears signals before it makes its directory.
+                while not data.exists() and node.poll() is None:
+                    time.sleep(0.0005)
+                time.sleep(number % 40 / 1000)
+                node.terminate()
+                return node.wait(30)
+            finally:
+                node.kill()
+                shutil.rmtree(data, ignore_errors=True)
+
+    with ThreadPoolExecutor(4) as pool:
+        assert Counter(pool.map(status, range(600))) == {0: 600}
 
 
 @pytest.mark.parametrize(("key", "secret"), [("", "secret"), ("me", ""), ("me,you", "secret"), ("me/you", "secret"), ("my key", "secret")])

@@ -96,7 +96,7 @@ pub(super) fn die(failure: &Failure) -> ! {
         "kv-node: {failure}. {}",
         failure.status.advice()
     );
-    std::process::exit(i32::from(failure.status.code()))
+    failure.status.end_process()
 }
 
 /// Whatever a corrupt disk is found by at the start, the node is as lost as later.

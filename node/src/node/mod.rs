@@ -33,6 +33,9 @@ use crate::transport::Transport;
 const HAND_OVER: Duration = Duration::from_secs(3);
 
 /// A running node.
+///
+/// Dropped without [`Node::stop`], it leaves threads that close the engine later. A process that returns from `main` meanwhile may abort:
+/// see [`ExitStatus::end_process`](crate::exit::ExitStatus::end_process).
 pub struct Node {
     runtime: Runtime,
     pub control: Arc<NodeControl>,

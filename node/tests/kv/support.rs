@@ -1,22 +1,36 @@
 //! A node in memory with its gRPC and HTTP APIs on free ports, two tables, and short words for messages.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_node::config::AccessKey;
+use kv_node::control::NodeControl;
 use kv_node::node::{DevConfig, Node};
 use kv_proto::kv::kv_client::KvClient;
 use kv_proto::kv::{Consistency, Item, Strong, Value, consistency, value};
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 pub struct Server {
     pub kv: KvClient<Channel>,
     pub channel: Channel,
-    pub node: Node,
+    pub control: Arc<NodeControl>,
+    node: Option<Node>,
+}
+
+/// No thread of a node may outlive the last test: see [`Node`].
+impl Drop for Server {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.take() {
+            block_in_place(|| Handle::current().block_on(node.stop()));
+        }
+    }
 }
 
 impl Server {
@@ -50,7 +64,8 @@ impl Server {
         Server {
             kv: KvClient::new(channel.clone()).max_encoding_message_size(usize::MAX),
             channel,
-            node,
+            control: node.control.clone(),
+            node: Some(node),
         }
     }
 }

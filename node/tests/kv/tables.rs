@@ -19,7 +19,7 @@ fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest 
 
 async fn ask(server: &Server, account: &str, operation: &str, body: &Value) -> (u32, Value) {
     let request = request(account, operation, body);
-    let reply = server.node.control.control_table(request).await;
+    let reply = server.control.control_table(request).await;
     let reply = reply.expect("an answer");
     let body = serde_json::from_slice(&reply.body).expect("JSON");
     (reply.status, body)
@@ -84,7 +84,7 @@ async fn tables_are_those_that_clients_see() {
 async fn items_are_none_of_the_operators_business() {
     let server = Server::start(&[]).await;
     let scan = request(ACCOUNT, "Scan", &json!({"TableName": "hash"}));
-    let refused = server.node.control.control_table(scan).await;
+    let refused = server.control.control_table(scan).await;
     assert!(
         matches!(
             refused,

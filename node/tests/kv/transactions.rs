@@ -211,7 +211,7 @@ async fn what_is_invalid_is_refused_in_the_words_of_http() {
 
 /// For each record of a transaction, whether it says when it may be forgotten.
 fn closed_records(server: &Server) -> Vec<bool> {
-    let control = &server.node.control;
+    let control = &server.control;
     let view = control.mailboxes.view.load();
     let table = view.state.table_named(ACCOUNT, TABLE).expect("the records");
     let range = KeyRange {
@@ -246,7 +246,7 @@ async fn records_are_closed_by_their_coordinator_and_still_hold_their_tokens() {
     };
     let waited = tokio::time::timeout(Duration::from_secs(30), all_closed).await;
     waited.expect("all are closed");
-    let mailboxes = &server.node.control.mailboxes;
+    let mailboxes = &server.control.mailboxes;
     let orphans = mailboxes.inspect(|shard| shard.counts.orphans_found).await;
     assert_eq!(orphans.into_iter().sum::<u64>(), 0);
     for token in tokens() {

@@ -78,6 +78,7 @@ async fn metrics_are_named_as_prometheus_has_it() {
     }
     assert!(get(address, "/healthz").await.starts_with("HTTP/1.1 200"));
     assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 200"));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,4 +110,5 @@ async fn a_request_becomes_a_span_at_the_collector() {
     assert_eq!(span.trace, "4bf92f3577b34da6a3ce929d0e0e4736");
     assert_eq!(span.parent, "00f067aa0ba902b7");
     assert_eq!(span.service, "kv-node");
+    node.stop().await;
 }
