@@ -28,7 +28,7 @@ use crate::api::{Answer, Attempt, Caller, Error, Get, Got, Operation, Written};
 use crate::ids::GroupId;
 use crate::meta::records::TableState;
 use crate::time::Hybrid;
-use crate::transactions::record::Place;
+use crate::transactions::record::{Place, Record};
 use crate::transactions::{ACCOUNT, ATTEMPT_MS, TABLE};
 
 /// Transactions under way in one coordinator.
@@ -104,6 +104,8 @@ struct Running {
     committed: Hybrid,
     /// Of the record as its commit wrote it, if that is known.
     version: Option<u64>,
+    /// Of another attempt under the token, which is brought to its end after this one's.
+    done_before: Option<Record>,
     /// What the client is told in the end.
     result: Option<Result<Transacted, TransactError>>,
 }

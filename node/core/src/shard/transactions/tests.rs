@@ -1,6 +1,7 @@
 //! What a coordinator does with answers that are given by hand.
 
 use super::*;
+use crate::api::Action;
 use crate::shard::Output;
 use crate::shard::example;
 use crate::shard::io::TransactRead;
@@ -41,6 +42,7 @@ fn begun(items: usize, has_client_token: bool) -> Shard {
         unfinished: false,
         committed: Hybrid::default(),
         version: None,
+        done_before: None,
         result: None,
     };
     shard.coordinator.running.insert(NUMBER, running);
@@ -131,6 +133,26 @@ fn a_refusal_under_a_token_is_none_as_long_as_its_record_can_not_be_read() {
     assert!(is_unknown(Err(Error::Unavailable(String::new()))));
     assert!(is_unknown(Ok(Some(Bytes::from_static(b"no record")))));
     assert!(!is_unknown(Ok(None)));
+}
+
+#[test]
+fn a_repetition_is_answered_only_once_its_own_intents_are_gone() {
+    let mut shard = begun(1, true);
+    shard.on_prepared(NUMBER, 0, prepared());
+    let attempt = record::attempt(7, "account", None, Bytes::from_static(b"the first"));
+    let places = shard.coordinator.running[&NUMBER].places.clone();
+    let Some(Action::Put(open)) = record::commit(&attempt, &Bytes::new(), places, 0).action else {
+        panic!("a commit is a put");
+    };
+    shard.coordinator.next = NUMBER;
+    shard.on_committed(NUMBER, Err(Error::ConditionFailed { item: Some(open) }));
+    let first = NUMBER + 1;
+    shard.on_finished(first, 0, prepared());
+    assert_eq!(answer(&mut shard), None);
+    shard.on_finished(NUMBER, 0, prepared());
+    assert_eq!(answer(&mut shard), None, "the first may not have ended");
+    shard.on_finished(first, 0, prepared());
+    assert_eq!(answer(&mut shard), Some(Ok(Transacted::Before)));
 }
 
 #[test]

@@ -88,6 +88,7 @@ impl Shard {
             unfinished: false,
             committed: Hybrid::default(),
             version: None,
+            done_before: None,
             result: None,
         };
         self.coordinator.running.insert(number, running);
@@ -249,12 +250,9 @@ impl Shard {
             running.result = Some(Ok(Transacted::Before));
             return self.finish_all(number, false);
         }
-        // Its own intents go by themselves once its time is over, since they can't lie where that attempt's still do.
-        let token = running.token.take();
-        let deadline_us = running.deadline_us;
-        let table = running.attempt.table;
+        // One after the other: answered before its own intents are gone, the client's next transaction would be cancelled by them.
+        running.done_before = Some(record);
         self.finish_all(number, false);
-        self.take_over(table, record, token, deadline_us);
     }
 
     /// Brings a committed attempt to its end.
@@ -292,6 +290,7 @@ impl Shard {
             unfinished: false,
             committed: Hybrid::from_wall(self.now.wall_ms),
             version: None,
+            done_before: None,
             result: Some(Ok(Transacted::Before)),
         };
         self.coordinator.running.insert(number, running);
@@ -429,6 +428,11 @@ impl Shard {
         };
         if !running.commit {
             self.counts.transactions_aborted += 1;
+            if let Some(record) = running.done_before.take() {
+                let (table, deadline_us) = (running.attempt.table, running.deadline_us);
+                let token = running.token.take();
+                self.take_over(table, record, token, deadline_us);
+            }
             return self.end_transaction(number, None);
         }
         self.counts.transactions_committed += 1;
