@@ -128,6 +128,9 @@ pub struct Setup {
     /// Of saturation, what requests beside moves and builds come to.
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u8).range(1..=100))]
     foreground_percent: u8,
+    /// Requests a second in place of that share: saturation differs by half between runs on a shared machine, and the load with it.
+    #[arg(long, conflicts_with = "foreground_percent", value_parser = clap::value_parser!(u32).range(1..))]
+    foreground_rate: Option<u32>,
     /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -146,6 +149,14 @@ pub struct Setup {
 }
 
 impl Setup {
+    /// The load beside moves and builds, in words.
+    fn foreground(&self) -> String {
+        match self.foreground_rate {
+            Some(rate) => format!("{rate} requests a second"),
+            None => format!("{} % of saturation", self.foreground_percent),
+        }
+    }
+
     fn wants(&self, part: Part) -> bool {
         self.only.is_empty() || self.only.contains(&part)
     }

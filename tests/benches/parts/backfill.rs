@@ -241,13 +241,13 @@ fn judge_turns(report: &mut Report, turns: &[Phases], ended: &Ended) -> anyhow::
 }
 
 fn judge(setup: &Setup, report: &mut Report, phases: Phases, ended: &Ended) -> anyhow::Result<()> {
-    let percent = setup.foreground_percent;
+    let load = setup.foreground();
     println!("p99, µs:");
     ratio("fdatasync", phases, &ended.disk)?;
     for (what, answers) in ended.kinds() {
         let ratio = ratio(what, phases, answers)?;
         report.floor(
-            &format!("an index is built: p99 of {what} at {percent} % of saturation, times before (at most 2)"),
+            &format!("an index is built: p99 of {what} at {load}, times before (at most 2)"),
             format!("{ratio:.2}"),
             ratio <= FLOOR,
         );

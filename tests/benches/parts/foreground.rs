@@ -1,6 +1,10 @@
 //! Requests that go on while something else is done to a cluster: puts and gets by half, or gets alone, in an open loop at a share of saturation;
 //! and beside them what the disk takes for an fdatasync.
+//!
+//! That saturation is of connections of which half put and half get. Gets are answered sooner, so it has more of them than the load has, and the load is a larger
+//! share of what the cluster can do with its own mix. That is measured and shown too.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::net::SocketAddr;
@@ -56,6 +60,34 @@ impl Connection for Disk {
     }
 }
 
+/// A client that sends as many of each kind, whatever they take.
+struct InTurns(VecDeque<Http>);
+
+impl InTurns {
+    async fn connect(
+        servers: &[SocketAddr],
+        count: usize,
+        kinds: &[&Arc<Requests>],
+    ) -> anyhow::Result<Vec<InTurns>> {
+        let mut clients = Vec::new();
+        for server in servers.iter().cycle().take(count) {
+            let mut links = VecDeque::new();
+            for requests in kinds {
+                links.push_back(Http::to(*server, requests).await?);
+            }
+            clients.push(InTurns(links));
+        }
+        Ok(clients)
+    }
+}
+
+impl Connection for InTurns {
+    async fn call(&mut self, n: u64) -> anyhow::Result<()> {
+        self.0.rotate_left(1);
+        self.0[0].call(n).await
+    }
+}
+
 impl Foreground {
     /// Measures saturation first, and shows it. Puts and gets are of the same keys, `0..keys`.
     pub async fn start(
@@ -69,7 +101,7 @@ impl Foreground {
         let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
         let pids: Vec<u32> = nodes.iter().map(|node| node.pid).collect();
         let (what, kinds) = match puts {
-            Some(puts) => ("saturation, puts and gets by half", vec![puts, gets]),
+            Some(puts) => ("saturation, half of clients put", vec![puts, gets]),
             None => ("saturation, gets", vec![gets]),
         };
         let each = setup.connections / kinds.len();
@@ -80,6 +112,17 @@ impl Foreground {
         let saturation = drive(connections, keys, &pids, setup.time()).await?;
         report.side(what, &saturation);
         let per_second = saturation.per_second * f64::from(setup.foreground_percent) / 100.0;
+        let per_second = setup.foreground_rate.map_or(per_second, f64::from);
+        let mut of_its_mix = saturation.clone();
+        if kinds.len() > 1 {
+            let clients = InTurns::connect(&servers, setup.connections, &kinds).await?;
+            of_its_mix = drive(clients, keys, &pids, setup.time()).await?;
+            report.side("saturation, as many puts as gets", &of_its_mix);
+        }
+        let percent = per_second * 100.0 / of_its_mix.per_second;
+        report.note(&format!(
+            "load: {per_second:.0} requests a second, {percent:.0} % of the saturation of its mix"
+        ));
         let every = Duration::from_secs_f64(kinds.len() as f64 / per_second);
         let start = |requests| {
             let clients = Roamer::several(&servers, each, requests);

@@ -139,8 +139,9 @@ fn judge_times(
         let sync = f64::from(*sync) / f64::from(p99s[0].1.max(1));
         report.floor(
             &format!(
-                "{}: p99 at {} % of saturation, times before (at most 3)",
-                change.name, setup.foreground_percent
+                "{}: p99 at {}, times before (at most 3)",
+                change.name,
+                setup.foreground()
             ),
             format!("{ratio:.2} (fdatasync's p99: {sync:.2})"),
             ratio <= P99_FLOOR,
