@@ -2,7 +2,7 @@
 //! and beside them what the disk takes for an fdatasync.
 //!
 //! That saturation is of connections of which half put and half get. Gets are answered sooner, so it has more of them than the load has, and the load is a larger
-//! share of what the cluster can do with its own mix. That is measured and shown too.
+//! share of what the cluster can do with its own mix. That is measured instead where the rate is fixed.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -105,24 +105,21 @@ impl Foreground {
             None => ("saturation, gets", vec![gets]),
         };
         let each = setup.connections / kinds.len();
-        let mut connections = Vec::new();
-        for requests in &kinds {
-            connections.extend(Http::connect(&servers, each, requests).await?);
-        }
-        let saturation = drive(connections, keys, &pids, setup.time()).await?;
-        report.side(what, &saturation);
-        let per_second = saturation.per_second * f64::from(setup.foreground_percent) / 100.0;
-        let per_second = setup.foreground_rate.map_or(per_second, f64::from);
-        let mut of_its_mix = saturation.clone();
-        if kinds.len() > 1 {
+        // One saturation either way: a second would leave more to compact in the time that counts as calm.
+        let per_second = if let Some(rate) = setup.foreground_rate {
             let clients = InTurns::connect(&servers, setup.connections, &kinds).await?;
-            of_its_mix = drive(clients, keys, &pids, setup.time()).await?;
-            report.side("saturation, as many puts as gets", &of_its_mix);
-        }
-        let percent = per_second * 100.0 / of_its_mix.per_second;
-        report.note(&format!(
-            "load: {per_second:.0} requests a second, {percent:.0} % of the saturation of its mix"
-        ));
+            let saturation = drive(clients, keys, &pids, setup.time()).await?;
+            report.side("saturation, the load's own mix", &saturation);
+            f64::from(rate)
+        } else {
+            let mut connections = Vec::new();
+            for requests in &kinds {
+                connections.extend(Http::connect(&servers, each, requests).await?);
+            }
+            let saturation = drive(connections, keys, &pids, setup.time()).await?;
+            report.side(what, &saturation);
+            saturation.per_second * f64::from(setup.foreground_percent) / 100.0
+        };
         let every = Duration::from_secs_f64(kinds.len() as f64 / per_second);
         let start = |requests| {
             let clients = Roamer::several(&servers, each, requests);
