@@ -110,11 +110,11 @@ impl Task {
         self.batches.back().map_or(&self.done, |batch| &batch.next)
     }
 
-    /// Whether it may begin something now.
+    /// Whether it may begin something now. Changes that are to gather do so beside a slow batch too: batches are slow when nodes are busy.
     pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
         let may_join = job == Job::Feed
             && self.batches.len() < BATCHES_MAX
-            && now_us >= self.asked_at + BETWEEN_US;
+            && now_us >= self.asked_at + BETWEEN_US.max(self.ahead().rest_us);
         !self.reads
             && !self.failed
             && now_us >= self.not_before
@@ -323,6 +323,15 @@ mod tests {
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
         assert!(!task.is_free(Job::Feed, u64::MAX));
+    }
+
+    #[test]
+    fn changes_gather_beside_a_slow_batch_too() {
+        let mut task = Task::default();
+        task.batches.push_back(batch(1, 1));
+        task.batches[0].next.rest_us = 5 * BETWEEN_US;
+        assert!(!task.is_free(Job::Feed, 5 * BETWEEN_US - 1));
+        assert!(task.is_free(Job::Feed, 5 * BETWEEN_US));
     }
 
     #[test]
