@@ -266,6 +266,7 @@ impl RocksStore {
             return Ok(());
         }
         self.room.admit(&self.db, batch.size_in_bytes())?;
+        self.pace.note_write();
         self.db
             .write_opt(batch, options)
             .map_err(|error| stuck(store_error("write", error)))
