@@ -593,6 +593,7 @@ mod tests {
             nonce: 1,
             version: version::FIRST,
             seeds: Vec::new(),
+            buffer_scale: 1,
             expire: Duration::ZERO,
             index_phases: IndexPhases::default(),
         });

@@ -36,9 +36,10 @@ impl Node {
             incarnation,
             nonce,
             version,
+            buffer_scale,
             ..
         } = open_dir(config.data_dir.clone(), Some(identity))?;
-        let disk = Disk::open(dir, space)?;
+        let disk = Disk::open(dir, space, buffer_scale)?;
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
         let metrics_listener = listen(config.listen.metrics).await?;
@@ -52,6 +53,7 @@ impl Node {
             nonce,
             version,
             seeds,
+            buffer_scale,
             expire: Duration::ZERO,
             index_phases: IndexPhases::default(),
         };

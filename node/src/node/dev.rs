@@ -75,9 +75,10 @@ impl Node {
             incarnation,
             nonce,
             version,
+            buffer_scale,
         } = open_dir(path, None)?;
         let fresh = !dir.engine().exists();
-        let disk = Disk::open(dir, space)?;
+        let disk = Disk::open(dir, space, buffer_scale)?;
         let runtime_config = runtime::Config {
             node: NodeId(node),
             shards: 1,
@@ -86,6 +87,7 @@ impl Node {
             nonce,
             version,
             seeds: vec![NodeId(node)],
+            buffer_scale,
             expire: config.ttl_interval,
             index_phases: IndexPhases::default(),
         };

@@ -11,9 +11,9 @@ use uuid::{Uuid, Version};
 
 use super::failure::{Failure, retire};
 use crate::exit::ExitStatus;
-use crate::storage::{
-    DataDir, EngineLog, LogConfig, RocksConfig, RocksStore, SpaceConfig, SpaceMonitor,
-};
+use crate::machine::Memory;
+use crate::storage::space::file_system_space;
+use crate::storage::{DataDir, EngineLog, LogConfig, RocksStore, SpaceMonitor, buffers};
 
 /// A directory that was opened under an identity, in a new incarnation.
 pub(super) struct Opened {
@@ -24,6 +24,8 @@ pub(super) struct Opened {
     pub(super) incarnation: u64,
     pub(super) nonce: u64,
     pub(super) version: u32,
+    /// What the ballast is made for, and the engine is to be opened with: see [`buffers`].
+    pub(super) buffer_scale: usize,
 }
 
 /// Opens the directory of a node, or without an identity that of a cluster of one.
@@ -40,8 +42,9 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
             ),
         ));
     }
+    let buffer_scale = buffers::scale(Memory::here(), file_system_space(dir.path())?);
     // Before anything is written: on a full disk the ballast makes the room for it.
-    let space = SpaceMonitor::open(dir.path(), SpaceConfig::default())?;
+    let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
     let (cluster, node) = match (dir.identity(), identity) {
         (Some(found), _) => (found.cluster, found.node),
         (None, Some(expected)) => expected,
@@ -58,6 +61,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
         node,
         incarnation: counter,
         nonce,
+        buffer_scale,
     })
 }
 
@@ -77,8 +81,13 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn open(dir: DataDir, space: SpaceMonitor) -> Result<Disk, Failure> {
-        let (log, store) = Self::stores(&dir).inspect_err(|failure| retire(dir.path(), failure))?;
+    pub(super) fn open(
+        dir: DataDir,
+        space: SpaceMonitor,
+        buffer_scale: usize,
+    ) -> Result<Disk, Failure> {
+        let stores = Self::stores(&dir, buffer_scale);
+        let (log, store) = stores.inspect_err(|failure| retire(dir.path(), failure))?;
         Ok(Disk {
             dir,
             store,
@@ -87,9 +96,9 @@ impl Disk {
         })
     }
 
-    fn stores(dir: &DataDir) -> Result<Stores, Failure> {
+    fn stores(dir: &DataDir, buffer_scale: usize) -> Result<Stores, Failure> {
         let log = EngineLog::open(dir.log(), &LogConfig::default())?;
-        let config = RocksConfig::for_this_machine();
+        let config = buffers::engine(Memory::here(), buffer_scale);
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
         Ok((Arc::new(log), Arc::new(store)))
     }

@@ -129,6 +129,8 @@ pub struct Config {
     /// The version that the disk is marked with.
     pub version: u32,
     pub seeds: Vec<NodeId>,
+    /// As [`shard::Config::buffer_scale`].
+    pub buffer_scale: usize,
     /// Pause between two looks for expired items; zero: the default.
     pub expire: std::time::Duration,
     /// How long the phases of an index that is added to a table last at least.
@@ -153,6 +155,7 @@ impl Config {
             version: self.version,
             seeds: self.seeds.clone(),
             flush_log_bytes,
+            buffer_scale: self.buffer_scale,
             expire_us: self.expire.as_micros() as u64,
             tombstone_ms: 0,
             stream_ms: 0,

@@ -4,6 +4,7 @@
 //!   DataDir ── identity, lock        RocksStore ── engine/, staging/        EngineLog ── log/        SpaceMonitor ── ballast
 //! ```
 
+pub mod buffers;
 pub mod data_dir;
 pub mod identity;
 pub mod log;

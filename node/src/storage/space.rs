@@ -97,7 +97,8 @@ impl SpaceMonitor {
     pub fn open(dir: impl Into<PathBuf>, config: SpaceConfig) -> Result<SpaceMonitor> {
         let dir = dir.into();
         let ballast = dir.join("ballast");
-        let held = fs::metadata(&ballast).is_ok_and(|found| found.len() == config.ballast_bytes);
+        let found = fs::metadata(&ballast).ok().map(|found| found.len());
+        let held = found == Some(config.ballast_bytes);
         let state = Mutex::new(State {
             mode: WriteMode::Normal,
             ballast_held: held && config.ballast_bytes > 0,
@@ -108,6 +109,10 @@ impl SpaceMonitor {
             config,
             state,
         };
+        // That of a start with other buffers would count as neither free nor held.
+        if found.is_some() && !held {
+            monitor.release(&mut monitor.state.lock())?;
+        }
         monitor.check()?;
         Ok(monitor)
     }
@@ -233,6 +238,19 @@ mod tests {
         let mut size = VolumeSize::default();
         let grown = [1000, 1010, 700, 1000, 1500, 1500].map(|total| size.has_grown(total));
         assert_eq!(grown, [false, false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_ballast_of_another_size_is_given_back_though_there_is_no_room_for_the_new_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let ballast = dir.path().join("ballast");
+        fs::write(&ballast, [0; 4096]).unwrap();
+        let config = SpaceConfig {
+            ballast_bytes: 1 << 60,
+            ..SpaceConfig::default()
+        };
+        SpaceMonitor::open(dir.path(), config).unwrap();
+        assert!(!ballast.exists());
     }
 
     #[test]

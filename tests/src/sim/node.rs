@@ -157,6 +157,7 @@ impl Node {
                 version: self.disk.version,
                 seeds: seeds.clone().map(NodeId).collect(),
                 flush_log_bytes: self.flush_log_bytes,
+                buffer_scale: 1,
                 expire_us: EXPIRE_US,
                 tombstone_ms: TOMBSTONE_MS,
                 stream_ms: STREAM_MS,

@@ -17,6 +17,7 @@ pub fn config() -> Config {
         version: version::FIRST,
         seeds: Vec::new(),
         flush_log_bytes: 1 << 20,
+        buffer_scale: 1,
         expire_us: 0,
         tombstone_ms: 0,
         stream_ms: 0,

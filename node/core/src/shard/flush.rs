@@ -13,7 +13,8 @@ use crate::store::LogWrite;
 /// Bytes of log that came since the last flush after which the engine is flushed, so that logs can be truncated.
 const FLUSH_LOG_BYTES: usize = 32 << 20;
 /// Bytes that the shard wrote to the engine since its last flush after which it is flushed. The engine does that by itself when a keyspace has
-/// little more, which lets no log be truncated: another flush would soon follow.
+/// little more, which lets no log be truncated: another flush would soon follow. That is for the smallest engine: see
+/// [`Config::buffer_scale`](super::Config::buffer_scale).
 pub const FLUSH_ENGINE_BYTES: usize = 22 << 20;
 /// So much earlier some nodes are than others, so that replicas of a partition are flushed one after the other.
 const FLUSH_APART: usize = 2 << 20;
@@ -46,7 +47,8 @@ impl Shard {
         };
         let is_wanted =
             self.splitting.waits_for_flush || self.want_flush && came >= limit / WANTED_PART;
-        let is_full = came >= limit || self.engine_came >= self.engine_limit();
+        let scale = self.config.buffer_scale;
+        let is_full = came >= limit * scale || self.engine_came >= self.engine_limit() * scale;
         if !is_wanted && !due && !is_full {
             return;
         }
@@ -264,11 +266,12 @@ mod tests {
 
     #[test]
     fn shards_and_nodes_take_turns_to_flush_the_engine() {
-        let flushes_at = |node, shard| {
+        let flushes_at = |node, shard, buffer_scale| {
             let config = Config {
                 node: NodeId(node),
                 shard,
                 shards: 2,
+                buffer_scale,
                 ..example::config()
             };
             let mut shard = Shard::start(config, &MemoryStore::default(), &[], NOW).unwrap();
@@ -282,10 +285,11 @@ mod tests {
                 mib
             })
         };
-        assert_eq!(flushes_at(3, 0), [11, 22]);
-        assert_eq!(flushes_at(3, 1), [22, 22]);
-        assert_eq!(flushes_at(1, 0), [10, 20]);
-        assert_eq!(flushes_at(2, 1), [18, 18]);
+        assert_eq!(flushes_at(3, 0, 1), [11, 22]);
+        assert_eq!(flushes_at(3, 1, 1), [22, 22]);
+        assert_eq!(flushes_at(1, 0, 1), [10, 20]);
+        assert_eq!(flushes_at(2, 1, 1), [18, 18]);
+        assert_eq!(flushes_at(1, 0, 3), [30, 60]);
     }
 
     #[test]

@@ -89,6 +89,9 @@ pub struct Config {
     pub seeds: Vec<NodeId>,
     /// Bytes of log after which the engine is flushed; 0: the default.
     pub flush_log_bytes: usize,
+    /// The engine's write buffers are so many times the smallest, 1 at least: so many times as much may come to it, and to the logs, between two
+    /// flushes. What logs keep behind a flush does not grow with it.
+    pub buffer_scale: usize,
     /// Pause between two looks for expired items over a partition, µs; 0: the default.
     pub expire_us: u64,
     /// Tombstones of global indexes are kept for so long at least, ms; 0: the default.

@@ -54,10 +54,10 @@ impl Default for RocksConfig {
 }
 
 impl RocksConfig {
-    /// With a cache as large as this process may have here. It takes memory only as blocks are read.
-    pub fn for_this_machine() -> RocksConfig {
+    /// With a cache as large as a process with this memory may have. It takes memory only as blocks are read.
+    pub fn for_memory(memory: Memory) -> RocksConfig {
         RocksConfig {
-            cache_bytes: cache_bytes(Memory::here()),
+            cache_bytes: cache_bytes(memory),
             ..RocksConfig::default()
         }
     }
