@@ -8,8 +8,8 @@
 //! as a container's: what a compaction uses up stops all threads. RocksDB's rate limiter counts compressed bytes, of which nobody knows beforehand
 //! what they cost. The idea is that of ScyllaDB's backlog controller.
 //!
-//! Replicas get the same writes, and so compact at the same time. A sixth of a core for each, during some seconds of every minute, was the tail of
-//! a busy cluster; spread over most of that minute it is a load like any other. Where nobody writes, space is given back sooner.
+//! Replicas get the same writes, and so compact at the same time. A sixth of a core for each, during some seconds of every minute, is much where they
+//! share a machine that is busy: so beside writes it is spread over more of that minute. Where nobody writes, space is given back sooner.
 //!
 //! Invariant: compactions don't rest at all before RocksDB would slow writers down (20 files, 64 GiB).
 
