@@ -37,8 +37,8 @@ const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 /// Pause after a read that found nothing, µs.
 const EMPTY_US: u64 = 50_000;
 /// Changes gather for so long on their way to an index that is still being built, µs: nobody reads it, and few batches cost less than many. Each
-/// is a round of Raft in every partition of the index that it has an entry for. Much longer would make bursts.
-const GATHER_US: u64 = 400_000;
+/// is a round of Raft in every partition of the index that it has an entry for. Longer makes bursts that requests wait behind (`node/DESIGN.md`).
+const GATHER_US: u64 = 100_000;
 /// The longest pause until a change is old enough to be trimmed, µs: the clock that says so may have been wrong.
 const TRIM_MAX_US: u64 = 600_000_000;
 /// Where a position begins in a change's key: behind the group.
