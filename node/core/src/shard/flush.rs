@@ -265,6 +265,16 @@ mod tests {
     }
 
     #[test]
+    fn more_log_gathers_before_a_flush_where_buffers_are_larger() {
+        let mut shard = start();
+        (shard.config.buffer_scale, shard.flush) = (3, 1);
+        shard.log_came = 3 * LIMIT - 1;
+        assert!(!flushes(&mut shard));
+        shard.log_came += 1;
+        assert!(flushes(&mut shard));
+    }
+
+    #[test]
     fn shards_and_nodes_take_turns_to_flush_the_engine() {
         let flushes_at = |node, shard, buffer_scale| {
             let config = Config {

@@ -136,7 +136,22 @@ impl CompactionFilter for Paced {
 
 #[cfg(test)]
 mod tests {
+    use kv_core::store::{Batch, Store};
+
     use super::*;
+    use crate::storage::{RocksConfig, RocksStore};
+
+    #[test]
+    fn the_engine_tells_of_its_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let [engine, staging] = ["engine", "staging"].map(|name| dir.path().join(name));
+        let store = RocksStore::open(engine, staging, &RocksConfig::default()).unwrap();
+        let mut batch = Batch::default();
+        batch.put(Keyspace::Data, "row", "record");
+        store.write(&batch).unwrap();
+        assert!(store.write_at_once(&batch).unwrap());
+        assert_eq!(store.pace.writes(), 2);
+    }
 
     #[test]
     fn compactions_rest_the_less_the_further_they_are_behind() {
