@@ -46,6 +46,7 @@ def test_a_changed_spec_waits_for_its_window(operator, cluster, say):
         return pod is not None and pod["metadata"]["uid"] != before["rides-2-0"] and is_ready(pod)
 
     eventually("the ordered restart", is_restarted, 90, every=0.5)
+    eventually("it to be over", lambda: rides.condition("Progressing")[1] == "OutsideWindow", 60, every=0.5)
     eventually("two to be left", lambda: "the restart of rides-1, rides-3 waits" in rides.condition("Progressing")[2], 60, every=0.5)
 
     # Scaling does not wait either.

@@ -466,6 +466,7 @@ impl<'a> Scene<'a> {
                 _ => {}
             }
         }
+        plan.lacks_room = lack.get().is_some_and(Option::is_some);
     }
 
     fn keeps_from_draining(

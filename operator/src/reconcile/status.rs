@@ -416,7 +416,8 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
             .cluster
             .as_ref()
             .is_some_and(|known| known.moves_left > 0);
-        if !waiting.is_empty() && !is_moving {
+        // Nodes also move partitions of their own accord, which brings a drain that has no room no nearer.
+        if !waiting.is_empty() && (!is_moving || plan.lacks_room) {
             return Verdict::yes(
                 ConditionType::Progressing,
                 Reason::Waiting,
@@ -435,7 +436,8 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
         Activity::OutsideWindow => Reason::OutsideWindow,
     };
     let step = progress::step(plan, inputs.observed.view());
-    Verdict::yes(ConditionType::Progressing, reason, step)
+    let told: Vec<&str> = std::iter::once(step.as_str()).chain(waiting).collect();
+    Verdict::yes(ConditionType::Progressing, reason, told.join("; "))
 }
 
 fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Verdict {

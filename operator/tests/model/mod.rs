@@ -49,6 +49,8 @@ pub struct Model {
     pub permit: Option<(u64, u64, u64)>,
     /// Nodes that run and lag behind their peers.
     pub behind: BTreeSet<u64>,
+    /// Moves that nodes make of their own accord, to even out their disks.
+    pub balancing: u64,
     pub bootstraps: usize,
     pub version: u32,
 }
@@ -173,7 +175,7 @@ impl Model {
                     expires_ms,
                     ..Permit::default()
                 }),
-            moves_left: self.moves_left(),
+            moves_left: self.moves_left() + self.balancing,
             is_informed: true,
             ..GetClusterReply::default()
         }

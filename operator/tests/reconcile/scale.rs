@@ -194,6 +194,9 @@ fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
     );
     assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
     assert_eq!(run.rounds(5).conditions, status.conditions, "a steady word");
+    run.shared.get().model.balancing = 2;
+    assert_eq!(run.rounds(2).conditions, status.conditions, "beside moves");
+    run.shared.get().model.balancing = 0;
     run.shared.get().disk = (2 << 30, 1 << 30);
     let status = run.rounds(40);
     run.is_as_asked(&status).expect("three");
