@@ -362,7 +362,7 @@ impl Shard {
         self.registered
     }
 
-    /// Partitions here: (replicas, those that this node leads, those without a known leader).
+    /// Partitions here: (replicas, those that this node leads, those that miss a leader).
     pub fn census(&self) -> (u64, u64, u64) {
         let partitions = || {
             self.replicas
@@ -370,7 +370,9 @@ impl Shard {
                 .filter(|r| r.group.id != GroupId::META)
         };
         let led = partitions().filter(|r| r.group.is_leader()).count();
-        let leaderless = partitions().filter(|r| r.group.leader().is_none()).count();
+        let leaderless = partitions()
+            .filter(|r| r.group.misses_leader(self.now))
+            .count();
         (partitions().count() as u64, led as u64, leaderless as u64)
     }
 

@@ -72,6 +72,8 @@ pub struct Group {
     /// The greatest `sent_at` taken from the leader of this term.
     heard: (u64, ReplicaId, u64),
     heard_at: u64,
+    /// When this replica last took a message as the leader, monotonic µs; 0: never.
+    led_at: u64,
     /// When the leader last told of nothing that this replica had not applied, and of the first that it has not since then: index and time; µs.
     fresh_at: u64,
     told: Option<(u64, u64)>,
@@ -165,6 +167,7 @@ impl Group {
             borrowed: Borrowed::default(),
             heard: (0, ReplicaId(0), 0),
             heard_at: 0,
+            led_at: 0,
             fresh_at: 0,
             told: None,
             peers_heard: BTreeMap::new(),
@@ -232,6 +235,14 @@ impl Group {
     pub fn leader(&self) -> Option<(ReplicaId, NodeId)> {
         let leader = ReplicaId(self.raw.raft.leader_id);
         self.members.get(&leader).map(|&node| (leader, node))
+    }
+
+    /// Whether people should be told that there is no leader. Not in the moment between two, which every hand-over has; and not by a replica that
+    /// is no member yet, or no more, to which no leader need speak.
+    pub fn misses_leader(&self, now: Now) -> bool {
+        let last = self.heard_at.max(self.led_at);
+        let had_one_lately = last > 0 && now.mono_us < last + CLOSE_US;
+        self.leader().is_none() && self.progress(self.replica).is_some() && !had_one_lately
     }
 
     /// When the leader was last heard, on the monotonic clock; a leader hears itself as long as its lease holds.
@@ -461,6 +472,9 @@ impl Group {
         }
         self.members.entry(peer).or_insert(from);
         self.peers_heard.insert(peer, now.mono_us);
+        if self.is_leader() {
+            self.led_at = now.mono_us;
+        }
         let term = message.term;
         let committed = match kind {
             MessageType::MsgAppend => Some(message.commit),

@@ -69,6 +69,52 @@ fn a_promise_to_a_leader_outlives_a_later_term() {
 }
 
 #[test]
+fn a_leader_is_missed_by_members_and_not_while_it_hands_over() {
+    let at = |mono_us| Now {
+        mono_us,
+        wall_ms: 0,
+    };
+    let (id, replica) = (GroupId(5), ReplicaId(1));
+    let among = |voters| {
+        let conf = ConfState {
+            voters,
+            ..Default::default()
+        };
+        let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+        Group::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap()
+    };
+    let hear = |group: &mut Group, kind, term| {
+        let mut message = Message {
+            from: 2,
+            to: 1,
+            term,
+            context: Bytes::from_static(CAMPAIGN_TRANSFER),
+            ..Default::default()
+        };
+        message.set_msg_type(kind);
+        let incoming = RaftMessage {
+            group: id,
+            sent_at: 1,
+            echo: 0,
+            message,
+        };
+        group.step(NodeId(2), incoming, at(1));
+    };
+    assert!(!among(vec![]).misses_leader(at(1)), "a newcomer");
+    assert!(!among(vec![2, 3, 4]).misses_leader(at(1)), "removed");
+    let (mut follower, mut leader) = (among(vec![1, 2, 3]), among(vec![1]));
+    assert!(follower.misses_leader(at(1)), "it never had one");
+    hear(&mut follower, MessageType::MsgHeartbeat, 1);
+    leader.campaign(at(0));
+    for mut group in [follower, leader] {
+        hear(&mut group, MessageType::MsgRequestVote, 2);
+        assert_eq!((group.term(), group.leader()), (2, None));
+        assert!(!group.misses_leader(at(CLOSE_US)));
+        assert!(group.misses_leader(at(CLOSE_US + 1)));
+    }
+}
+
+#[test]
 fn a_peer_proposes_no_change_of_members() {
     let conf = ConfState {
         voters: vec![1],
