@@ -35,7 +35,7 @@ const BUILD_LEAST: u32 = BUILD_FIRST / 2;
 /// From so many reads a second of a shard on it gets no more than it begins with.
 const READS_MIN: f64 = 10.0;
 /// From so many on it gets as much less as there are more: they queue up behind each of its steps, and take the longer to get through.
-const READS_MANY: f64 = 200.0;
+const READS_MANY: f64 = 50.0;
 /// What it gets however much is read. Steps of over 6 ms get more: no pause is longer than 0.8 s.
 const BUILD_BESIDE_READS: u32 = BUILD_WHOLE / 128;
 /// It grows by one part in so many with each look at which nobody suffers.
