@@ -201,7 +201,7 @@ pub struct Plan {
     pub leaving: Vec<String>,
     /// What a step that can't be taken waits for.
     pub waiting: Vec<String>,
-    /// Whether a node is not drained for want of room elsewhere; who has how much is among `waiting`.
+    /// Whether a node is not drained since others have no room, or have not said how much; who is among `waiting`.
     pub lacks_room: bool,
     /// Whether something is held back until a maintenance window opens; what and until when is among `waiting`.
     pub is_outside_window: bool,
