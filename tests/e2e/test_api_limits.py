@@ -53,10 +53,10 @@ def answer(server, operation, parameters):
 def servers(dev, tmp_path):
     both = [Bare(dev().address, seconds=30), Bare(Local(tmp_path).address, seconds=30)]
     for server in both:
-        for table in TABLES:
-            server.call("CreateTable", **table)
-        for table in TABLES:
-            eventually("the table is active", lambda s=server, t=table: status(s, t["TableName"]) == "ACTIVE")
+        for definition in TABLES:
+            server.call("CreateTable", **definition)
+        for definition in TABLES:
+            eventually("the table is active", lambda s=server, t=definition: status(s, t["TableName"]) == "ACTIVE")
     yield both
     for server in both:
         server.close()

@@ -10,6 +10,8 @@ from harness.client import create_table
 from harness.load import Load
 from harness.wait import eventually
 
+pytestmark = pytest.mark.part("processes")
+
 TABLE = "rides"
 #: Nodes look at their files every five seconds, and each of three steps waits for all of them.
 TURN_SECONDS = 120

@@ -1,6 +1,10 @@
 """The AWS SDK for Go v2 with its expression and attributevalue packages, waiters and paginators: the tests of clients/go."""
 
+import pytest
+
 from harness import suites
+
+pytestmark = pytest.mark.part("sdks")
 
 
 def test_the_go_sdk_works(dev, subtests, say):

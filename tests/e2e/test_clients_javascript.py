@@ -13,6 +13,8 @@ import pytest
 from harness.binaries import REPOSITORY, clean_environment, run, system
 from harness.suites import GUARDED, KEY
 
+pytestmark = pytest.mark.part("sdks")
+
 FOLDER = Path(__file__).parent / "clients" / "javascript"
 
 
@@ -26,7 +28,7 @@ def modules():
 def test_javascript(dev, modules, say, file):
     node = dev("--ttl-interval", "1", *GUARDED)
     program = shutil.which("node")
-    assert program, "Node.js is missing: run scripts/setup"
+    assert program, "Node.js is missing: run scripts/setup javascript"
     environment = clean_environment(RINGKV_URL=node.url, NODE_PATH=modules, **KEY)
     status, out, err = run(program, "--test", "--test-reporter", FOLDER / "reporter.js", FOLDER / file, seconds=120, env=environment)
     tests = [json.loads(line) for line in out.splitlines() if line.startswith("{")]

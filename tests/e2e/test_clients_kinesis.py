@@ -2,9 +2,13 @@
 
 import re
 
+import pytest
+
 from harness import suites
 from harness.client import create_table
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("sdks")
 
 TABLE, APPLICATION = "rides", "audit"
 ITEMS, CHANGES = 23, 300

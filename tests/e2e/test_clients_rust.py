@@ -1,6 +1,10 @@
 """The AWS SDK for Rust with its typed errors, waiters and paginators: the tests of clients/rust."""
 
+import pytest
+
 from harness import suites
+
+pytestmark = pytest.mark.part("sdks")
 
 
 def test_the_rust_sdk_works(dev, subtests, say):

@@ -5,9 +5,13 @@ import time
 import urllib.request
 from email.utils import parsedate_to_datetime
 
+import pytest
+
 from harness.client import create_table
 from harness.shim import node_with_wrong_clock
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 WRONG, AHEAD_SECONDS = "rides-3", 3600
 

@@ -7,11 +7,15 @@ import signal
 import threading
 import time
 
+import pytest
+
 from harness.client import Bare, create_table
 from harness.load import FAILURES, Load
 from harness.netns import Namespace
 from harness.shim import node_with_source_address
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 KILL_SECONDS = float(os.environ.get("E2E_KILL_SECONDS", "120"))
@@ -19,6 +23,7 @@ KILL_SECONDS = float(os.environ.get("E2E_KILL_SECONDS", "120"))
 THINK = 0.01
 
 
+@pytest.mark.part("test")
 def test_kill_9_of_random_nodes(cluster, seed, say):
     rides = cluster()
     rides.start()

@@ -7,6 +7,8 @@ import pytest
 from harness.client import create_table, dynamodb_streams
 from harness.wait import eventually
 
+pytestmark = pytest.mark.part("processes")
+
 TABLE = "rides"
 
 

@@ -14,6 +14,8 @@ from harness.process import is_alive
 from harness.shim import node_without_sync
 from harness.wait import eventually
 
+pytestmark = pytest.mark.part("processes")
+
 TABLE = "rides"
 MEBIBYTE = 1 << 20
 #: Room for the reserve of 256 MiB, the ballast of 64 MiB and more than these tests write.
@@ -73,6 +75,7 @@ def stop_all(disk):
     disk.close()
 
 
+@pytest.mark.part("test")
 def test_a_node_with_a_full_disk_does_not_end_and_the_others_go_on(cluster, root, say):
     rides = cluster()
     rides.give_disks(DISK_MEBIBYTES)
@@ -248,6 +251,7 @@ def test_a_disk_that_was_restored_from_a_copy_is_refused(cluster):
 
 
 @pytest.mark.parametrize("rounds", [3])
+@pytest.mark.part("test")
 def test_a_power_cut_of_all_nodes_loses_nothing(cluster, root, say, rounds):
     rides = cluster()
     rides.give_disks(DISK_MEBIBYTES)

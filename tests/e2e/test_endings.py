@@ -29,6 +29,8 @@ from harness.disk import Disk
 from harness.process import STARTED, Process, is_alive
 from harness.wait import eventually
 
+pytestmark = pytest.mark.part("processes")
+
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 DISK_MEBIBYTES = 800
 

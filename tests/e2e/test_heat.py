@@ -8,9 +8,13 @@ import threading
 import time
 from contextlib import ExitStack
 
+import pytest
+
 from harness.client import Bare, create_table
 from harness.metrics import scrape
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 

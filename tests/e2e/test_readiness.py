@@ -10,9 +10,13 @@ import time
 import urllib.error
 import urllib.request
 
+import pytest
+
 from harness.client import create_table
 from harness.process import is_alive
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 DRAIN_SECONDS = 4

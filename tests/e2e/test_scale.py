@@ -3,9 +3,13 @@
 import random
 import time
 
+import pytest
+
 from harness.client import create_table
 from harness.load import Load
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 MOVE_SECONDS = 120
@@ -27,6 +31,7 @@ def failed_requests(load):
     return {what: load.counts[what] for what in ("unknown", "refused", "failed reads") if load.counts[what]}
 
 
+@pytest.mark.part("test")
 def test_three_nodes_become_five_and_three_again_without_a_failed_request(cluster, say):
     rides = cluster()
     rides.start()

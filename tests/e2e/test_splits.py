@@ -3,9 +3,13 @@
 import json
 import random
 
+import pytest
+
 from harness.client import create_table, dynamodb_streams
 from harness.load import Load
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 SPLITS = 100
@@ -38,6 +42,7 @@ def scan(client, table, **options):
         start = {"ExclusiveStartKey": page["LastEvaluatedKey"]}
 
 
+@pytest.mark.part("test")
 def test_a_hundred_splits_under_load_fail_no_request(cluster, say):
     rides = cluster()
     rides.start()

@@ -8,8 +8,12 @@ import random
 import threading
 import time
 
+import pytest
+
 from harness.client import Bare, Refused, create_table
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("processes")
 
 TABLE = "accounts"
 ACCOUNTS = 12
@@ -161,6 +165,7 @@ def test_money_is_neither_made_nor_lost(cluster, seed, say):
     say(f"seed {seed}: {bank.report()}")
 
 
+@pytest.mark.part("test")
 def test_money_survives_kills(cluster, seed, say):
     rides = cluster()
     rides.start()

@@ -1,11 +1,13 @@
 """A roll to a build of the next version, back to this one before its formats are used, and no way back afterwards.
 
-`kv-node-next` (`scripts/next`) writes a field more in a record of the metadata, in the commands of their log and in the nodes' reports once
+`kv-node-next` (`scripts/build next`) writes a field more in a record of the metadata, in the commands of their log and in the nodes' reports once
 the cluster is raised, and counts where it meets them."""
 
 import re
 import signal
 import urllib.request
+
+import pytest
 
 from harness.binaries import binary, clean_environment, run
 from harness.client import create_table
@@ -13,6 +15,8 @@ from harness.load import Load
 from harness.process import is_alive
 from harness.wait import eventually
 from test_scale import TABLE, failed_requests
+
+pytestmark = pytest.mark.part("processes")
 
 ROLL_SECONDS = 120
 
@@ -50,6 +54,7 @@ def all_counted(rides):
     return [sum(one) for one in zip(*(counted(rides, name) for name in rides.names), strict=True)]
 
 
+@pytest.mark.part("test")
 def test_a_version_goes_back_until_it_is_raised_and_never_afterwards(cluster, say):
     rides = cluster()
     rides.write(spec("1h"))

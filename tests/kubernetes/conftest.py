@@ -8,15 +8,17 @@ import json
 import os
 import shutil
 import subprocess
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from harness.parts import keep
 from kube.cluster import KvCluster
+from kube.control_plane import ControlPlane
 from kube.given import Given
 from kube.kind import CACHE, HERE, Kind, run
 from kube.operator import Operator
-from rounds import ROUNDS, round_of
+from rounds import ROUNDS, STANDALONE, USES_API_SERVER_OF_CLUSTER, round_of
 
 FAILURES = Path(os.environ.get("RINGKV_KIND_FAILURES") or CACHE / "kubernetes-failures")
 NUMBERS = itertools.count(1)
@@ -29,16 +31,29 @@ TOGETHER = "PYTEST_XDIST_WORKER" in os.environ
 
 
 def pytest_addoption(parser):
-    parser.addoption("--round", choices=list(ROUNDS), help="the tests of one round alone (rounds.py)")
+    rounds = [STANDALONE, *ROUNDS]
+    parser.addoption("--round", action="append", choices=rounds, help="run only this round (see rounds.py)")
 
 
 def pytest_collection_modifyitems(config, items):
-    if name := config.getoption("round"):
-        items[:] = [item for item in items if round_of(item) == name]
+    if rounds := config.getoption("round"):
+        keep(config, items, lambda item: round_of(item) in rounds)
     if GIVEN:
         LEFT_OUT.extend(item for item in items if item.get_closest_marker("kind"))
-        config.hook.pytest_deselected(items=LEFT_OUT)
-        items[:] = [item for item in items if item not in LEFT_OUT]
+        keep(config, items, lambda item: item not in LEFT_OUT)
+
+
+@pytest.fixture(scope="session")
+def api_server(request, tmp_path_factory):
+    """An API server that serves the CRDs, for tests that need no pods and no operator."""
+    with ExitStack() as stack:
+        if USES_API_SERVER_OF_CLUSTER:
+            server = request.getfixturevalue("kind")
+        else:
+            server = stack.enter_context(closing(ControlPlane(tmp_path_factory.mktemp("api-server"))))
+            server.start()
+        server.install_definitions()
+        yield server
 
 
 @pytest.fixture(scope="session")
@@ -111,7 +126,9 @@ def loop(kind, once):
 
 
 @pytest.fixture
-def namespace(kind, request):
+def namespace(request):
+    """A new namespace in the test's `api_server` or, by default, in `kind`."""
+    kind = request.getfixturevalue("api_server" if "api_server" in request.fixturenames else "kind")
     name = f"test-{os.getpid()}-{next(NUMBERS)}"
     kind.kubectl("create", "namespace", name)
     request.node.namespace = name

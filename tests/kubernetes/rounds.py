@@ -1,34 +1,43 @@
-"""Brings up kind, runs the tests on it in rounds, and takes it away again; `scripts/kind` calls it, and arguments go to pytest.
+"""Creates the kind cluster, runs pytest on it in two rounds, and deletes the cluster.
 
-Most tests keep to a namespace and mostly wait, so they run side by side. Those that others would feel, or that would feel others, take turns."""
+`scripts/kind` calls this script, and the arguments go to pytest. Most tests stay in one namespace
+and mostly wait, so they run in parallel. Tests marked `alone` run one at a time before them.
+"""
 
 import os
 import subprocess
 import sys
 import tempfile
 from contextlib import closing
-from pathlib import Path
 
 import pytest
-from kube.kind import CACHE, HERE, Kind
+from kube.kind import HERE, TARGET, Kind
 from kube.operator import NAMESPACE, images
 
 #: Leaves the cluster up, and takes one over that is up: for who writes tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
-IMAGES = os.environ.get("RINGKV_IMAGES") or str(Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "images")
-#: In their order, with the options of each. With four at a time two cores are too few for kube-proxy to keep up.
-#: What is `long` is in none: it brings a control plane of its own (`scripts/thousand`).
+IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
+#: The rounds in order, with their pytest options. With four tests at a time on two cores, kube-proxy
+#: cannot keep up.
 ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
+#: The round of the tests that need no cluster. `scripts/api-server` runs it.
+STANDALONE = "standalone"
+#: Whether tests of the API server use that of the cluster. Otherwise they start one, and machines
+#: that bring their own cluster would have to build it.
+USES_API_SERVER_OF_CLUSTER = os.environ.get("RINGKV_CLUSTER") in ("existing", "stock")
 
 
 def round_of(test):
-    return next((name for name in ("long", "alone") if test.get_closest_marker(name)), "together")
+    fixtures = test.fixturenames
+    if "kind" in fixtures or ("api_server" in fixtures and USES_API_SERVER_OF_CLUSTER):
+        return "alone" if test.get_closest_marker("alone") else "together"
+    return STANDALONE
 
 
 def bring_up(kind):
     archives = images(IMAGES)
     for archive in archives:
-        assert os.path.exists(archive), f"{archive} is missing: scripts/images --next, after scripts/next"
+        assert os.path.exists(archive), f"{archive} is missing; start the tests with scripts/kind"
     if kind.exists() and not KEEP:
         kind.delete()
     if kind.exists():

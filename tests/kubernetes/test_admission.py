@@ -3,7 +3,6 @@
 import json
 import subprocess
 
-import pytest
 from kube.kind import ROOT, run
 
 ZONES = ["zone-a", "zone-b"]
@@ -47,54 +46,83 @@ CHANGES = [
     ({"nodes": 3, "storage": {"size": "20Gi"}}, {"nodes": 3}, "spec.storage", "which is 10Gi where it is left out"),
     ({"nodes": 3}, {"nodes": 3, "storage": {"className": "fast"}}, "spec.storage", "must keep its className"),
 ]
+KEYS = {"partition": {"name": "id", "type": "String"}}
+#: (spec, what it becomes or None, the field that is to blame, what must be said)
+REFUSED_TABLES = [
+    ({"clusterName": "Rides", "keys": KEYS}, None, "spec.clusterName", "must be the name of a KvCluster"),
+    ({"clusterName": "rides", "keys": KEYS, "tableName": "a/b"}, None, "spec.tableName", "must be 3 to 255 of"),
+    ({"clusterName": "rides", "keys": {"partition": {"name": "", "type": "String"}}}, None, "spec.keys", "must have names of 1 to 255"),
+    ({"clusterName": "rides", "keys": {"partition": {"name": "id", "type": "T"}}}, None, "spec.keys", "Unsupported value"),
+    ({"clusterName": "rides", "keys": KEYS, "billing": {"mode": "Provisioned"}}, None, "spec.billing", "must have readUnits and writeUnits"),
+    ({"clusterName": "rides", "keys": KEYS, "timetolive": "x"}, None, "timetolive", "timetolive"),
+    ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "shops", "keys": KEYS}, "spec.clusterName", "must stay as it was"),
+    ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "rides", "keys": KEYS, "tableName": "orders"}, "spec.tableName", "must stay as it was"),
+    (
+        {"clusterName": "rides", "keys": KEYS},
+        {"clusterName": "rides", "keys": {"partition": {"name": "id", "type": "Number"}}},
+        "spec.keys",
+        "must stay as they were",
+    ),
+]
 
 
 def cluster(spec, name="rides"):
     return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": name}, "spec": spec}
 
 
-def said(kind, namespace, spec, name="rides"):
+def said(api_server, namespace, spec, name="rides"):
     """What the API server answers to an apply, without doing it."""
-    command = [kind.kubectl_bin, "apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", "-"]
-    done = subprocess.run(command, input=json.dumps(cluster(spec, name)), capture_output=True, text=True, env=kind.env, timeout=60)
+    command = [api_server.kubectl_bin, "apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", "-"]
+    done = subprocess.run(command, input=json.dumps(cluster(spec, name)), capture_output=True, text=True, env=api_server.env, timeout=60)
     return done.returncode, done.stdout + done.stderr
 
 
-@pytest.fixture
-def definitions(kind):
-    kind.kubectl("apply", "--server-side", "--force-conflicts", "-f", ROOT / "crds")
-    kind.wait_for_definitions()
-
-
-def test_what_can_not_work_is_refused_with_what_to_change(kind, definitions, namespace):
+def test_what_can_not_work_is_refused_with_what_to_change(api_server, namespace):
     for spec, field, words in REFUSED:
-        status, text = said(kind, namespace, spec)
+        status, text = said(api_server, namespace, spec)
         assert status != 0 and field in text and words in text, f"{spec}: {text}"
-    status, text = said(kind, namespace, {"nodes": 3}, name="Rides")
+    status, text = said(api_server, namespace, {"nodes": 3}, name="Rides")
     assert status != 0
-    status, text = said(kind, namespace, {"nodes": 3}, name="r" * 41)
+    status, text = said(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
     for name in ("cluster.yaml", "table.yaml"):
-        told = kind.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
+        told = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
         assert "serverside-applied" in told
 
 
-@pytest.mark.alone
-def test_changes_that_can_not_be_made_are_refused(kind, definitions, namespace, bare_operator):
+def test_changes_that_can_not_be_made_are_refused(api_server, namespace):
     for number, (before, after, field, words) in enumerate(CHANGES):
         name = f"rides-{number}"
-        kind.apply(cluster(before, name), namespace=namespace)
-        status, text = said(kind, namespace, after, name)
+        api_server.apply(cluster(before, name), namespace=namespace)
+        status, text = said(api_server, namespace, after, name)
         assert status != 0 and field in text and words in text, f"{before} to {after}: {text}"
-        kind.kubectl("delete", "kvcluster", name, "-n", namespace)
+        api_server.kubectl("delete", "kvcluster", name, "-n", namespace)
 
 
-def test_a_typo_is_named(kind, definitions, namespace):
-    status, text = said(kind, namespace, {"nodes": 3, "replicaFactor": 3})
+def test_a_typo_is_named(api_server, namespace):
+    status, text = said(api_server, namespace, {"nodes": 3, "replicaFactor": 3})
     assert status != 0 and "replicaFactor" in text, text
 
 
-def test_explain_has_a_sentence_for_every_field(kind, definitions):
-    told = kind.kubectl("explain", "kvcluster.spec", "--recursive=false")
+def test_explain_has_a_sentence_for_every_field(api_server):
+    told = api_server.kubectl("explain", "kvcluster.spec", "--recursive=false")
     assert "Number of nodes, 1 to 1000" in told and "<no description>" not in told.replace("\n", " "), told
-    assert run(kind.kubectl_bin, "explain", "kvcluster.spec.storage.size", env=kind.env).count("grow") == 1
+    assert run(api_server.kubectl_bin, "explain", "kvcluster.spec.storage.size", env=api_server.env).count("grow") == 1
+
+
+def test_invalid_tables_are_rejected_with_what_to_change(api_server, namespace):
+    def apply(name, spec, *options):
+        command = [api_server.kubectl_bin, "apply", "--server-side", "-n", namespace, *options, "-f", "-"]
+        told = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvTable", "metadata": {"name": name}, "spec": spec}
+        done = subprocess.run(command, input=json.dumps(told), capture_output=True, text=True, env=api_server.env, timeout=60)
+        return done.returncode, done.stdout + done.stderr
+
+    for number, (spec, changed, field, words) in enumerate(REFUSED_TABLES):
+        name = f"orders-{number}"
+        if changed:
+            status, text = apply(name, spec)
+            assert status == 0, text
+        status, text = apply(name, changed or spec, "--dry-run=server")
+        assert status != 0 and field in text and words in text, f"{spec} to {changed}: {text}"
+    status, text = apply("ab", {"clusterName": "rides", "keys": KEYS}, "--dry-run=server")
+    assert status != 0 and "at least 3 characters" in text, text

@@ -9,7 +9,7 @@ from harness.wait import eventually
 from kube.kind import run
 from test_scale import finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 #: A mounted Secret changes within a minute or two where no annotation hurries it, and there are three steps.
 TURN_SECONDS = 480

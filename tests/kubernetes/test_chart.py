@@ -10,7 +10,7 @@ from harness.metrics import alerts, dashboards, expressions, family, groupings, 
 from kube.kind import ROOT, run, versions
 
 CHART = ROOT / "charts/ringkv"
-HELM = f"{versions()['helm_bin']}/helm"
+HELM = versions()["helm_program"]
 
 
 VALUES = ROOT / "tests/kubernetes/values"

@@ -8,6 +8,8 @@ import pytest
 from harness.wait import eventually
 from kube.kind import BIN, ROOT, run
 
+pytestmark = pytest.mark.part("kubernetes-operations")
+
 
 @pytest.fixture
 def build(kind, tmp_path):
@@ -30,7 +32,7 @@ def build(kind, tmp_path):
 @pytest.mark.kind
 def test_a_node_serves_from_it_without_root_and_on_a_read_only_file_system(build):
     serve = ("dev", "--in-memory", "--listen", "0.0.0.0:8000", "--access-key", "key", "--secret-key", "secret")
-    container = run("docker", "run", "--detach", "--read-only", "--cap-drop=ALL", "--tmpfs=/tmp", build("kv-node"), *serve).strip()
+    container = run("docker", "run", "--detach", "--network=kind", "--read-only", "--cap-drop=ALL", "--tmpfs=/tmp", build("kv-node"), *serve).strip()
     try:
         eventually("it to listen", lambda: "listening on" in run("docker", "logs", container), 30, every=0.2)
         address = run("docker", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", container).strip()

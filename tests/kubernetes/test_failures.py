@@ -10,7 +10,7 @@ from harness.wait import eventually
 from test_restart import is_ready
 from test_scale import TABLE, failed_requests, finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-failures")]
 
 
 def docker(*arguments):
@@ -157,6 +157,7 @@ def test_a_worker_that_dies_is_served_without_and_its_node_replaced(kind, operat
 
 
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-operator")
 def test_operators_that_die_meanwhile_replace_a_dead_workers_node_too(kind, operator, cluster, say):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -198,6 +199,7 @@ def test_a_zone_lost_whole_is_served_without(kind, operator, cluster, say):
 
 
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-operator")
 def test_a_leader_that_is_cut_off_from_the_api_server_does_no_harm(operator, cluster, say):
     rides = cluster()
     load = loaded(rides)

@@ -12,7 +12,7 @@ OF_KIND = ("docker", "loaded(", "Load(", "podIP", "Volume(")
 
 
 def run(*command, **env):
-    clean = {name: value for name, value in os.environ.items() if name not in ("KUBECONFIG", "RINGKV_KUBECONFIG", "RINGKV_REGISTRY")}
+    clean = {name: value for name, value in os.environ.items() if name not in ("KUBECONFIG", "RINGKV_CLUSTER", "RINGKV_KUBECONFIG", "RINGKV_REGISTRY")}
     return subprocess.run(command, capture_output=True, text=True, env=clean | env, timeout=120)
 
 

@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 from harness.wait import eventually
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operator")]
 
 CALM_SECONDS = 45
 CPU_SHARE_MAX = 0.02

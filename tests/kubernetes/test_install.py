@@ -6,6 +6,8 @@ from harness.client import create_table, dynamodb
 from harness.wait import eventually
 from kube.operator import NAMESPACE
 
+pytestmark = pytest.mark.part("kubernetes-operator")
+
 
 def use(rides):
     """A table with an item, by the keys of the Secret."""

@@ -4,7 +4,7 @@ import pytest
 from harness.client import create_table
 from harness.wait import eventually
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 
 def put(rides, key):

@@ -2,7 +2,10 @@
 
 import json
 
+import pytest
 from harness.wait import eventually
+
+pytestmark = pytest.mark.part("kubernetes-operations")
 
 
 def ours(kind, what, name, namespace):

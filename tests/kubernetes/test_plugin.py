@@ -13,7 +13,7 @@ from harness.wait import eventually
 from kube.kind import BIN
 from test_scale import TABLE, finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 
 @pytest.fixture

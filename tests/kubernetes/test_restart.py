@@ -8,7 +8,7 @@ from harness.load import Load
 from harness.wait import eventually
 from test_scale import TABLE, finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 
 def is_ready(pod):
@@ -43,6 +43,7 @@ def test_changed_resources_roll_one_pod_at_a_time_without_a_failed_request(opera
 
 
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-operator")
 def test_operators_that_die_on_the_way_roll_them_one_by_one_too(kind, operator, cluster, say):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
     load = loaded(rides)
@@ -57,6 +58,7 @@ def test_operators_that_die_on_the_way_roll_them_one_by_one_too(kind, operator, 
 
 
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-operator")
 def test_an_upgrade_of_the_operator_leaves_pods_alone(kind, operator, cluster, say):
     rides = cluster()
     load = loaded(rides)

@@ -5,7 +5,7 @@ from harness.client import create_table
 from harness.load import Load
 from harness.wait import eventually
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 TABLE = "rides"
 ZONES = ["zone-a", "zone-b", "zone-c"]
@@ -54,6 +54,7 @@ def test_a_growth_that_is_called_off_leaves_three_nodes_and_no_failed_request(op
 
 
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-operator")
 def test_an_operator_that_is_killed_every_few_seconds_scales_all_the_same(operator, cluster, say):
     rides = cluster()
     load = loaded(rides)

@@ -13,6 +13,8 @@ from kube.volume import Volume
 from test_failures import docker, workers_up
 from test_scale import TABLE, loaded
 
+pytestmark = pytest.mark.part("kubernetes-operations")
+
 NAMES = {f"rides-{n}-0" for n in (1, 2, 3)}
 MEBIBYTE = 1 << 20
 #: Below what a node keeps free: it takes no more from users, and has no room for what comes.
@@ -33,6 +35,7 @@ def waits(rides, words):
 
 @pytest.mark.kind
 @pytest.mark.alone
+@pytest.mark.part("kubernetes-failures")
 def test_with_a_node_down_nobody_is_drained_until_it_is_back(kind, operator, cluster, say):
     rides = cluster(nodes=4, repair={"after": "1h"})
     load = loaded(rides)
@@ -67,6 +70,7 @@ def test_with_a_node_down_nobody_is_drained_until_it_is_back(kind, operator, clu
 
 
 @pytest.mark.kind
+@pytest.mark.part("test")
 def test_without_room_for_what_a_node_holds_it_is_not_drained(loop, operator, cluster, say):
     rides = cluster(nodes=4, storage={"size": "2Gi", "className": loop}).apply()
     rides.wait_ready()

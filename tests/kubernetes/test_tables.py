@@ -1,31 +1,11 @@
 """`KvTable`: made, adopted if equal, `Drifted` if not; what the other API made is not touched; deleted only where that was asked for."""
 
-import json
-import subprocess
-
 import pytest
 from harness.client import create_table
 from harness.wait import eventually
 from kube.table import KvTable
 
-#: (spec, what it becomes or None, the field that is to blame, what must be said)
-KEYS = {"partition": {"name": "id", "type": "String"}}
-REFUSED = [
-    ({"clusterName": "Rides", "keys": KEYS}, None, "spec.clusterName", "must be the name of a KvCluster"),
-    ({"clusterName": "rides", "keys": KEYS, "tableName": "a/b"}, None, "spec.tableName", "must be 3 to 255 of"),
-    ({"clusterName": "rides", "keys": {"partition": {"name": "", "type": "String"}}}, None, "spec.keys", "must have names of 1 to 255"),
-    ({"clusterName": "rides", "keys": {"partition": {"name": "id", "type": "T"}}}, None, "spec.keys", "Unsupported value"),
-    ({"clusterName": "rides", "keys": KEYS, "billing": {"mode": "Provisioned"}}, None, "spec.billing", "must have readUnits and writeUnits"),
-    ({"clusterName": "rides", "keys": KEYS, "timetolive": "x"}, None, "timetolive", "timetolive"),
-    ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "shops", "keys": KEYS}, "spec.clusterName", "must stay as it was"),
-    ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "rides", "keys": KEYS, "tableName": "orders"}, "spec.tableName", "must stay as it was"),
-    (
-        {"clusterName": "rides", "keys": KEYS},
-        {"clusterName": "rides", "keys": {"partition": {"name": "id", "type": "Number"}}},
-        "spec.keys",
-        "must stay as they were",
-    ),
-]
+pytestmark = pytest.mark.part("kubernetes-operations")
 
 
 @pytest.fixture
@@ -164,21 +144,3 @@ def test_without_its_cluster_a_kvtable_just_goes(rides):
     rides.delete()
     table.wait("Ready", "ClusterMissing")
     table.delete(seconds=30)
-
-
-def test_specs_that_can_not_work_are_refused_with_what_to_change(kind, operator, namespace):
-    def apply(name, spec, *options):
-        command = [kind.kubectl_bin, "apply", "--server-side", "-n", namespace, *options, "-f", "-"]
-        told = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvTable", "metadata": {"name": name}, "spec": spec}
-        done = subprocess.run(command, input=json.dumps(told), capture_output=True, text=True, env=kind.env, timeout=60)
-        return done.returncode, done.stdout + done.stderr
-
-    for number, (spec, changed, field, words) in enumerate(REFUSED):
-        name = f"orders-{number}"
-        if changed:
-            status, text = apply(name, spec)
-            assert status == 0, text
-        status, text = apply(name, changed or spec, "--dry-run=server")
-        assert status != 0 and field in text and words in text, f"{spec} to {changed}: {text}"
-    status, text = apply("ab", {"clusterName": "rides", "keys": KEYS}, "--dry-run=server")
-    assert status != 0 and "at least 3 characters" in text, text

@@ -13,10 +13,10 @@ import pytest
 from harness.process import Process
 from harness.wait import eventually
 from kube.control_plane import OPERATOR, ControlPlane
-from kube.kind import BIN, ROOT
+from kube.kind import BIN
 from test_idle import CPU_SHARE_MAX
 
-pytestmark = [pytest.mark.kind, pytest.mark.long]
+pytestmark = [pytest.mark.kind, pytest.mark.part("thousand-clusters")]
 
 CLUSTERS = 1000
 MEMORY_MIB_MAX = 256
@@ -30,8 +30,7 @@ NAMESPACE = "default"
 def server(tmp_path):
     with closing(ControlPlane(tmp_path)) as server:
         server.start()
-        server.kubectl("apply", "--server-side", "-f", ROOT / "crds")
-        server.wait_for_definitions()
+        server.install_definitions()
         yield server
 
 

@@ -11,7 +11,7 @@ from kube.operator import next_image
 from test_restart import is_ready
 from test_scale import finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 ROLL_SECONDS = 240
 

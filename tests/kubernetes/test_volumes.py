@@ -13,7 +13,7 @@ from harness.wait import eventually
 from kube.volume import Volume
 from test_scale import TABLE, finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 NODES = ["rides-1", "rides-2", "rides-3"]
 ITEMS = 40

@@ -9,7 +9,7 @@ from harness.wait import eventually
 from test_restart import is_ready
 from test_scale import finish, loaded
 
-pytestmark = pytest.mark.kind
+pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
 
 #: How long it is watched that nothing is restarted.
 WATCHED_SECONDS = 25

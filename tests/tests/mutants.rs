@@ -1,14 +1,15 @@
-//! Classic bugs, brought back one at a time: the simulation must catch each within 300 seeds, those that need a move, a split or a permit at
-//! the right moment within 500. `MUTANT` picks one by name, `SAMPLE` says of how many seeds the rate is reported as
-//! well, which takes as many runs of each.
-
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! Mutation tests for the node simulator: it must catch each bug in [`Mutant`] within a fixed
+//! number of seeds.
+//!
+//! `MUTANT=name` selects one mutant. `SAMPLE=n` also reports how many of the first `n` seeds fail
+//! with each mutant.
 
 use kv_core::mutants::{Mutant, activate};
 use kv_tests::sim::{Options, Outcome, run, run_with_backfill, run_with_growth};
+use rayon::prelude::*;
 
-/// The first seeds, within which a mutant must be caught. They hold without one: what fails there is the mutant's doing.
+/// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a
+/// split or a restart at the right moment get more seeds.
 fn seeds_max(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ReplicaIdUsedAgain
@@ -25,8 +26,8 @@ fn seeds_max(mutant: Mutant) -> u64 {
     }
 }
 
-/// The seed that caught it when this was written, where that is a late one. It is tried first, which spares those before; if it catches it no
-/// more, they all have their turn.
+/// Returns the seed to try first. It is the last seed known to catch the mutant, which saves running
+/// the seeds before it. If it no longer catches the mutant, all other seeds are tried.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::EvaluatesBeforeOwnTerm => 25,
@@ -41,7 +42,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
     }
 }
 
-/// The world that shows it.
+/// Returns the scenario in which the mutant has an effect.
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
         Mutant::KeepsNoTail => run_with_growth,
@@ -55,92 +56,49 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     }
 }
 
-/// How a mutant fared.
-struct Hunt {
-    mutant: Mutant,
-    /// A seed that caught it, and by what.
-    caught: Option<(u64, String)>,
-    /// Seeds of the sample that did.
-    rate: (u64, u64),
+/// Runs one seed of the mutant's scenario with the bug `active`, and returns the failure, if any.
+fn failure(mutant: Mutant, active: Option<Mutant>, seed: u64) -> Option<String> {
+    activate(active);
+    let options = Options {
+        seed,
+        with_text: false,
+    };
+    world(mutant)(options).failure
 }
 
-fn hunt(mutant: Mutant, sample: u64) -> Hunt {
-    activate(Some(mutant));
-    let mut hunt = Hunt {
-        mutant,
-        caught: None,
-        rate: (0, 0),
-    };
-    let first = if sample == 0 { likely_seed(mutant) } else { 1 };
-    let others = (1..=seeds_max(mutant)).filter(|seed| *seed != first);
-    for seed in [first].into_iter().chain(others) {
-        if hunt.caught.is_some() && seed > sample {
-            break;
-        }
-        let failure = world(mutant)(Options {
-            seed,
-            with_text: false,
-        })
-        .failure;
-        if seed <= sample {
-            hunt.rate = (hunt.rate.0 + u64::from(failure.is_some()), seed);
-        }
-        if let (Some(why), None) = (failure, &hunt.caught) {
-            hunt.caught = Some((seed, why));
-        }
+/// Describes the seed that catches the mutant. Returns an error if there is no such seed, or if the
+/// seed also fails without the mutant and therefore proves nothing.
+fn hunt(mutant: Mutant) -> Result<String, String> {
+    let (first, last) = (likely_seed(mutant), seeds_max(mutant));
+    let (seed, reason) = std::iter::once(first)
+        .chain((1..=last).filter(|seed| *seed != first))
+        .find_map(|seed| Some((seed, failure(mutant, Some(mutant), seed)?)))
+        .ok_or_else(|| format!("not caught by {last} seeds"))?;
+    match failure(mutant, None, seed) {
+        None => Ok(format!("caught by seed {seed}: {reason}")),
+        Some(control) => Err(format!("seed {seed} fails without the mutant: {control}")),
     }
-    activate(None);
-    hunt
 }
 
 #[test]
 fn every_mutant_is_caught() {
     let wanted = std::env::var("MUTANT").ok();
-    let sample = std::env::var("SAMPLE")
-        .ok()
-        .and_then(|s| s.parse().ok())
-        .unwrap_or(0);
-    let mutants: Vec<Mutant> = Mutant::ALL
-        .iter()
-        .copied()
-        .filter(|m| wanted.as_ref().is_none_or(|w| *w == format!("{m:?}")))
-        .collect();
-    let next = AtomicUsize::new(0);
-    let hunts = Mutex::new(Vec::new());
-    let threads = std::thread::available_parallelism().map_or(2, |n| n.get());
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let hunt = hunt(*mutant, sample);
-                    hunts.lock().unwrap().push(hunt);
-                }
-            });
-        }
-    });
-    let mut hunts = hunts.into_inner().unwrap();
-    hunts.sort_by_key(|h| h.mutant as u32);
-    for Hunt {
-        mutant,
-        caught,
-        rate,
-    } in &hunts
-    {
-        match caught {
-            Some((seed, why)) if sample == 0 => {
-                println!("{mutant:?}: caught by seed {seed}: {why}")
+    let sample = std::env::var("SAMPLE").map_or(0, |n| n.parse().expect("SAMPLE is a number"));
+    let mut mutants = Mutant::ALL.to_vec();
+    mutants.retain(|mutant| wanted.as_ref().is_none_or(|w| *w == format!("{mutant:?}")));
+    assert!(!mutants.is_empty(), "there is no mutant named {wanted:?}");
+
+    let errors: Vec<String> = mutants
+        .into_par_iter()
+        .with_max_len(1)
+        .filter_map(|mutant| {
+            if sample > 0 {
+                let failed = (1..=sample).filter_map(|seed| failure(mutant, Some(mutant), seed));
+                println!("{mutant:?}: {} of {sample} seeds fail", failed.count());
             }
-            Some((seed, why)) => println!(
-                "{mutant:?}: caught by seed {seed}, by {} of {} seeds; first: {why}",
-                rate.0, rate.1
-            ),
-            None => println!("{mutant:?}: NOT caught by {} seeds", seeds_max(*mutant)),
-        }
-    }
-    let free: Vec<Mutant> = hunts
-        .iter()
-        .filter(|h| h.caught.is_none())
-        .map(|h| h.mutant)
+            let result = hunt(mutant).map(|caught| println!("{mutant:?}: {caught}"));
+            result.err().map(|error| format!("{mutant:?}: {error}"))
+        })
         .collect();
-    assert!(free.is_empty(), "not caught: {free:?}");
+    assert!(errors.is_empty(), "{errors:#?}");
 }

@@ -1,184 +1,125 @@
-//! Seeds of sixty simulated seconds, and a look at what happened in them. `SEEDS` says how many, `FIRST_SEED` from where on.
-//! Made for the release profile; there a seed takes one to three seconds of a core of 2 GHz.
-
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+//! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
+//!
+//! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS` and `REPLAY_SEEDS`. `FIRST_SEED` sets the first
+//! seed of the main scenario. The test runner selects these tests by the prefix `simulation_`.
 
 use kv_tests::sim::{
-    Counts, Options, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
 };
+use rayon::prelude::*;
 
-/// Seeds by default, unless they take longer than their share: what CI runs.
-const SEEDS: u64 = 1000;
-/// A slow machine runs fewer seeds rather than end too late. They have so long, unless `UNTIL` names their end in seconds since 1970, as
-/// `scripts/test` does: a moment, since cargo may wait minutes for another build before this begins.
-const SHARE: Duration = Duration::from_secs(30 * 60);
-/// Fewer seeds need not have seen everything.
-const SEEDS_THAT_SEE_ALL: u64 = 200;
-const FAILURES_MAX: usize = 5;
+/// From this many seeds on, every counted event must have happened at least once.
+const SEEDS_FOR_COVERAGE: u64 = 200;
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|value| value.parse().ok())
-        .unwrap_or(default)
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
 }
 
-/// Runs a failed seed again and writes down everything that happens in it.
-fn write_trace(seed: u64) -> String {
-    let path = format!(
-        "{}/simulation-seed-{seed}.trace",
-        env!("CARGO_TARGET_TMPDIR")
-    );
-    let text = run(Options {
+fn untraced(seed: u64) -> Options {
+    Options {
         seed,
-        with_text: true,
-    })
-    .text
-    .unwrap_or_default();
-    match std::fs::write(&path, text) {
-        Ok(()) => format!("its trace is in {path}"),
-        Err(error) => format!("its trace could not be written: {error}"),
+        with_text: false,
     }
 }
 
+/// Runs `count` seeds from `first` on all cores. `world` is the scenario's name for `make sim`.
+///
+/// # Panics
+/// If a seed fails. The message contains the command that replays the seed with a trace.
+fn run_seeds(
+    scenario: fn(Options) -> Outcome,
+    world: Option<&str>,
+    first: u64,
+    count: u64,
+) -> Vec<Outcome> {
+    let world = world.map_or(String::new(), |name| format!(" WORLD={name}"));
+    let outcomes: Result<_, String> = (first..first + count)
+        .par_bridge()
+        .map(|seed| {
+            let outcome = scenario(untraced(seed));
+            match &outcome.failure {
+                None => Ok(outcome),
+                Some(reason) => Err(format!(
+                    "seed {seed}: {reason}\nreplay it with: make sim SEED={seed}{world}"
+                )),
+            }
+        })
+        .collect();
+    outcomes.unwrap_or_else(|failure| panic!("{failure}"))
+}
+
 #[test]
-fn all_seeds_of_the_nodes_hold_and_everything_happened() {
-    let (seeds, first) = (number("SEEDS", SEEDS), number("FIRST_SEED", 1));
-    let (begin, is_asked) = (Instant::now(), std::env::var_os("SEEDS").is_some());
-    let share = match number("UNTIL", 0) {
-        0 => SHARE,
-        until => (UNIX_EPOCH + Duration::from_secs(until))
-            .duration_since(SystemTime::now())
-            .unwrap_or_default(),
-    };
-    let is_over = |seed| {
-        seed >= first + seeds
-            || !is_asked && seed >= first + SEEDS_THAT_SEE_ALL && begin.elapsed() > share
-    };
-    let done = AtomicU64::new(0);
-    let next = AtomicU64::new(first);
-    let total = Mutex::new(Counts::default());
-    let failures: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
-    let work = || {
-        let mut mine = Counts::default();
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if is_over(seed) || failures.lock().unwrap().len() >= FAILURES_MAX {
-                break;
-            }
-            done.fetch_add(1, Ordering::Relaxed);
-            let outcome = run(Options {
-                seed,
-                with_text: false,
-            });
-            mine.add(&outcome.counts);
-            if let Some(why) = outcome.failure {
-                failures.lock().unwrap().push((seed, why));
-            }
-        }
-        total.lock().unwrap().add(&mine);
-    };
-    let threads = std::thread::available_parallelism().map_or(2, |n| n.get());
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    let total = total.into_inner().unwrap();
-    println!("{} of {seeds} seeds:", done.load(Ordering::Relaxed));
-    for (name, count) in total.list() {
+fn simulation_with_faults_keeps_all_invariants() {
+    let seeds = setting("SEEDS", 4);
+    let mut total = Counts::default();
+    for outcome in run_seeds(run, None, setting("FIRST_SEED", 1), seeds) {
+        total.add(&outcome.counts);
+    }
+
+    println!("Events in {seeds} seeds of the node simulator:");
+    let mut events = total.list();
+    for (name, count) in &events {
         println!("{count:>12} {}", name.replace('_', " "));
     }
-    let failures = failures.into_inner().unwrap();
-    for (seed, why) in &failures {
-        println!(
-            "seed {seed}: {why}\n  replay it with: make sim SEED={seed}; {}",
-            write_trace(*seed)
-        );
-    }
-    assert!(failures.is_empty(), "{} seeds failed", failures.len());
-    if seeds >= SEEDS_THAT_SEE_ALL {
-        let never: Vec<&str> = total
-            .list()
-            .into_iter()
-            .filter(|(_, count)| *count == 0)
-            .map(|(name, _)| name)
-            .collect();
-        assert!(
-            never.is_empty(),
-            "this never happened, so nothing was proven about it: {never:?}"
-        );
+    if seeds >= SEEDS_FOR_COVERAGE {
+        events.retain(|(_, count)| *count == 0);
+        assert!(events.is_empty(), "no seed covered {events:?}");
     }
 }
 
-/// Silent gossip is what all other runs have.
+/// Gossip is silent in all other scenarios.
 #[test]
-fn with_lying_gossip_all_is_as_correct() {
-    for seed in 1..=number("LYING_SEEDS", 24) {
-        let options = Options {
-            seed,
-            with_text: false,
-        };
-        let outcome = run_with_lying_gossip(options);
+fn simulation_with_wrong_gossip_keeps_all_invariants() {
+    let seeds = setting("LYING_SEEDS", 1);
+    let outcomes = run_seeds(run_with_lying_gossip, Some("lying-gossip"), 1, seeds);
+    outcomes.par_iter().for_each(|outcome| {
+        let seed = outcome.seed;
         assert_ne!(
             outcome.digest,
-            run(options).digest,
-            "seed {seed}: nobody heard the lies"
+            run(untraced(seed)).digest,
+            "seed {seed}: the wrong gossip had no effect"
         );
-        assert!(
-            outcome.failure.is_none(),
-            "seed {seed}: {:?}",
-            outcome.failure
-        );
-    }
+    });
 }
 
-/// The mutant that keeps nothing for a copy on its way ends none of them.
+/// With the mutant `KeepsNoTail`, no new replica of such a partition ever catches up.
 #[test]
-fn a_partition_that_is_written_to_all_the_time_gets_more_copies() {
-    for seed in 1..=number("GROWTH_SEEDS", 4) {
-        let options = Options {
-            seed,
-            with_text: false,
-        };
-        let outcome = run_with_growth(options);
-        assert_eq!(outcome.failure, None, "seed {seed}");
-        let (grown, pages) = (outcome.counts.refactored, outcome.counts.pages_sent);
-        assert!(grown > 0 && pages > 0, "seed {seed}: nothing was copied");
+fn simulation_adds_replicas_under_constant_writes() {
+    let seeds = setting("GROWTH_SEEDS", 1);
+    for Outcome { seed, counts, .. } in run_seeds(run_with_growth, Some("growth"), 1, seeds) {
+        let copied = counts.refactored > 0 && counts.pages_sent > 0;
+        assert!(copied, "seed {seed}: nothing was copied");
     }
 }
 
 #[test]
-fn indexes_that_are_added_to_a_live_table_are_right() {
-    let mut entries = 0;
-    for seed in 1..=number("BACKFILL_SEEDS", 24) {
-        let outcome = run_with_backfill(Options {
-            seed,
-            with_text: false,
-        });
-        let replay = format!("make sim SEED={seed} WORLD=backfill");
-        assert_eq!(outcome.failure, None, "replay it with: {replay}");
-        entries += outcome.entries_built;
-    }
-    assert!(entries > 0, "no index was built");
+fn simulation_builds_correct_indexes_on_a_live_table() {
+    let seeds = setting("BACKFILL_SEEDS", 2);
+    let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
+    let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
+    assert!(built, "no index was built");
 }
 
 #[test]
-fn a_seed_replays_byte_for_byte() {
-    for seed in [2, 3, 5, 8] {
-        let runs = [(); 2].map(|()| {
+fn simulation_replays_a_seed_byte_for_byte() {
+    let seeds = [2, 3, 5, 8].into_iter();
+    for seed in seeds.take(setting("REPLAY_SEEDS", 1) as usize) {
+        let traced = || {
             run(Options {
                 seed,
                 with_text: true,
             })
-        });
-        let [first, second] = &runs;
+        };
+        let (first, second) = rayon::join(traced, traced);
         assert_eq!(first.digest, second.digest, "seed {seed}");
         assert!(
             first.text == second.text,
             "the traces of seed {seed} differ"
         );
         assert!(
-            first.text.as_ref().is_some_and(|text| text.len() > 100_000),
-            "seed {seed} has hardly a trace"
+            first.text.is_some_and(|text| text.len() > 100_000),
+            "the trace of seed {seed} is nearly empty"
         );
     }
 }

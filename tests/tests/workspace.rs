@@ -11,9 +11,10 @@ fn root() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this")).join("..")
 }
 
-fn metadata() -> Value {
+/// Runs Cargo in the workspace and returns its standard output.
+fn cargo(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--offline"])
+        .args(arguments)
         .current_dir(root())
         .output()
         .expect("cargo runs");
@@ -22,7 +23,13 @@ fn metadata() -> Value {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    serde_json::from_slice(&output.stdout).expect("cargo metadata is JSON")
+    String::from_utf8(output.stdout).expect("cargo prints UTF-8")
+}
+
+/// Not offline: a build downloads only the dependencies of this platform, and this lists all.
+fn metadata() -> Value {
+    let json = cargo(&["metadata", "--format-version", "1", "--locked"]);
+    serde_json::from_str(&json).expect("cargo metadata is JSON")
 }
 
 /// Package id → ids of its normal and build dependencies.
@@ -181,6 +188,36 @@ fn mutants_are_not_in_default_builds() {
 }
 
 #[test]
+fn shipped_programs_have_no_test_only_features() {
+    let test_only = [
+        ("tokio", "test-util"),
+        ("kube", "cel"),
+        ("kv-core", "suite"),
+        ("kv-core", "mutants"),
+        ("kv-core", "next"),
+        ("kv-operator", "mutants"),
+    ];
+    // The selections of `scripts/build` and of a plain `cargo build`.
+    let selections: [&[&str]; 2] = [&["-p", "kv-node", "-p", "kv-operator"], &[]];
+    for selection in selections {
+        let options = ["tree", "--offline", "--edges=normal", "--prefix=none"];
+        let tree = cargo(&[&options[..], &["--format={f} {p}"], selection].concat());
+        for (package, feature) in test_only {
+            let mut enabled = tree.lines().filter_map(|line| {
+                let (features, rest) = line.split_once(' ')?;
+                (rest.split(' ').next() == Some(package)).then_some(features)
+            });
+            let enabled = enabled.next().expect("the package is a dependency");
+            assert!(
+                !enabled.split(',').any(|name| name == feature),
+                "`cargo build {}` enables {package}/{feature}",
+                selection.join(" ")
+            );
+        }
+    }
+}
+
+#[test]
 fn the_next_version_is_not_in_default_builds() {
     for manifest in ["node/Cargo.toml", "operator/Cargo.toml", "tests/Cargo.toml"] {
         let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
@@ -196,6 +233,7 @@ fn the_next_version_is_not_in_default_builds() {
 fn documents_name_files_that_exist() {
     let documents = [
         "README.md",
+        "docs/testing.md",
         "node/DESIGN.md",
         "operator/DESIGN.md",
         "node/ring/DESIGN.md",

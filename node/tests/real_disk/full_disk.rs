@@ -60,6 +60,7 @@ fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, Error>) -> T {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn user_writes_stop_before_the_disk_is_full() {
     let disk = Disk::new(96 << 20);
     let monitor = SpaceMonitor::open(disk.path(), SPACE).expect("monitor");
@@ -80,6 +81,7 @@ fn user_writes_stop_before_the_disk_is_full() {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
     let disk = Disk::new(96 << 20);
     let monitor = SpaceMonitor::open(disk.path(), SPACE).expect("monitor");
@@ -136,6 +138,7 @@ fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn a_log_that_finds_no_space_takes_nothing_and_goes_on_afterwards() {
     let disk = Disk::new(96 << 20);
     let monitor = SpaceMonitor::open(disk.path(), SPACE).expect("monitor");

@@ -17,7 +17,7 @@ impl Disk {
     pub fn new(bytes: u64) -> Disk {
         assert!(
             rustix::process::geteuid().is_root(),
-            "this test mounts file systems and pulls their plug: run it as root (or leave it out by name)"
+            "this test mounts file systems and cuts their power; run it as root"
         );
         let home = tempfile::tempdir().expect("a temporary directory");
         let mut disk = Disk {

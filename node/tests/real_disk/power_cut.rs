@@ -246,6 +246,7 @@ fn store_survived(seed: u64, steps: u64) -> std::result::Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn synced_appends_survive() {
     for seed in 0..8 {
         let steps = 10 + Choices::new(seed).below(400);
@@ -255,6 +256,7 @@ fn synced_appends_survive() {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn flushed_and_installed_content_survives() {
     for seed in 0..6 {
         let steps = 10 + Choices::new(seed).below(300);
@@ -265,6 +267,7 @@ fn flushed_and_installed_content_survives() {
 
 /// The proof that a missing fsync would be seen.
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn without_fsync_appends_are_lost() {
     // One cut may come when no append that should have been synced is younger than what the engine synced by itself.
     assert!(

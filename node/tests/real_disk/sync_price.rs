@@ -28,6 +28,7 @@ fn journal_commits(disk: &Disk) -> u64 {
 }
 
 #[test]
+#[ignore = "needs root; `make test` runs it"]
 fn a_synced_append_commits_no_metadata() {
     let disk = Disk::new(128 << 20);
     let config = LogConfig {

@@ -130,8 +130,9 @@ pub struct Dir {
 #[derive(Debug, Args)]
 pub struct Anywhere {}
 
-// Of what `top` prints how much.
+// The arguments of `top`. The subcommand already defines an argument group with this name.
 #[derive(Debug, Args)]
+#[group(skip)]
 pub struct Top {
     /// Of what.
     #[arg(value_enum, default_value_t = Kind::Partitions)]

@@ -644,8 +644,7 @@ fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
     assert_eq!(change(&before, &Wishes::default(), 3), Ok(None));
 }
 
-/// With optimized code; what is slow without them says nothing.
-#[cfg(not(debug_assertions))]
+/// Nearly all of the time is spent in `kv-ring`, which is optimized in test builds too.
 #[test]
 fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
     let before = planned_ring(9_999, 10_000);

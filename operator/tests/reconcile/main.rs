@@ -554,10 +554,7 @@ fn fate() -> impl Strategy<Value = Fate> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        // Planning tokens takes its time without optimization.
-        cases: ProptestConfig::default().cases / if cfg!(debug_assertions) { 10 } else { 1 },
-        ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn whatever_fails_and_however_often_the_mind_is_changed_it_ends_as_asked(
         first in 1_i32..7,

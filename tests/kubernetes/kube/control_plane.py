@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from harness.process import Process
 from harness.wait import eventually
 
-from .kind import Kubernetes, run, versions
+from .kind import HERE, Kubernetes, run, versions
 
 #: Whose writes the API server notes.
 OPERATOR = "operator"
@@ -54,6 +54,7 @@ class ControlPlane(Kubernetes):
         return path
 
     def start(self):
+        run(HERE / "kind/binaries", "control-plane", seconds=3600)
         clients, peers = (f"http://127.0.0.1:{port}" for port in self.etcd_ports)
         urls = (f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}", f"--listen-peer-urls={peers}")
         self._begin("etcd", *urls, "--data-dir=etcd", "--unsafe-no-fsync")

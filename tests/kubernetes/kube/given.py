@@ -20,7 +20,7 @@ class Given(Kubernetes):
 
     def __init__(self, kubeconfig, registry, folder):
         built = versions()
-        super().__init__(kubeconfig, shutil.which("kubectl") or f"{built['kube_bin']}/kubectl", f"{built['helm_bin']}/helm")
+        super().__init__(kubeconfig, shutil.which("kubectl") or built["kubectl_program"], built["helm_program"])
         self.registry, self.folder, self.forwards = registry, folder, []
         self.values = (f"image.repository={registry}/kv-operator", f"nodeImage.repository={registry}/kv-node")
 

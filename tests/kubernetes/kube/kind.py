@@ -14,14 +14,15 @@ from .reader import Reader
 HERE = Path(__file__).resolve().parent.parent
 ROOT = HERE.parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ringkv"
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target")
 #: Where the programs under test are.
-BIN = Path(os.environ.get("RINGKV_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "release")
+BIN = Path(os.environ.get("RINGKV_BIN") or TARGET / "release")
 SERVICES = "10.96.0.0/16"
 
 
 def versions():
     """The variables of `kind/versions`."""
-    names = "work kube_bin kind_bin helm_bin node_image"
+    names = "kube_bin kind_program kubectl_program helm_program node_image"
     script = f". {shlex.quote(str(HERE / 'kind/versions'))}; for name in {names}; do echo \"$name=${{!name}}\"; done"
     told = subprocess.run(["bash", "-c", script], check=True, capture_output=True, text=True).stdout
     return dict(line.split("=", 1) for line in told.splitlines())
@@ -69,9 +70,11 @@ class Kubernetes:
         """One object; None if it is not there."""
         return self.reader.find(kind, name, namespace)
 
-    def wait_for_definitions(self):
-        """Until KvClusters and KvTables are served. `kubectl wait` fails on a definition that has no conditions yet."""
+    def install_definitions(self):
+        """Applies the CRDs and waits until they are served."""
+        self.kubectl("apply", "--server-side", "--force-conflicts", "-f", ROOT / "crds")
 
+        # `kubectl wait` fails on a CRD that has no conditions yet.
         def is_established(name):
             conditions = self.find("customresourcedefinition", name, None)["status"].get("conditions") or []
             return any((one["type"], one["status"]) == ("Established", "True") for one in conditions)
@@ -85,21 +88,23 @@ class Kubernetes:
 
 
 class Kind(Kubernetes):
-    """One of our own. This process must run in dockerd's network namespace (`kind/dockerd run`), with DOCKER_HOST set."""
+    """The kind cluster of the tests. `scripts/kind` runs them in a network namespace that reaches it."""
 
     #: Those of `kind/cluster.yaml`.
     zones = ("zone-a", "zone-b", "zone-c")
 
-    def __init__(self, folder, name="ringkv"):
+    def __init__(self, folder, name="ringkv-test"):
         self.versions, self.name = versions(), name
-        self.kind = f"{self.versions['kind_bin']}/kind"
-        super().__init__(Path(folder) / "kubeconfig", f"{self.versions['kube_bin']}/kubectl", f"{self.versions['helm_bin']}/helm")
+        self.kind = self.versions["kind_program"]
+        programs = (self.versions["kubectl_program"], self.versions["helm_program"])
+        super().__init__(Path(folder) / "kubeconfig", *programs)
 
     @staticmethod
     def missing():
-        """Why docker can't be used from here; None if it can."""
-        if "DOCKER_HOST" not in os.environ:
-            return "these tests run below tests/kubernetes/kind/dockerd: start them with scripts/kind"
+        """Returns why kind cannot be used from this process, or None if it can."""
+        # The tests add routes, which must not end up in the routing table of the host.
+        if os.environ.get("RINGKV_NETWORK_NAMESPACE") != "1":
+            return "these tests need a network namespace of their own; start them with scripts/kind"
         done = subprocess.run(["docker", "info", "--format", "{{.ServerVersion}}"], capture_output=True, text=True)
         return None if done.returncode == 0 else f"dockerd does not answer: {done.stderr.strip()}"
 
@@ -109,12 +114,20 @@ class Kind(Kubernetes):
     def create(self):
         command = ("create", "cluster", "--name", self.name, "--config", HERE / "kind/cluster.yaml", "--image", self.versions["node_image"])
         run(self.kind, *command, "--kubeconfig", self.kubeconfig, "--wait", "180s", seconds=400)
+        self._write_kubeconfig()
         self.kubectl("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=120s", seconds=130)
         self.attach()
 
+    def _write_kubeconfig(self):
+        """Uses the control plane's own address, because the published port is in Docker's namespace."""
+        host = f"{self.name}-control-plane"
+        address = run("docker", "inspect", "--format", "{{.NetworkSettings.Networks.kind.IPAddress}}", host)
+        config = run(self.kind, "get", "kubeconfig", "--internal", "--name", self.name)
+        self.kubeconfig.write_text(config.replace(f"//{host}:", f"//{address.strip()}:"))
+
     def attach(self):
         """Takes over a cluster that is there, and makes its pods and Services reachable from here."""
-        self.kubeconfig.write_text(run(self.kind, "get", "kubeconfig", "--name", self.name))
+        self._write_kubeconfig()
         for node in self.get("nodes"):
             address = next(one["address"] for one in node["status"]["addresses"] if one["type"] == "InternalIP")
             run("ip", "route", "replace", node["spec"]["podCIDR"], "via", address)
@@ -122,11 +135,11 @@ class Kind(Kubernetes):
                 run("ip", "route", "replace", SERVICES, "via", address)
 
     def kill(self, *workers):
-        """Pulls their plugs; of all nodes if none is named."""
-        run(HERE / "kind/dockerd", "kill", *workers, seconds=120)
+        """Kills Kubernetes nodes as a power cut would."""
+        run(HERE / "kind/kill", *workers, seconds=120)
 
     def delete(self):
-        self.kill()
+        self.kill(*run(self.kind, "get", "nodes", "--name", self.name).split())
         run(self.kind, "delete", "cluster", "--name", self.name, "--kubeconfig", self.kubeconfig, seconds=120)
 
     def load(self, archive):

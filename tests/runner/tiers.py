@@ -1,0 +1,166 @@
+"""Defines what `make check`, `make test` and each part of `make test-full` run.
+
+Usage: tiers.py check [CRATE] | test | full [PART]
+
+docs/testing.md explains the tiers, and how to assign a test to one.
+"""
+
+import os
+import sys
+from pathlib import Path
+
+from steps import Step, count_cargo, count_pytest, run
+
+ROOT = Path(__file__).resolve().parents[2]
+
+#: Property tests use the same cases in every run, so that a result depends only on the code.
+#: Plain `cargo test` draws new cases.
+FIXED_CASES = {"PROPTEST_RNG_SEED": "7"}
+
+#: With fewer than 200 and 100 seeds, the simulators do not assert that every event was covered.
+TEST_SEEDS = {
+    "SEEDS": "200",
+    "LYING_SEEDS": "24",
+    "GROWTH_SEEDS": "4",
+    "BACKFILL_SEEDS": "24",
+    "REPLAY_SEEDS": "4",
+    "OPERATOR_SEEDS": "100",
+}
+FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000"}
+
+#: The names of the simulator tests contain this string.
+SIMULATION = "simulation_"
+#: An ignored Rust test that only prints measurements.
+MEASUREMENT = "transport_costs"
+#: Features that enable further test and benchmark targets, which are linted in every run.
+LINTED_FEATURES = "kv-tests/bench,kv-tests/mutants,kv-operator-sim/mutants"
+
+WORKSPACE = ("--workspace",)
+BUILD_PROGRAMS = Step("Build programs", ("scripts/build", "programs", "next"))
+
+
+def cargo_test(name, selection, *arguments, env=FIXED_CASES, **options):
+    """Returns a step that runs Rust tests. `arguments` go to the test harness."""
+    command = ("scripts/cargo", "test", "--locked", "--no-fail-fast", *selection, "--", *arguments)
+    return Step(name, command, env, count_cargo, **options)
+
+
+def pytest(name, script, part, **options):
+    """Returns a step that runs the Python tests of one part with one of the scripts."""
+    return Step(name, (f"scripts/{script}", f"--part={part}"), counter=count_pytest, **options)
+
+
+def setup(*what):
+    return Step("Setup", ("scripts/setup", "build", *what))
+
+
+def rust_lints(selection):
+    features = ("--features", LINTED_FEATURES) if selection == WORKSPACE else ()
+    clippy = ("scripts/cargo", "clippy", "--locked", *selection, "--all-targets", *features)
+    return [
+        Step("Format", ("cargo", "fmt", "--all", "--check")),
+        Step("Clippy", (*clippy, "--", "-D", "warnings")),
+    ]
+
+
+def build_rust_tests(selection):
+    return Step("Build Rust tests", ("scripts/cargo", "test", "--locked", "--no-run", *selection))
+
+
+def check(crate=None):
+    selection = ("--package", crate) if crate else WORKSPACE
+    return [
+        setup(),
+        *rust_lints(selection),
+        build_rust_tests(selection),
+        cargo_test("Rust tests", selection),
+    ]
+
+
+def test():
+    tools = "Kubernetes tools"
+    return [
+        Step("Kubernetes settings", ("scripts/kind", "check")),
+        setup("python", "faults", "java"),
+        *rust_lints(WORKSPACE),
+        Step("Other lints", ("scripts/lint",)),
+        Step("Advisories", ("scripts/advisories",)),
+        Step(tools, ("scripts/kind", "prepare"), background=True),
+        build_rust_tests(WORKSPACE),
+        Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
+        cargo_test(
+            "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
+        ),
+        BUILD_PROGRAMS,
+        # The following steps mostly wait for timers, which leaves CPU time for the simulators.
+        cargo_test(
+            "Simulators",
+            (*WORKSPACE, "--tests"),
+            "--nocapture",
+            SIMULATION,
+            env=TEST_SEEDS,
+            background=True,
+        ),
+        pytest("Processes and clients", "e2e", "test"),
+        pytest("Chart and API server", "api-server", "test", after=(tools,)),
+        pytest("Smoke path on kind", "kind", "test"),
+    ]
+
+
+#: Optimized, because these steps run the node simulator for many minutes.
+NODE_SIMULATOR = ("--release", "--package", "kv-tests", "--features", "mutants")
+OPERATOR_MUTANTS = ("--features", "kv-operator-sim/mutants", "--test", "operator_mutants")
+
+
+def on_kind(part):
+    return [BUILD_PROGRAMS, pytest(part, "kind", part)]
+
+
+#: The parts of `make test-full`. Each must take at most 30 minutes on two cores.
+PARTS = {
+    "simulation": [
+        cargo_test(
+            "simulation", (*NODE_SIMULATOR, "--test", "simulation"), "--nocapture", env=FULL_SEEDS
+        ),
+    ],
+    "mutants": [
+        cargo_test("mutants (nodes)", (*NODE_SIMULATOR, "--test", "mutants"), "--nocapture"),
+        cargo_test("mutants (operator)", (*WORKSPACE, *OPERATOR_MUTANTS), "--nocapture"),
+    ],
+    "processes": [
+        BUILD_PROGRAMS,
+        pytest("processes", "e2e", "processes"),
+        cargo_test(
+            "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
+        ),
+    ],
+    "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
+    "kubernetes-operations": on_kind("kubernetes-operations"),
+    "kubernetes-failures": on_kind("kubernetes-failures"),
+    "kubernetes-operator": on_kind("kubernetes-operator"),
+    "thousand-clusters": [
+        BUILD_PROGRAMS,
+        pytest("thousand-clusters", "api-server", "thousand-clusters"),
+    ],
+}
+
+
+def full(part=None):
+    if part and part not in PARTS:
+        sys.exit(f"There is no part named {part!r}. Choose one of: {', '.join(PARTS)}")
+    steps = [step for name in ([part] if part else PARTS) for step in PARTS[name]]
+    # Several parts start with the same build, which only has to run once.
+    return [setup(), *{step.name: step for step in steps}.values()]
+
+
+def main(tier=None, *arguments):
+    tiers = {"check": ("check", check), "test": ("test", test), "full": ("test-full", full)}
+    if tier not in tiers:
+        sys.exit(__doc__)
+    target, steps = tiers[tier]
+    os.chdir(ROOT)
+    return 0 if run(" ".join(("make", target, *arguments)), steps(*arguments)) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
