@@ -7,8 +7,9 @@ Cargo compiles everything again. In an old clone every file is old, so Cargo wro
 another clone has compiled since.
 
 This script stores the hash and the modification time of each source file in the target directory.
-When a different clone uses the directory next, files with the same content get the stored time,
-and all other files get the current time. A clone waits while another clone is running a command.
+When a different clone uses the directory next, files with different content get the current time,
+and the other files of a new clone get the stored time. A clone waits while another clone is running
+a command.
 """
 
 import fcntl
@@ -45,21 +46,19 @@ def digest(content):
     return hashlib.sha256(content).hexdigest()
 
 
-def clone_id(root):
-    """Identifies this clone, also against an earlier clone at the same path."""
-    file = root / ".cargo" / "clone-id"
-    if not file.exists():
-        file.parent.mkdir(exist_ok=True)
-        file.write_text(uuid.uuid4().hex)
-    return f"{root} {file.read_text()}"
-
-
 class SharedTarget:
     """A target directory, as seen from the clone at `root`."""
 
     def __init__(self, directory, root):
         directory.mkdir(parents=True, exist_ok=True)
-        self.directory, self.root, self.clone = directory, root, clone_id(root)
+        self.directory, self.root = directory, root
+        # The random id tells this clone apart from an earlier clone at the same path.
+        id_file = root / ".cargo" / "clone-id"
+        self.is_new_clone = not id_file.exists()
+        if self.is_new_clone:
+            id_file.parent.mkdir(exist_ok=True)
+            id_file.write_text(uuid.uuid4().hex)
+        self.clone = f"{root} {id_file.read_text()}"
         self.record = directory / "sources.json"
         self.lock = open(directory / "sources.lock", "w")
 
@@ -103,9 +102,8 @@ class SharedTarget:
             return {"clone": None, "files": {}}
 
     def _set_times(self, recorded):
-        # An earlier time could hide an edit from builds in the clone's own target directory.
-        own_target = self.root / "target"
-        may_backdate = not own_target.exists() or own_target.samefile(self.directory)
+        # An earlier time could hide an edit from another target directory that this clone has used.
+        may_backdate = self.is_new_clone and not (self.root / "target").exists()
         for path, content in sources(self.root):
             file = self.root / path
             recorded_content, time = recorded.get(path, (None, None))

@@ -18,12 +18,10 @@ from kube.control_plane import ControlPlane
 from kube.given import Given
 from kube.kind import CACHE, HERE, Kind, run
 from kube.operator import Operator
-from rounds import ROUNDS, STANDALONE, USES_API_SERVER_OF_CLUSTER, round_of
+from rounds import GIVEN, ROUNDS, STANDALONE, round_of
 
 FAILURES = Path(os.environ.get("RINGKV_KIND_FAILURES") or CACHE / "kubernetes-failures")
 NUMBERS = itertools.count(1)
-#: The kubeconfig of another cluster. Not KUBECONFIG: that may be anybody's, also that of these very tests.
-GIVEN = os.environ.get("RINGKV_KUBECONFIG")
 #: Tests that are not run there.
 LEFT_OUT = []
 #: Other processes run tests on the same cluster.
@@ -47,7 +45,7 @@ def pytest_collection_modifyitems(config, items):
 def api_server(request, tmp_path_factory):
     """An API server that serves the CRDs, for tests that need no pods and no operator."""
     with ExitStack() as stack:
-        if USES_API_SERVER_OF_CLUSTER:
+        if GIVEN:
             server = request.getfixturevalue("kind")
         else:
             server = stack.enter_context(closing(ControlPlane(tmp_path_factory.mktemp("api-server"))))

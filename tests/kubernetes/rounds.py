@@ -22,14 +22,13 @@ IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
 ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
 #: The round of the tests that need no cluster. `scripts/api-server` runs it.
 STANDALONE = "standalone"
-#: Whether tests of the API server use that of the cluster. Otherwise they start one, and machines
-#: that bring their own cluster would have to build it.
-USES_API_SERVER_OF_CLUSTER = os.environ.get("RINGKV_CLUSTER") in ("existing", "stock")
+#: The kubeconfig of an existing cluster. KUBECONFIG is not used, because it may name any cluster.
+GIVEN = os.environ.get("RINGKV_KUBECONFIG")
 
 
 def round_of(test):
     fixtures = test.fixturenames
-    if "kind" in fixtures or ("api_server" in fixtures and USES_API_SERVER_OF_CLUSTER):
+    if "kind" in fixtures or ("api_server" in fixtures and GIVEN):
         return "alone" if test.get_closest_marker("alone") else "together"
     return STANDALONE
 

@@ -44,7 +44,7 @@ def test_all_run_on_kind_and_elsewhere_what_suits():
 
 def test_another_cluster_takes_images_that_it_can_pull():
     check = (ROOT / "scripts/kind", "check")
-    assert run(*check).returncode == 0
+    assert run(*check, RINGKV_CLUSTER="packages").returncode == 0
     refused = run(*check, KUBECONFIG="/nowhere")
     assert refused.returncode == 64 and "RINGKV_REGISTRY" in refused.stderr, refused.stderr
     assert run(*check, KUBECONFIG="/nowhere", RINGKV_REGISTRY="registry.example.com/me").returncode == 0

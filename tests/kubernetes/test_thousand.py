@@ -16,7 +16,7 @@ from kube.control_plane import OPERATOR, ControlPlane
 from kube.kind import BIN
 from test_idle import CPU_SHARE_MAX
 
-pytestmark = [pytest.mark.kind, pytest.mark.part("thousand-clusters")]
+pytestmark = pytest.mark.part("thousand-clusters")
 
 CLUSTERS = 1000
 MEMORY_MIB_MAX = 256

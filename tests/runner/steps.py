@@ -113,14 +113,31 @@ class Execution:
             self.counts["failed"] = 1
         return not self.counts["failed"]
 
-    def stop(self):
-        """Interrupts the step as Ctrl-C would, so that it can stop what it has started."""
-        for number, seconds in ((signal.SIGINT, CLEANUP_SECONDS), (signal.SIGKILL, None)):
-            try:
-                os.killpg(self.process.pid, number)
-            except ProcessLookupError:
-                break
-            self.waiter.join(seconds)
+    def send(self, number):
+        """Sends a signal to all processes of the step, and returns whether any are left."""
+        try:
+            os.killpg(self.process.pid, number)
+        except ProcessLookupError:
+            return False
+        return True
+
+
+def stop(executions):
+    """Interrupts steps as Ctrl-C would, and kills them if they do not exit or on a second Ctrl-C."""
+    deadline = time.monotonic() + CLEANUP_SECONDS
+    try:
+        for execution in executions:
+            execution.send(signal.SIGINT)
+        for execution in executions:
+            execution.waiter.join(deadline - time.monotonic())
+            # The background jobs of a shell script ignore SIGINT.
+            execution.send(signal.SIGTERM)
+            while execution.send(0) and time.monotonic() < deadline:
+                time.sleep(0.1)
+    except KeyboardInterrupt:
+        pass
+    for execution in executions:
+        execution.send(signal.SIGKILL)
 
 
 def run(title, steps):
@@ -145,15 +162,18 @@ def run(title, steps):
         for name in list(running):
             finish(name)
 
+    # If this process was started with SIGINT ignored, the steps would otherwise inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    signal.signal(signal.SIGHUP, signal.default_int_handler)
+    # `nohup` must keep working.
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
         run_steps()
     except KeyboardInterrupt:
         print("\n=== Interrupted. Waiting for the running steps to clean up.", flush=True)
     finally:
-        for execution in running.values():
-            execution.stop()
+        stop(running.values())
     return summarize(title, steps, finished, time.monotonic() - started)
 
 

@@ -24,11 +24,10 @@ def clone(tmp_path):
     return clone
 
 
-def cargo_run(root, shared=True):
-    """Returns what the program printed, and whether it was compiled."""
-    wrapper = (sys.executable, ROOT / "scripts/shared_target.py") if shared else ()
-    target = root.parent / "shared" if shared else root / "target"
-    env = os.environ | {"CARGO_TARGET_DIR": str(target)}
+def cargo_run(root, target="../shared"):
+    """Returns what the program printed, and whether it was compiled. ./target uses plain Cargo."""
+    wrapper = () if target == "target" else (sys.executable, ROOT / "scripts/shared_target.py")
+    env = os.environ | {"CARGO_TARGET_DIR": str(root / target)}
     command = (*wrapper, "cargo", "run", "--offline")
     done = subprocess.run(command, cwd=root, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
@@ -47,9 +46,10 @@ def test_an_old_clone_does_not_get_the_program_of_another(clone):
         assert cargo_run(old) == ("a", True)
 
 
-def test_an_edit_is_not_hidden_from_plain_cargo(clone):
+@pytest.mark.parametrize("own_target", ["target", "../own"])
+def test_an_edit_is_not_hidden_from_another_target_directory(clone, own_target):
     cargo_run(clone("first", "a"))
-    assert cargo_run(clone("second", "b"), shared=False) == ("b", True)
+    assert cargo_run(clone("second", "b"), own_target) == ("b", True)
     edited = clone("second", "a")
     assert cargo_run(edited)[0] == "a"
-    assert cargo_run(edited, shared=False) == ("a", True)
+    assert cargo_run(edited, own_target) == ("a", True)

@@ -1,7 +1,5 @@
 """The runner reports what its steps did, and no failure can pass unnoticed."""
 
-import time
-
 import pytest
 from steps import Step, count_cargo, count_pytest, run
 
@@ -47,16 +45,15 @@ def test_a_failed_test_step_fails_the_run_and_later_steps_still_run(
     assert capsys.readouterr().out.splitlines()[-1] == totals
 
 
-def test_a_failed_build_stops_the_run_and_its_background_steps(tmp_path, capsys):
-    started = time.monotonic()
+def test_a_failed_build_stops_the_run_and_lets_background_jobs_clean_up(tmp_path, capsys):
+    job = "trap 'sleep 1; touch cleaned; exit' TERM; touch started; sleep 600 & wait"
     steps = [
-        shell("endless", "exec sleep 600", background=True),
-        shell("build", "exit 1"),
+        shell("endless", f"cd {tmp_path}; ({job}) & wait", background=True),
+        shell("build", f"until [ -e {tmp_path}/started ]; do sleep 0.1; done; exit 1"),
         shell("later", f"touch {tmp_path}/ran"),
     ]
     assert not run("example", steps)
-    assert time.monotonic() - started < 300
-    assert not (tmp_path / "ran").exists()
+    assert {file.name for file in tmp_path.iterdir()} == {"started", "cleaned"}
     assert capsys.readouterr().out.count("did not finish") == 2
 
 

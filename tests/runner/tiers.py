@@ -159,6 +159,8 @@ def main(tier=None, *arguments):
         sys.exit(__doc__)
     target, steps = tiers[tier]
     os.chdir(ROOT)
+    # Many tests cannot run on an existing cluster, so a tier would pass without them.
+    os.environ.pop("KUBECONFIG", None)
     return 0 if run(" ".join(("make", target, *arguments)), steps(*arguments)) else 1
 
 

@@ -644,7 +644,6 @@ fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
     assert_eq!(change(&before, &Wishes::default(), 3), Ok(None));
 }
 
-/// Nearly all of the time is spent in `kv-ring`, which is optimized in test builds too.
 #[test]
 fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
     let before = planned_ring(9_999, 10_000);
@@ -672,8 +671,10 @@ fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
         "10,000 nodes, 1,000,000 partitions: {moved} move, planned in {:?}",
         start.elapsed()
     );
+    // A build with debug assertions is only partly optimized.
+    let seconds_max = if cfg!(debug_assertions) { 30 } else { 5 };
     assert!(
-        moved < 1_000 && start.elapsed().as_secs() < 5,
+        moved < 1_000 && start.elapsed().as_secs() < seconds_max,
         "{moved} {:?}",
         start.elapsed()
     );
