@@ -25,7 +25,7 @@ pub struct Identity {
 /// What the subject may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// A node: speaks to peers for this id only, and may call the admin service.
+    /// A node. It may send peer messages under this id, and may not call the admin service.
     Node(u64),
     /// The operator: may call the admin service.
     Operator,

@@ -1,7 +1,7 @@
 //! What the operator asks of a node, served on the peers' port (DESIGN §1, §5; `node/proto/proto/admin.proto`).
 //!
-//! Who may call: the operator of this cluster and its nodes, by the identity in their certificates; everyone else
-//! gets `PERMISSION_DENIED`. What is answered comes from [`Control`].
+//! Only the operator certificate of this cluster may call the service. Other certificates, including
+//! those of nodes, get `PERMISSION_DENIED`. [`Control`] implements the calls.
 
 mod control;
 
@@ -20,6 +20,7 @@ use kv_proto::admin::{
     RaiseVersionReply, RaiseVersionRequest, RemoveNodeReply, RemoveNodeRequest, ReserveNodeReply,
     ReserveNodeRequest, ReturnPermitReply, ReturnPermitRequest, SplitReply, SplitRequest,
 };
+use kv_proto::identity::Role;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
@@ -43,17 +44,22 @@ pub fn service<C: Control>(cluster_id: &str, control: Arc<C>) -> Routes {
     ))
 }
 
-/// Lets through who has a certificate of this cluster, whatever its role.
+/// Admits only the operator of this cluster.
 fn authorize(cluster_id: &str, request: Request<()>) -> Result<Request<()>, Status> {
     let caller = request
         .extensions()
         .get::<Caller>()
         .ok_or_else(|| Status::internal("the connection has no caller"))?;
     match &caller.identity {
-        Ok(identity) if identity.cluster_id == cluster_id => Ok(request),
-        Ok(identity) => Err(Status::permission_denied(format!(
-            "{identity} is of another cluster than {cluster_id}"
-        ))),
+        Ok(identity) if identity.cluster_id != cluster_id => Err(Status::permission_denied(
+            format!("{identity} does not belong to cluster {cluster_id}"),
+        )),
+        Ok(identity) => match identity.role {
+            Role::Operator => Ok(request),
+            Role::Node(_) => Err(Status::permission_denied(format!(
+                "{identity} may not call the admin service; use the operator's certificate"
+            ))),
+        },
         Err(error) => Err(Status::permission_denied(error.to_string())),
     }
 }

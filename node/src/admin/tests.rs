@@ -145,19 +145,19 @@ async fn client(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_operator_and_nodes_of_the_cluster_may_call_and_nobody_else() {
+async fn only_the_operator_of_the_cluster_may_call() {
     let authority = Authority::new();
     let node = serve(&authority).await;
-    for identity in [Identity::operator(CLUSTER), Identity::node(CLUSTER, 5)] {
-        let reply = client(&authority, &node, &identity)
-            .await
-            .get_identity(GetIdentityRequest {})
-            .await
-            .expect("answers")
-            .into_inner();
-        assert_eq!((reply.cluster_id.as_str(), reply.node_id), (CLUSTER, 1));
-    }
+    let reply = client(&authority, &node, &Identity::operator(CLUSTER))
+        .await
+        .get_identity(GetIdentityRequest {})
+        .await
+        .expect("answers")
+        .into_inner();
+    assert_eq!((reply.cluster_id.as_str(), reply.node_id), (CLUSTER, 1));
     for identity in [
+        Identity::node(CLUSTER, 1),
+        Identity::node(CLUSTER, 5),
         Identity::operator("elsewhere"),
         Identity::node("elsewhere", 1),
     ] {
