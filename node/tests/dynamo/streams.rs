@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kv_core::api::LogState;
 use kv_core::partition::feeds::{Closed, Feed, FeedKind, STREAM_MS, position};
@@ -51,6 +53,19 @@ fn is_logged(server: &Server, feed: Feed) {
         logs: [(7, log(feed, 1))].into(),
         known: vec![(7, 1)],
         newest: vec![(7, 1)],
+    };
+}
+
+/// Gives the table `count` partitions, numbered from 7.
+fn has_partitions(server: &Server, count: u64) {
+    let groups = || 7..7 + count;
+    let known: Vec<(u64, u64)> = groups().map(|group| (group, 1)).collect();
+    *server.database.logged.lock() = Logged {
+        logs: groups()
+            .map(|group| (group, log(feed(position(1, 3, 0)), 1)))
+            .collect(),
+        known: known.clone(),
+        newest: known,
     };
 }
 
@@ -168,7 +183,7 @@ async fn who_begins_with_the_oldest_record_is_not_overtaken_by_the_end_of_the_lo
 }
 
 #[tokio::test]
-async fn who_comes_back_late_reads_on_unless_the_shard_has_ended() {
+async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
     let server = Server::start().await;
     let stream = streamed(&server).await;
     write(&server, (4..=7).map(|index| (index, MADE_MS)));
@@ -176,26 +191,34 @@ async fn who_comes_back_late_reads_on_unless_the_shard_has_ended() {
         at: position(1, 6, 0),
         ..feed(position(1, 3, 0))
     };
-    is_logged(&server, trimmed.clone());
-    let shard = &shards(&server, &stream).await[0];
-    let fifth = (1u128 << 80 | 5 << 16).to_string();
-    let asked = |kind| json!({"StreamArn": stream, "ShardId": shard["ShardId"], "ShardIteratorType": kind, "SequenceNumber": fifth});
-    let kinds = ["AT_SEQUENCE_NUMBER", "AFTER_SEQUENCE_NUMBER"];
-    for kind in kinds {
-        let mut iterator =
-            server.call("GetShardIterator", asked(kind)).await["ShardIterator"].clone();
-        assert_eq!(records(&server, &mut iterator, 9).await, ["7"], "{kind}");
-    }
-    is_logged(
-        &server,
-        Feed {
-            ended: position(1, 8, 0),
-            ..trimmed
-        },
-    );
-    for kind in kinds {
-        let (refused, _) = server.refused("GetShardIterator", asked(kind)).await;
-        assert_eq!(refused, "TrimmedDataAccessException", "{kind}");
+    for ended in [Bytes::new(), position(1, 8, 0)] {
+        is_logged(
+            &server,
+            Feed {
+                ended,
+                ..trimmed.clone()
+            },
+        );
+        let shard = &shards(&server, &stream).await[0];
+        let request = |kind, index: u128| {
+            json!({
+                "StreamArn": stream,
+                "ShardId": shard["ShardId"],
+                "ShardIteratorType": kind,
+                "SequenceNumber": (1 << 80 | index << 16).to_string(),
+            })
+        };
+        for missed in [
+            request("AFTER_SEQUENCE_NUMBER", 5),
+            request("AT_SEQUENCE_NUMBER", 6),
+        ] {
+            let (error, _) = server.refused("GetShardIterator", missed).await;
+            assert_eq!(error, "TrimmedDataAccessException");
+        }
+        // This consumer has read the last trimmed record, so it has lost nothing.
+        let caught_up = request("AFTER_SEQUENCE_NUMBER", 6);
+        let mut iterator = server.call("GetShardIterator", caught_up).await["ShardIterator"].take();
+        assert_eq!(records(&server, &mut iterator, 9).await, ["7"]);
     }
 }
 
@@ -204,15 +227,7 @@ async fn partitions_are_asked_for_their_shards_at_a_time() {
     const PARTITIONS: u64 = 32;
     let server = Server::start().await;
     let stream = streamed(&server).await;
-    let groups = || 7..7 + PARTITIONS;
-    let known: Vec<(u64, u64)> = groups().map(|group| (group, 1)).collect();
-    *server.database.logged.lock() = Logged {
-        logs: groups()
-            .map(|group| (group, log(feed(position(1, 3, 0)), 1)))
-            .collect(),
-        known: known.clone(),
-        newest: known,
-    };
+    has_partitions(&server, PARTITIONS);
     let barrier = Barrier::new(PARTITIONS as usize);
     *server.database.together.lock() = Some(Arc::new(barrier));
     let shards = tokio::time::timeout(Duration::from_secs(20), shards(&server, &stream)).await;
@@ -234,5 +249,77 @@ async fn a_shard_that_is_not_there_is_told_of_as_by_the_service() {
             server.refused("GetShardIterator", asked).await,
             ("ResourceNotFoundException".into(), words.into())
         );
+    }
+}
+
+#[tokio::test]
+async fn a_forged_iterator_is_a_validation_error() {
+    let server = Server::start().await;
+    let stream = streamed(&server).await;
+    is_logged(&server, feed(position(1, 3, 0)));
+    let arn = stream.as_str().expect("an ARN");
+    let request = |group: u64, made_ms: u64| {
+        let fields = format!("shardId-{MADE_MS:020}-{group:08x}00000001||{made_ms}");
+        json!({"ShardIterator": format!("{arn}|1|{}", STANDARD.encode(fields))})
+    };
+    server.call("GetRecords", request(7, MADE_MS)).await;
+    for forged in [
+        request(8, MADE_MS),
+        request(u64::MAX, MADE_MS),
+        request(7, u64::MAX),
+    ] {
+        server
+            .invalid("GetRecords", forged, "Invalid ShardIterator")
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn records_of_two_shards_have_different_event_ids() {
+    let server = Server::start().await;
+    let stream = streamed(&server).await;
+    has_partitions(&server, 2);
+    let item = item::encode(&[("a".to_owned(), AttributeValue::S("x".into()))].into());
+    for group in [7, 8] {
+        server
+            .database
+            .log(group, &position(1, 4, 0), MADE_MS, &item);
+    }
+    let mut ids = Vec::new();
+    for shard in shards(&server, &stream).await {
+        let request = json!({"ShardIterator": oldest(&server, &stream, &shard).await});
+        ids.push(server.call("GetRecords", request).await["Records"][0]["eventID"].take());
+    }
+    assert!(
+        ids.iter()
+            .all(|id| id.as_str().is_some_and(|id| id.len() == 32))
+    );
+    assert_ne!(ids[0], ids[1]);
+}
+
+#[tokio::test]
+async fn a_stream_is_disabling_until_all_of_its_shards_are_closed() {
+    let server = Server::start().await;
+    let stream = streamed(&server).await;
+    has_partitions(&server, 2);
+    server.database.change_elsewhere("streamed", |table| {
+        table.streams[0].ended_ms = Some(MADE_MS + 1);
+    });
+    for (closed, status) in [(7, "DISABLING"), (8, "DISABLED")] {
+        let ended = position(1, 9, 0);
+        let feed = Feed {
+            ended,
+            ..feed(position(1, 3, 0))
+        };
+        server
+            .database
+            .logged
+            .lock()
+            .logs
+            .insert(closed, log(feed, 1));
+        let described = server
+            .call("DescribeStream", json!({"StreamArn": stream}))
+            .await;
+        assert_eq!(described["StreamDescription"]["StreamStatus"], status);
     }
 }

@@ -45,10 +45,14 @@ fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, LogState>) -> &'s
     let lacks_it = |log: &LogState| log.feeds.iter().all(|feed| feed.id != stream.id);
     let is_lacking = stream.ended_ms.is_none() && logs.values().any(lacks_it);
     let changes = changes && is_latest && (is_lacking || !is_for_index);
+    let mut feeds = logs.values().flat_map(|log| &log.feeds);
+    let has_open_shards = feeds.any(|feed| feed.id == stream.id && feed.ended.is_empty());
     match (stream.ended_ms, changes) {
         (None, true) => "ENABLING",
         (None, false) => "ENABLED",
         (Some(_), true) => "DISABLING",
+        // Consumers expect every shard of a disabled stream to have an ending sequence number.
+        (Some(_), false) if has_open_shards => "DISABLING",
         (Some(_), false) => "DISABLED",
     }
 }

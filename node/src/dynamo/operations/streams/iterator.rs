@@ -12,7 +12,10 @@ use prost::Message as _;
 use serde::Deserialize;
 
 use super::super::{Context, read};
-use super::{Found, POSITION_AT, Shard, ShardId, find, log_of, number_of, position_of, shards_of};
+use super::{
+    Found, POSITION_AT, Shard, ShardId, find, has_partition, log_of, number_of, position_of,
+    shards_of,
+};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{GET_SHARD_ITERATOR, Text};
@@ -79,8 +82,10 @@ impl Iterator {
     /// # Errors
     /// It is none, or too old.
     pub fn parse(text: &str, now_ms: u64) -> Result<Self, Error> {
-        let found =
-            Iterator::decode(text).ok_or_else(|| Error::validation("Invalid ShardIterator"))?;
+        // A forged date in the future would make an iterator valid forever.
+        let found = Iterator::decode(text)
+            .filter(|found| found.made_ms.saturating_sub(now_ms) <= ITERATOR_MS)
+            .ok_or_else(invalid)?;
         if now_ms.saturating_sub(found.made_ms) > ITERATOR_MS {
             return Err(Error::ExpiredIterator(
                 "Iterator expired. The iterator was created more than 15 minutes ago.".into(),
@@ -108,6 +113,11 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
+/// The error for an iterator that `GetShardIterator` or `GetRecords` cannot have returned.
+pub fn invalid() -> Error {
+    Error::validation("Invalid ShardIterator")
+}
+
 /// As the service words it (opensearch-project/data-prepper issue 4401).
 fn no_shard() -> Error {
     Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
@@ -120,16 +130,8 @@ async fn start<D: Database>(
     found: &Found,
 ) -> Result<Bytes, Error> {
     let id = ShardId::parse(&request.shard_id).ok_or_else(no_shard)?;
-    let is_known = || {
-        let partitions = context.database.partitions(found.table.id.0);
-        partitions.iter().any(|(group, _)| *group == id.group)
-    };
-    // One that was split off may have been told of by a node that hears of it earlier.
-    if !is_known() {
-        context.database.catch_up(context.deadline).await?;
-        if !is_known() {
-            return Err(no_shard());
-        }
+    if !has_partition(context, &found.table, id.group).await? {
+        return Err(no_shard());
     }
     let log = log_of(
         &**context.database,
@@ -174,11 +176,6 @@ async fn start<D: Database>(
             // What was trimmed with the beginning itself is no record.
             if after >= trimmed || trimmed <= begin {
                 return Ok(position_of(after));
-            }
-            // The service ends each shard after some hours, and clients take this error for its end. Here one goes on until its partition is split: who
-            // had read all of it would miss what comes.
-            if shard.ended.is_none() {
-                return at_time(context, found, shard, &log, 0).await;
             }
             Err(Error::TrimmedDataAccess(
                 "The operation attempted to read past the oldest stream record in a shard".into(),

@@ -189,6 +189,24 @@ fn arn_of(table: &Table, stream: &Stream, region: &str) -> String {
     format!("{}/stream/{}", arn(table, region), label(stream.created_ms))
 }
 
+/// Returns whether the Raft group `group` is a partition of the table.
+async fn has_partition<D: Database>(
+    context: &Context<'_, D>,
+    table: &Table,
+    group: u64,
+) -> Result<bool, Error> {
+    let is_known = || {
+        let partitions = context.database.partitions(table.id.0);
+        partitions.iter().any(|(known, _)| *known == group)
+    };
+    if is_known() {
+        return Ok(true);
+    }
+    // The client may have learned of a split from a node with newer metadata.
+    context.catch_up().await?;
+    Ok(is_known())
+}
+
 /// What a partition keeps of its change log.
 pub(super) async fn log_of<D: Database>(
     database: &D,

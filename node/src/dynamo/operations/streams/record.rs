@@ -1,13 +1,15 @@
 //! A change as a stream record.
 
 use bytes::Bytes;
+use kv_core::ids::GroupId;
 use kv_core::partition::command::Change;
 use kv_core::tables::StreamView;
 use kv_core::time::Hybrid;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
+use sha2::{Digest, Sha256};
 
-use super::{Found, number_of, sequence};
+use super::{Found, sequence};
 use crate::dynamo::describe::view;
 use crate::dynamo::{keys, output};
 
@@ -25,8 +27,25 @@ pub fn shows(change: &Change) -> bool {
     item_in(change.old.as_ref()) != item_in(change.new.as_ref())
 }
 
-/// Writes a record.
-pub fn write(at: &[u8], change: &Change, found: &Found, region: &str, out: &mut Vec<u8>) {
+/// Returns a record's `eventID`, which has 32 hex digits. It is the same on every read, and differs
+/// between any two records, including those of different partitions.
+fn event_id(stream: u64, group: GroupId, position: &[u8], stamp: u64) -> String {
+    let mut hasher = Sha256::new();
+    for number in [stream, group.0, stamp] {
+        hasher.update(number.to_be_bytes());
+    }
+    hex::encode(&hasher.chain_update(position).finalize()[..16])
+}
+
+/// Writes the record for the change at position `at` in the log of partition `group`.
+pub fn write(
+    group: GroupId,
+    at: &[u8],
+    change: &Change,
+    found: &Found,
+    region: &str,
+    out: &mut Vec<u8>,
+) {
     let (old, new) = (item_in(change.old.as_ref()), item_in(change.new.as_ref()));
     let name = match (old, new) {
         (None, _) => "INSERT",
@@ -40,10 +59,9 @@ pub fn write(at: &[u8], change: &Change, found: &Found, region: &str, out: &mut 
     let size =
         |item: Option<&[u8]>| item.and_then(|item| item::size(item).ok()).unwrap_or(0) as u64;
     let key = keys::write_key(&found.table.schema, &change.row).unwrap_or_else(|| b"{}".to_vec());
-    let id = change.stamp.rotate_left(32) ^ found.stream.id;
+    let id = event_id(found.stream.id, group, at, change.stamp);
     output::object(out, |o| {
-        let low = number_of(at).unwrap_or(0) as u64;
-        o.string("eventID", &format!("{id:016x}{low:016x}"));
+        o.string("eventID", &id);
         o.string("eventName", name);
         o.string("eventVersion", "1.1");
         o.string("eventSource", "aws:dynamodb");

@@ -9,8 +9,8 @@ use prost::Message as _;
 use serde::Deserialize;
 
 use super::super::{Context, read};
-use super::iterator::Iterator;
-use super::{POSITION_AT, find, no_stream, record, shards_of};
+use super::iterator::{self, Iterator};
+use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{GET_RECORDS, Int, Text};
@@ -37,6 +37,9 @@ pub async fn run<D: Database>(
     let now_ms = context.database.now_ms();
     let iterator = Iterator::parse(&request.shard_iterator, now_ms)?;
     let found = find(context, &iterator.arn).await?;
+    if !has_partition(context, &found.table, iterator.shard.group).await? {
+        return Err(iterator::invalid());
+    }
     let (group, version) = (GroupId(iterator.shard.group), iterator.shard.version);
     let limit = request.limit.and_then(|limit| u32::try_from(limit.0).ok());
     let from = match iterator.after.is_empty() {
@@ -114,7 +117,7 @@ pub async fn run<D: Database>(
     };
     output::object(out, |o| {
         o.array("Records", &changes, |(at, change), out| {
-            record::write(at, change, &found, context.region, out);
+            record::write(group, at, change, &found, context.region, out);
         });
         if !is_over {
             o.string("NextShardIterator", &next.encode());
