@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from harness.binaries import REPOSITORY, binary, run
-from harness.client import create_table
+from harness.client import Bare, create_table
 from harness.process import Process, is_alive
 from harness.wait import eventually
 
@@ -173,3 +173,16 @@ def test_an_operator_that_nobody_started_right(tmp_path):
     assert run(binary("kv-operator"), "local", "status", "--dir", tmp_path / "nowhere")[0] == 66
     log = tmp_path / "log"
     assert Process((binary("kv-operator"), "local"), log).wait() == 64
+
+
+def test_every_node_describes_a_table_as_it_was_last_changed(cluster):
+    rides = cluster()
+    rides.start()
+    nodes = [Bare(url) for url in rides.urls()]
+    create_table(rides.client(), TABLE)
+    for attempt in range(30):
+        protected = attempt % 2 == 0
+        writer, reader = nodes[attempt % 3], nodes[(attempt + 1) % 3]
+        writer.call("UpdateTable", TableName=TABLE, DeletionProtectionEnabled=protected)
+        table = reader.call("DescribeTable", TableName=TABLE)["Table"]
+        assert table["DeletionProtectionEnabled"] == protected, f"attempt {attempt}"

@@ -593,3 +593,48 @@ async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
         assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
     }
 }
+
+#[tokio::test]
+async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_leader() {
+    let server = Server::start().await;
+    server.hash_table().await;
+    let name = json!({"TableName": "hash"});
+    let arn = server.call("DescribeTable", name.clone()).await["Table"]["TableArn"].clone();
+    let cases: [(_, _, _, fn(&mut Table)); 3] = [
+        (
+            "DescribeTable",
+            name.clone(),
+            r#""DeletionProtectionEnabled":true"#,
+            |table| table.deletion_protection = true,
+        ),
+        ("DescribeTimeToLive", name, "expires", |table| {
+            table.expiry = Some(Expiry {
+                attribute: "expires".into(),
+                enabled: true,
+                changed_ms: MADE_MS,
+            });
+        }),
+        (
+            "ListTagsOfResource",
+            json!({"ResourceArn": arn}),
+            "team",
+            |table| {
+                let (key, value) = ("team".into(), String::new());
+                table.extras.tags = vec![Tag { key, value }];
+            },
+        ),
+    ];
+    for (operation, request, new_text, change) in cases {
+        server.database.change_elsewhere("hash", change);
+        for has_leader in [false, true] {
+            let lacks_leader = &server.database.lacks_metadata_leader;
+            lacks_leader.store(!has_leader, std::sync::atomic::Ordering::Relaxed);
+            let answer = server.call(operation, request.clone()).await.to_string();
+            assert_eq!(
+                answer.contains(new_text),
+                has_leader,
+                "{operation}: {answer}"
+            );
+        }
+    }
+}

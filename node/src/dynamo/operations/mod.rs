@@ -40,7 +40,7 @@ mod write;
 
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -161,6 +161,9 @@ operations! {
     UpdateTableReplicaAutoScaling,
 }
 
+/// How long a description waits for the metadata leader. This outlasts an election.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The target of operations on streams.
 const STREAMS: &[u8] = b"DynamoDBStreams_20120810.";
 
@@ -173,6 +176,23 @@ impl Operation {
                 | Operation::DescribeStream
                 | Operation::GetShardIterator
                 | Operation::GetRecords
+        )
+    }
+
+    /// Whether the response reports the settings or the status of existing tables.
+    fn describes_tables(self) -> bool {
+        matches!(
+            self,
+            Operation::DescribeTable
+                | Operation::DescribeTimeToLive
+                | Operation::DescribeContinuousBackups
+                | Operation::DescribeContributorInsights
+                | Operation::DescribeKinesisStreamingDestination
+                | Operation::DescribeStream
+                | Operation::GetResourcePolicy
+                | Operation::ListContributorInsights
+                | Operation::ListStreams
+                | Operation::ListTagsOfResource
         )
     }
 
@@ -215,6 +235,21 @@ impl Operation {
     /// # Errors
     /// What the client is answered instead.
     pub fn run<'a, D: Database>(
+        self,
+        context: &'a Context<'_, D>,
+        body: &'a [u8],
+        out: &'a mut Vec<u8>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        if !self.describes_tables() {
+            return self.dispatch(context, body, out);
+        }
+        Box::pin(async move {
+            context.refresh().await?;
+            self.dispatch(context, body, out).await
+        })
+    }
+
+    fn dispatch<'a, D: Database>(
         self,
         context: &'a Context<'_, D>,
         body: &'a [u8],
@@ -322,6 +357,20 @@ impl<D: Database> Context<'_, D> {
     /// Comes before a look at a table that is to be changed: what it was before another node changed it is no reason to refuse this change.
     async fn catch_up(&self) -> Result<(), Error> {
         Ok(self.database.catch_up(self.deadline).await?)
+    }
+
+    /// Fetches the metadata changes that other nodes have acknowledged, so that a description
+    /// reflects them.
+    ///
+    /// If the metadata leader cannot be reached, the description uses this node's copy. Many clients
+    /// describe a table before they use it, and its items may still be available.
+    async fn refresh(&self) -> Result<(), Error> {
+        let now = Instant::now();
+        let timeout = REFRESH_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 2);
+        match self.database.catch_up(now + timeout).await {
+            Ok(()) | Err(api::Error::Unavailable(_) | api::Error::OutcomeUnknown(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// A table that is itself wanted.

@@ -45,6 +45,8 @@ pub struct Memory {
     clock: AtomicU64,
     /// Every second write finds no room.
     pub throttles: AtomicBool,
+    /// The metadata group has no leader.
+    pub lacks_metadata_leader: AtomicBool,
     /// What every item collection is said to have.
     pub collection_bytes: AtomicU64,
     /// All writes are refused with this.
@@ -486,6 +488,9 @@ impl Database for Memory {
     }
 
     async fn catch_up(&self, _: Instant) -> Result<(), Error> {
+        if self.lacks_metadata_leader.load(Ordering::Relaxed) {
+            return Err(Error::Unavailable("no metadata leader".into()));
+        }
         let mut logged = self.logged.lock();
         logged.known = logged.newest.clone();
         self.known.lock().clear();
