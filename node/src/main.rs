@@ -46,6 +46,20 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
+struct Cors {
+    /// Web origin that may use the DynamoDB API from a browser, such as http://localhost:3000, or *
+    /// for all. May be repeated [default: all origins with access keys, none without].
+    #[arg(
+        long = "cors-origin",
+        value_name = "ORIGIN",
+        env = "RINGKV_CORS_ORIGINS",
+        value_delimiter = ',',
+        value_parser = web_origin
+    )]
+    origins: Vec<String>,
+}
+
+#[derive(Debug, Args)]
 struct Dev {
     /// Address of the DynamoDB API; port 0 takes a free one.
     #[arg(long, default_value = "127.0.0.1:8000")]
@@ -86,6 +100,8 @@ struct Dev {
     /// Seconds between two looks for expired items.
     #[arg(long, default_value_t = 30)]
     ttl_interval: u64,
+    #[command(flatten)]
+    cors: Cors,
 }
 
 #[derive(Debug, Args)]
@@ -102,6 +118,8 @@ struct Run {
     /// Processors that it has threads for; without it, all that it may use.
     #[arg(long, env = "RINGKV_THREADS")]
     threads: Option<NonZero<usize>>,
+    #[command(flatten)]
+    cors: Cors,
 }
 
 /// An id that a signature can carry: blanks, commas and slashes would end it there.
@@ -109,6 +127,15 @@ fn access_key_id(text: &str) -> Result<String, &'static str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.+=@".contains(c);
     if text.is_empty() || !text.chars().all(is_plain) {
         return Err("it is made of letters, digits and -_.+=@, of one at least");
+    }
+    Ok(text.to_owned())
+}
+
+/// Accepts `*` or an origin as browsers send it (RFC 6454). Any other text would never match.
+fn web_origin(text: &str) -> Result<String, &'static str> {
+    let host = text.split_once("://").map_or("", |(_, host)| host);
+    if text != "*" && (host.is_empty() || host.contains(['/', '*'])) {
+        return Err("expected * or an origin without a path, such as http://localhost:3000");
     }
     Ok(text.to_owned())
 }
@@ -272,6 +299,7 @@ async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
         deadline: Duration::from_secs(dev.request_timeout),
         ttl_interval: Duration::from_secs(dev.ttl_interval.max(1)),
         shared: dev.shared_db,
+        cors_origins: dev.cors.origins,
     })
     .await
 }
@@ -297,5 +325,6 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
     }
     let threads = run.threads.or_else(|| available_parallelism().ok());
     let threads = threads.map_or(1, NonZero::get);
-    Node::cluster(config, threads, Duration::from_secs(run.request_timeout)).await
+    let deadline = Duration::from_secs(run.request_timeout);
+    Node::cluster(config, threads, deadline, run.cors.origins).await
 }

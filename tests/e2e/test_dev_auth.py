@@ -1,6 +1,8 @@
 """Signatures, when a key is configured: refused as the service refuses."""
 
 import datetime
+from contextlib import closing
+from http.client import HTTPConnection
 
 import botocore.auth
 import pytest
@@ -73,3 +75,13 @@ def test_without_keys_only_this_machine_is_served():
 def test_unless_someone_insists(tmp_path):
     node = Process((binary("kv-node"), "dev", "--in-memory", "--listen", "0.0.0.0:0", "--allow-unauthenticated"), tmp_path / "log")
     node.hears("listening on http://0.0.0.0:")
+
+
+def test_only_listed_web_origins_may_use_a_node_without_keys(dev):
+    node = dev("--cors-origin", "http://a.test,http://b.test:3000")
+    for origin, status in (("http://b.test:3000", 200), ("http://c.test", 403)):
+        with closing(HTTPConnection(node.address)) as connection:
+            connection.request("OPTIONS", "/", headers={"Origin": origin})
+            assert connection.getresponse().status == status, origin
+    status, _, err = run(binary("kv-node"), "dev", "--cors-origin", "http://a.test/page")
+    assert status == 64 and "without a path" in err, err

@@ -1,7 +1,8 @@
 //! From an HTTP request to an operation, and from its answer to an HTTP response.
 //!
 //! The order in which odd requests are refused is the service's: method and content type (404, an HTML-ish body),
-//! JSON, operation, signature. Every response but that to an oversized body has an `x-amzn-RequestId`, and the CRC-32 of its body.
+//! JSON, operation, signature. Except for oversized bodies and forbidden web origins,
+//! every response has an `x-amzn-RequestId`, and the CRC-32 of its body.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +21,7 @@ use super::answers::{self, Backlog};
 use super::bodies::{BODY_BYTES_MAX, Body, Unread};
 use super::error::Error;
 use super::operations::{Context, Operation};
-use super::{Client, Metrics, Server, gzip, input, request_id};
+use super::{Client, Metrics, Server, cors, gzip, input, request_id};
 use crate::database::Database;
 use crate::telemetry::trace;
 
@@ -40,6 +41,9 @@ pub async fn handle<D: Database>(
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
+    if !cors::allows(&server.config, &parts.headers) {
+        return bare(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
+    }
     let read = tokio::time::timeout(server.config.body_timeout, server.bodies.read(body)).await;
     let id = server.ids.next();
     let mut response = match read {
@@ -60,16 +64,7 @@ pub async fn handle<D: Database>(
     if is_last && parts.version <= Version::HTTP_11 {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    if parts.headers.contains_key(header::ORIGIN) {
-        headers.insert(
-            header::ACCESS_CONTROL_ALLOW_ORIGIN,
-            HeaderValue::from_static("*"),
-        );
-        headers.insert(
-            header::ACCESS_CONTROL_EXPOSE_HEADERS,
-            HeaderValue::from_static("x-amzn-RequestId,x-amzn-ErrorType,x-amzn-ErrorMessage,Date"),
-        );
-    }
+    cors::expose(&parts.headers, headers);
     response
 }
 
@@ -293,7 +288,7 @@ fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     response
 }
 
-/// Browsers may call from anywhere: a signature, not a cookie, says who asks.
+/// Answers the preflight request of an allowed origin. It may use any method and any header.
 fn preflight(request: &HeaderMap) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::default());
     let headers = response.headers_mut();

@@ -16,6 +16,7 @@ mod auth;
 mod bodies;
 mod capacity;
 mod clock;
+mod cors;
 mod describe;
 mod error;
 mod expressions;
@@ -68,6 +69,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 pub struct Config {
     /// Keys that may sign; with none any signature passes.
     pub keys: Vec<AccessKey>,
+    /// Web origins that may send requests, such as `http://localhost:3000`, or `*` for all. If the
+    /// list is empty, all origins are allowed with access keys, and none without.
+    pub cors_origins: Vec<String>,
     /// Account of requests when there are no keys: 12 digits.
     pub default_account: String,
     /// Region in ARNs where a request's signature names none.
@@ -105,6 +109,7 @@ impl Default for Config {
     fn default() -> Self {
         Config {
             keys: Vec::new(),
+            cors_origins: Vec::new(),
             default_account: "000000000000".into(),
             region: "us-east-1".into(),
             apart: false,

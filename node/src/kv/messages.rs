@@ -1,7 +1,8 @@
 //! Messages of clients on their way in: bounded in memory and time, as bodies over HTTP are; and answers on their way out.
 //!
-//! A call is asked who makes it once its message is there. So whoever sends all of a message but its last byte would keep it here for as long
-//! as he likes. What a message becomes is larger than itself: so its place is taken until the answer is gone.
+//! A client that holds back the last byte of a message could otherwise keep its memory forever. A
+//! decoded message is larger than its encoding, so its memory stays reserved until the response has
+//! been sent.
 
 use std::convert::Infallible;
 use std::pin::Pin;

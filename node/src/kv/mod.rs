@@ -1,7 +1,7 @@
 //! The native client API: `ringkv.kv.v1` over gRPC.
 //!
 //! ```text
-//!  connection ─► tonic: message, at most 16 MiB ─► service: auth, bound, deadline ─► request: the operation's JSON body
+//!  connection ─► auth ─► tonic: message, at most 16 MiB ─► service: limit, deadline ─► request: the operation's JSON body
 //!                                                                                            │
 //!               message or status ◄── reply, status ◄── dynamo::operations: checks, Database ◄┘
 //! ```
@@ -31,6 +31,7 @@ use tonic::transport::Server;
 use crate::connection::Patience;
 use crate::database::Database;
 use crate::dynamo::{AccessKey, Metrics, Room, WallClock};
+use auth::{Authenticated, Authority};
 pub use auth::{SCHEME, authorization};
 use messages::Bounded;
 
@@ -127,11 +128,16 @@ pub async fn serve<D: Database>(
         shutdown.clone(),
     );
     let (room, timeout) = (Room::new(config.messages_bytes_max), config.message_timeout);
-    let service = service::Service::new(database, config, metrics, answers);
+    let authority = Arc::new(Authority::new(&config, metrics.clone()));
+    let service = service::Service::new(database, &config, metrics, answers);
     let service = Bounded {
         inner: KvServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX),
         room: Arc::new(room),
         timeout,
+    };
+    let service = Authenticated {
+        inner: service,
+        authority,
     };
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<KvServer<service::Service<D>>>().await;

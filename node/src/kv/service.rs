@@ -16,11 +16,11 @@ use tokio::sync::Semaphore;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
-use super::auth::{Authority, Principal};
+use super::auth::Principal;
 use super::status::{REQUEST_ID, Refusal};
 use super::{Config, reply, request};
 use crate::database::Database;
-use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, Room, WallClock, run};
+use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, Room, run};
 use crate::telemetry::trace;
 
 #[derive(Debug)]
@@ -31,8 +31,6 @@ pub(super) struct Service<D> {
 #[derive(Debug)]
 struct Shared<D> {
     database: Arc<D>,
-    authority: Authority,
-    clock: Arc<WallClock>,
     deadline: Duration,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
@@ -57,15 +55,13 @@ impl<D: Database> Service<D> {
     /// `answers` is the room for those that wait for their clients.
     pub(super) fn new(
         database: Arc<D>,
-        config: Config,
+        config: &Config,
         metrics: Arc<Metrics>,
         answers: Arc<Room>,
     ) -> Self {
         Service {
             shared: Arc::new(Shared {
                 database,
-                authority: Authority::new(config.keys, config.default_account, config.apart),
-                clock: config.clock,
                 deadline: config.deadline,
                 metrics,
                 in_flight: Semaphore::new(config.in_flight_max),
@@ -75,38 +71,24 @@ impl<D: Database> Service<D> {
         }
     }
 
-    fn begin(
-        &self,
-        method: &'static str,
-        operation: Operation,
-        metadata: &MetadataMap,
-    ) -> Result<Call<D>, Status> {
-        let id = self.shared.ids.next();
-        self.principal(method, metadata)
-            .map(|principal| Call {
-                shared: self.shared.clone(),
-                id,
-                operation,
-                caller: Caller {
-                    principal: principal.access_key,
-                    account: principal.account,
-                    class: RequestClass::Foreground.into(),
-                    trace: trace::trace_of(id.as_str(), traceparent(metadata)),
-                },
-                started: Instant::now(),
-                timeout: timeout(metadata),
-                refused: OnceLock::new(),
-            })
-            .map_err(|error| {
-                self.shared.metrics.failed(Some(operation), error.name());
-                Refusal::Api(error).status(id.as_str(), false)
-            })
-    }
-
-    fn principal(&self, method: &'static str, metadata: &MetadataMap) -> Result<Principal, Error> {
-        let now = u64::try_from(self.shared.clock.now()).unwrap_or(0);
-        let authority = &self.shared.authority;
-        authority.verify(metadata, method, now)
+    fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call<D>, Status> {
+        let principal = request.extensions().get::<Principal>().cloned();
+        let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
+        let (id, metadata) = (self.shared.ids.next(), request.metadata());
+        Ok(Call {
+            shared: self.shared.clone(),
+            id,
+            operation,
+            caller: Caller {
+                principal: principal.access_key,
+                account: principal.account,
+                class: RequestClass::Foreground.into(),
+                trace: trace::trace_of(id.as_str(), traceparent(metadata)),
+            },
+            started: Instant::now(),
+            timeout: timeout(metadata),
+            refused: OnceLock::new(),
+        })
     }
 }
 
@@ -226,13 +208,13 @@ impl<D: Database> Rest<D> {
 #[tonic::async_trait]
 impl<D: Database> Kv for Service<D> {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetReply>, Status> {
-        let call = self.begin("Get", Operation::GetItem, request.metadata())?;
+        let call = self.begin(Operation::GetItem, &request)?;
         let body = request::get(request.get_ref());
         call.unary(body, reply::get).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteReply>, Status> {
-        let call = self.begin("Put", Operation::PutItem, request.metadata())?;
+        let call = self.begin(Operation::PutItem, &request)?;
         let body = request::put(request.get_ref());
         call.unary(body, reply::write).await
     }
@@ -241,7 +223,7 @@ impl<D: Database> Kv for Service<D> {
         &self,
         request: Request<UpdateRequest>,
     ) -> Result<Response<WriteReply>, Status> {
-        let call = self.begin("Update", Operation::UpdateItem, request.metadata())?;
+        let call = self.begin(Operation::UpdateItem, &request)?;
         let body = request::update(request.get_ref());
         call.unary(body, reply::write).await
     }
@@ -250,7 +232,7 @@ impl<D: Database> Kv for Service<D> {
         &self,
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteReply>, Status> {
-        let call = self.begin("Delete", Operation::DeleteItem, request.metadata())?;
+        let call = self.begin(Operation::DeleteItem, &request)?;
         let body = request::delete(request.get_ref());
         call.unary(body, reply::write).await
     }
@@ -262,7 +244,7 @@ impl<D: Database> Kv for Service<D> {
             true => Operation::BatchWriteItem,
             false => Operation::BatchGetItem,
         };
-        let call = self.begin("Batch", operation, request.metadata())?;
+        let call = self.begin(operation, &request)?;
         let body = match (sent.reads.is_empty(), writes) {
             (false, true) => Err(Refusal::invalid("A batch reads or writes, not both")),
             (_, true) => request::batch_writes(sent),
@@ -272,7 +254,7 @@ impl<D: Database> Kv for Service<D> {
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Page>, Status> {
-        let call = self.begin("Query", Operation::Query, request.metadata())?;
+        let call = self.begin(Operation::Query, &request)?;
         let body = request::query(request.get_ref());
         call.unary(body, reply::page).await
     }
@@ -283,7 +265,7 @@ impl<D: Database> Kv for Service<D> {
         &self,
         request: Request<ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
-        let call = self.begin("Scan", Operation::Scan, request.metadata())?;
+        let call = self.begin(Operation::Scan, &request)?;
         let (metadata, (), extensions) = call.respond(()).into_parts();
         let request = request.into_inner();
         let pages = Rest { call, request }.pages();
@@ -295,7 +277,7 @@ impl<D: Database> Kv for Service<D> {
         request: Request<TransactWriteRequest>,
     ) -> Result<Response<TransactWriteReply>, Status> {
         let operation = Operation::TransactWriteItems;
-        let call = self.begin("TransactWrite", operation, request.metadata())?;
+        let call = self.begin(operation, &request)?;
         let body = request::transact_write(request.get_ref());
         call.unary(Ok(body), reply::transact_write).await
     }
@@ -305,7 +287,7 @@ impl<D: Database> Kv for Service<D> {
         request: Request<TransactGetRequest>,
     ) -> Result<Response<TransactGetReply>, Status> {
         let operation = Operation::TransactGetItems;
-        let call = self.begin("TransactGet", operation, request.metadata())?;
+        let call = self.begin(operation, &request)?;
         let body = request::transact_get(request.get_ref());
         call.unary(Ok(body), reply::transact_get).await
     }

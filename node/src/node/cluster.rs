@@ -28,6 +28,7 @@ impl Node {
         config: NodeConfig,
         threads: usize,
         deadline: Duration,
+        cors_origins: Vec<String>,
     ) -> Result<Node, Failure> {
         let identity = (config.cluster_id, config.node_id);
         let Opened {
@@ -149,6 +150,7 @@ impl Node {
                 metrics: Some(metrics_listener),
             },
             keys: keys_of(&config.auth.access_keys),
+            cors_origins,
             apart: false,
             deadline,
         };

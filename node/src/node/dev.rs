@@ -35,6 +35,8 @@ pub struct DevConfig {
     /// `None`: a directory in memory that goes with the process.
     pub data_dir: Option<PathBuf>,
     pub keys: Vec<AccessKey>,
+    /// See [`crate::dynamo::Config::cors_origins`].
+    pub cors_origins: Vec<String>,
     pub deadline: Duration,
     /// Pause between two looks for expired items; zero: the default.
     pub ttl_interval: Duration,
@@ -153,6 +155,7 @@ impl Node {
                 metrics: metrics_listener,
             },
             keys: keys_of(&config.keys),
+            cors_origins: config.cors_origins.clone(),
             apart: !config.shared,
             deadline: config.deadline,
         };

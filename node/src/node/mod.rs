@@ -68,8 +68,9 @@ impl Node {
         config: NodeConfig,
         threads: usize,
         deadline: Duration,
+        cors_origins: Vec<String>,
     ) -> BoxFuture<'static, Result<Node, Failure>> {
-        Self::start_cluster(config, threads, deadline).boxed()
+        Self::start_cluster(config, threads, deadline, cors_origins).boxed()
     }
 
     /// Stops in order: leaders go, open requests end, threads end, the engine is flushed.
@@ -141,6 +142,7 @@ mod tests {
     fn config(dir: &Path) -> DevConfig {
         let any = || SocketAddr::from(([127, 0, 0, 1], 0));
         DevConfig {
+            cors_origins: Vec::new(),
             listen: any(),
             grpc: None,
             metrics: None,

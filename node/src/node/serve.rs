@@ -64,6 +64,7 @@ pub(super) struct Parts {
     pub(super) drain: Duration,
     pub(super) listeners: Listeners,
     pub(super) keys: Vec<dynamo::AccessKey>,
+    pub(super) cors_origins: Vec<String>,
     /// Each access key and region has tables of its own.
     pub(super) apart: bool,
     pub(super) deadline: Duration,
@@ -80,6 +81,7 @@ impl Parts {
             drain,
             listeners,
             keys,
+            cors_origins,
             apart,
             deadline,
         } = self;
@@ -131,6 +133,7 @@ impl Parts {
         let is_stopping: Arc<AtomicBool> = Arc::default();
         let config = dynamo::Config {
             keys,
+            cors_origins,
             deadline,
             apart,
             connections_max: bounds.connections,

@@ -9,11 +9,12 @@ use jiff::fmt::rfc2822;
 use kv_node::dynamo::{AccessKey, Config, WallClock};
 use kv_node::kv;
 use kv_proto::kv::kv_client::KvClient;
+use prost::Message as _;
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use crate::connections::{channel, get, native};
-use crate::support::{Answer, Server, target};
+use crate::support::{ANY_SIGNATURE, Answer, Server, target};
 
 const BODY: &str = "{}";
 
@@ -27,6 +28,8 @@ pub struct Signing {
     pub ahead: i64,
     /// Body that is signed; another may be sent.
     pub body: &'static str,
+    /// The `SignedHeaders` parameter.
+    pub headers: &'static str,
 }
 
 pub const GOOD: Signing = Signing {
@@ -36,6 +39,7 @@ pub const GOOD: Signing = Signing {
     service: "dynamodb",
     ahead: 0,
     body: BODY,
+    headers: "host;x-amz-date;x-amz-target",
 };
 
 fn hmac(key: &[u8], data: &str) -> Vec<u8> {
@@ -101,11 +105,15 @@ impl Signing {
     ) -> Answer {
         let host = server.url.trim_start_matches("http://");
         let date = self.date();
-        let signed = "host;x-amz-date;x-amz-target";
-        let canonical = format!(
-            "POST\n/\n\nhost:{host}\nx-amz-date:{date}\nx-amz-target:{target}\n\n{signed}\n{}",
-            sha(signed_body)
-        );
+        let signed = self.headers;
+        let lines = signed.split(';').map(|name| match name {
+            "host" => format!("host:{host}\n"),
+            "x-amz-date" => format!("x-amz-date:{date}\n"),
+            "x-amz-target" => format!("x-amz-target:{target}\n"),
+            absent => format!("{absent}:\n"),
+        });
+        let lines: String = lines.collect();
+        let canonical = format!("POST\n/\n\n{lines}\n{signed}\n{}", sha(signed_body));
         let signature = self.signature(&date, &canonical);
         let authorization = format!(
             "AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={signed}, Signature={signature}",
@@ -252,7 +260,8 @@ async fn signatures_are_held_against_the_time_that_most_nodes_have() {
     let mut kv = KvClient::new(channel(&address, None).await);
     for (ahead, code) in [(AHEAD, Code::NotFound), (0, Code::Unauthenticated)] {
         let seconds = (Timestamp::now().as_second() + ahead).unsigned_abs();
-        let signature = kv::authorization("AKID", "secret", "Get", seconds);
+        let signature =
+            kv::authorization("AKID", "secret", "Get", seconds, &get("k").encode_to_vec());
         let mut call = tonic::Request::new(get("k"));
         let signature = signature.parse().expect("ASCII");
         call.metadata_mut().insert("authorization", signature);
@@ -281,9 +290,13 @@ async fn signatures_in_the_query_string_pass_too() {
     let date = GOOD.date();
     let credential = format!("{}/{}", GOOD.id, GOOD.scope(&date)).replace('/', "%2F");
     let query = format!(
-        "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&X-Amz-Expires=60&X-Amz-SignedHeaders=host"
+        "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&X-Amz-Expires=60&X-Amz-SignedHeaders=host%3Bx-amz-target"
     );
-    let canonical = format!("POST\n/\n{query}\nhost:{host}\n\nhost\n{}", sha(BODY));
+    let signed = format!("host:{host}\nx-amz-target:{}\n", target("ListTables"));
+    let canonical = format!(
+        "POST\n/\n{query}\n{signed}\nhost;x-amz-target\n{}",
+        sha(BODY)
+    );
     let signature = GOOD.signature(&date, &canonical);
     let headers = [
         ("content-type", "application/x-amz-json-1.0"),
@@ -293,5 +306,87 @@ async fn signatures_in_the_query_string_pass_too() {
         let path = format!("/?{query}&X-Amz-Signature={signature}");
         let answer = server.raw(Method::POST, &path, &headers, BODY).await;
         assert_eq!(answer.status, status, "{}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn the_host_and_the_operation_must_be_signed_exactly_once() {
+    let server = guarded().await;
+    for (headers, words) in [
+        ("x-amz-date;x-amz-target", "'Host' must be"),
+        ("host;x-amz-date", "'X-Amz-Target' must be"),
+        ("host;x-amz-date;x-amz-target;x-amz-target", "only once"),
+        ("a;host;x-amz-date;x-amz-target;A", "only once"),
+    ] {
+        let answer = Signing { headers, ..GOOD }.send(&server).await;
+        assert_eq!(answer.status, 400, "{headers}");
+        assert!(answer.text.contains(words), "{headers}: {}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_signature_gets_a_short_error_however_large_the_signed_headers_are() {
+    let server = guarded().await;
+    let date = GOOD.date();
+    let large = "x".repeat(30_000);
+    for repetitions in [1, 10_000] {
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential=AKID/{}, SignedHeaders={}host;x-amz-target, Signature=00",
+            GOOD.scope(&date),
+            "a;".repeat(repetitions),
+        );
+        let headers = [
+            ("content-type", "application/x-amz-json-1.0"),
+            ("x-amz-target", "DynamoDB_20120810.ListTables"),
+            ("x-amz-date", &date),
+            ("authorization", &authorization),
+            ("a", &large),
+        ];
+        let answer = server.raw(Method::POST, "/", &headers, BODY).await;
+        assert!(answer.text.contains("SignatureException"));
+        assert!(answer.text.len() < 5_000, "{} bytes", answer.text.len());
+    }
+}
+
+#[tokio::test]
+async fn a_web_origin_must_be_listed_unless_requests_are_signed() {
+    let listed = |origin: &str| vec![origin.to_owned()];
+    for (keys, cors_origins, status) in [
+        (vec![], vec![], 403),
+        (vec![], listed("http://app.test:3000"), 403),
+        (vec![], listed("http://app.test"), 200),
+        (vec![], listed("*"), 200),
+        (keys(), vec![], 200),
+        (keys(), listed("http://other.test"), 403),
+    ] {
+        let case = format!("{} keys, {cors_origins:?}", keys.len());
+        let has_keys = !keys.is_empty();
+        let server = Server::start_with(Config {
+            keys,
+            cors_origins,
+            ..Config::default()
+        })
+        .await;
+        let origin = ("origin", "http://app.test");
+        let preflight = server.raw(Method::OPTIONS, "/", &[origin], "").await;
+        assert_eq!(preflight.status, status, "{case}");
+        let is_granted = preflight.header("access-control-allow-origin") == "*";
+        assert_eq!(is_granted, status == 200, "{case}");
+
+        // After DNS rebinding, a browser sends no preflight request.
+        let headers = [
+            origin,
+            ("content-type", "application/x-amz-json-1.0"),
+            ("x-amz-target", "DynamoDB_20120810.ListTables"),
+            ("x-amz-date", "20300101T000000Z"),
+            ("authorization", ANY_SIGNATURE),
+        ];
+        let answer = server.raw(Method::POST, "/", &headers, BODY).await;
+        let expected = if has_keys && status == 200 {
+            400
+        } else {
+            status
+        };
+        assert_eq!(answer.status, expected, "{case}: {}", answer.text);
     }
 }

@@ -153,7 +153,11 @@ async fn odd_requests_hear_what_the_service_says() {
 
 #[tokio::test]
 async fn health_and_cors() {
-    let server = Server::start().await;
+    let server = Server::start_with(Config {
+        cors_origins: vec!["whatever".into()],
+        ..Config::default()
+    })
+    .await;
     for path in ["/", "/ping"] {
         let health = server.raw(Method::GET, path, &[], "").await;
         assert_eq!(health.status, 200, "{path}");

@@ -374,6 +374,61 @@ async fn batches_queries_and_streamed_scans() {
     assert_eq!(refused.code(), Code::InvalidArgument);
 }
 
+/// Returns the current time in seconds since 1970.
+fn now() -> u64 {
+    let elapsed = std::time::UNIX_EPOCH.elapsed();
+    elapsed.expect("after 1970").as_secs()
+}
+
+fn with_authorization<M>(message: M, value: &str) -> Request<M> {
+    let mut request = Request::new(message);
+    let value = value.parse().expect("ASCII");
+    request.metadata_mut().insert("authorization", value);
+    request
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signature_does_not_authorize_another_message() {
+    let mut server = Server::start(&[("me", "s3cret")]).await;
+    let captured = authorization("me", "s3cret", "Put", now(), &put("k", "1").encode_to_vec());
+    // The large message arrives in many frames.
+    for forged in [
+        put("k", "2"),
+        put(&"k".repeat(1 << 20), "1"),
+        PutRequest::default(),
+    ] {
+        let answer = server.kv.put(with_authorization(forged, &captured)).await;
+        let refused = answer.expect_err("another message");
+        assert_eq!(refused.code(), Code::Unauthenticated, "{refused:?}");
+        assert_eq!(reason(&refused), "InvalidSignatureException");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_is_not_decoded_before_the_call_is_authenticated() {
+    /// Field 1 has another wire type than in `GetRequest`, so the server cannot decode this.
+    #[derive(Clone, PartialEq, Message)]
+    struct Malformed {
+        #[prost(uint64, tag = "1")]
+        number: u64,
+    }
+    let server = Server::start(&[("me", "s3cret")]).await;
+    let message = Malformed { number: 1 };
+    let sign = |bytes: &[u8]| authorization("me", "s3cret", "Get", now(), bytes);
+    for (value, code) in [
+        (sign(&message.encode_to_vec()), Code::Internal),
+        (sign(b"another message"), Code::Unauthenticated),
+        ("none".to_owned(), Code::Unauthenticated),
+    ] {
+        let mut client = tonic::client::Grpc::new(server.channel.clone());
+        client.ready().await.expect("a connection");
+        let path = "/ringkv.kv.v1.Kv/Get".parse().expect("a path");
+        let codec = tonic_prost::ProstCodec::<Malformed, GetReply>::default();
+        let answer = client.unary(with_authorization(message.clone(), &value), path, codec);
+        assert_eq!(answer.await.expect_err("an error").code(), code, "{value}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_keys_calls_must_be_signed() {
     let mut server = Server::start(&[("me", "s3cret")]).await;
@@ -381,15 +436,9 @@ async fn with_keys_calls_must_be_signed() {
     assert_eq!(refused.code(), Code::Unauthenticated);
     assert_eq!(reason(&refused), "MissingAuthenticationTokenException");
     let signed = |secret: &str| {
-        let now = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .expect("after 1970");
-        let mut request = Request::new(put("k", "1"));
-        let value = authorization("me", secret, "Put", now.as_secs());
-        request
-            .metadata_mut()
-            .insert("authorization", value.parse().expect("ASCII"));
-        request
+        let message = put("k", "1");
+        let value = authorization("me", secret, "Put", now(), &message.encode_to_vec());
+        with_authorization(message, &value)
     };
     let refused = server
         .kv

@@ -43,6 +43,7 @@ impl Server {
             account: "123456789012".into(),
         });
         let config = DevConfig {
+            cors_origins: Vec::new(),
             ttl_interval: std::time::Duration::ZERO,
             listen: any,
             grpc: Some(any),

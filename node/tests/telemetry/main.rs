@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 async fn node() -> Node {
     let any: SocketAddr = ([127, 0, 0, 1], 0).into();
     let config = DevConfig {
+        cors_origins: Vec::new(),
         listen: any,
         grpc: Some(any),
         metrics: Some(any),

@@ -28,6 +28,12 @@ const TERMINATOR: &str = "aws4_request";
 /// Derived signing keys kept; they change once a day for each key and region.
 const DERIVED_MAX: usize = 1024;
 
+/// The most headers that a signature may cover. An HTTP/1 request has at most 100.
+const SIGNED_HEADERS_MAX: usize = 100;
+
+/// How much of the canonical request an error message repeats, in bytes.
+const CANONICAL_ECHO_BYTES_MAX: usize = 4096;
+
 /// A key pair that may sign requests.
 #[derive(Clone)]
 pub struct AccessKey {
@@ -113,15 +119,7 @@ impl Authority {
             });
         }
         let date = skew::check(&parameters, now)?;
-        if !parameters
-            .signed_headers
-            .split(';')
-            .any(|name| name.eq_ignore_ascii_case("host"))
-        {
-            return Err(Error::InvalidSignature(
-                "'Host' must be a 'SignedHeader' in the AWS Authorization.".into(),
-            ));
-        }
+        check_signed_headers(&parameters.signed_headers)?;
         if parameters.algorithm != ALGORITHM {
             return Err(Error::IncompleteSignature(format!(
                 "Unsupported AWS 'algorithm': '{}' (only AWS4-HMAC-SHA256 for now). ",
@@ -163,6 +161,7 @@ impl Authority {
         if bool::from(expected.ct_eq(&given)) && formed {
             return Ok(());
         }
+        let canonical = &canonical[..canonical.floor_char_boundary(CANONICAL_ECHO_BYTES_MAX)];
         Err(Error::InvalidSignature(format!(
             "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
              Access Key and signing method. Consult the service documentation for details.\n\nThe Canonical String for \
@@ -205,6 +204,34 @@ pub fn account_of(account: &str, access_key: &str, region: &str) -> Result<Strin
 /// The 12 digits of an account, as ARNs show them.
 pub fn digits_of(account: &str) -> &str {
     account.split('/').next().unwrap_or_default()
+}
+
+/// Checks the `SignedHeaders` parameter, a list of header names that are separated by `;`.
+fn check_signed_headers(list: &str) -> Result<(), Error> {
+    let names: Vec<&str> = list.split(';').take(SIGNED_HEADERS_MAX + 1).collect();
+    let count = |wanted: &str| {
+        names
+            .iter()
+            .filter(|name| name.eq_ignore_ascii_case(wanted))
+            .count()
+    };
+    // The canonical request contains a header's value once for each mention of its name.
+    if names.len() > SIGNED_HEADERS_MAX || names.iter().any(|name| count(name) > 1) {
+        return Err(Error::IncompleteSignature(format!(
+            "'SignedHeaders' must name at most {SIGNED_HEADERS_MAX} headers, and each only once."
+        )));
+    }
+    // X-Amz-Target names the operation. If it were not signed, a captured request could be repeated
+    // as another operation with the same body.
+    match ["Host", "X-Amz-Target"]
+        .into_iter()
+        .find(|name| count(name) == 0)
+    {
+        Some(name) => Err(Error::InvalidSignature(format!(
+            "'{name}' must be a 'SignedHeader' in the AWS Authorization."
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Checks `keyid/date/region/service/term`.
