@@ -101,8 +101,24 @@ pub trait Database: Send + Sync + 'static {
     /// Groups of a table's partitions with their range versions, as known here.
     fn partitions(&self, table: u64) -> Vec<(u64, u64)>;
 
-    /// Makes known here what was decided about tables and partitions before this call.
-    fn catch_up(&self, deadline: Instant) -> impl Future<Output = Result<(), Error>> + Send;
+    /// Asks the metadata leader for a revision that includes every change acknowledged so far.
+    fn latest_revision(&self, deadline: Instant)
+    -> impl Future<Output = Result<u64, Error>> + Send;
+
+    /// Waits until this node has the metadata of `revision`. Fails with `Unavailable` at the deadline.
+    fn await_revision(
+        &self,
+        revision: u64,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(), Error>> + Send;
+
+    /// Waits until this node has every metadata change that was acknowledged before this call.
+    fn catch_up(&self, deadline: Instant) -> impl Future<Output = Result<(), Error>> + Send {
+        async move {
+            let revision = self.latest_revision(deadline).await?;
+            self.await_revision(revision, deadline).await
+        }
+    }
 
     /// Wall clock as most nodes have it, ms since 1970.
     fn now_ms(&self) -> u64;

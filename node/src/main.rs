@@ -133,8 +133,8 @@ fn access_key_id(text: &str) -> Result<String, &'static str> {
 
 /// Accepts `*` or an origin as browsers send it (RFC 6454). Any other text would never match.
 fn web_origin(text: &str) -> Result<String, &'static str> {
-    let host = text.split_once("://").map_or("", |(_, host)| host);
-    if text != "*" && (host.is_empty() || host.contains(['/', '*'])) {
+    let host = text.split_once("://").map(|(_, host)| host);
+    if text != "*" && host.is_none_or(|host| host.contains(['/', '*'])) {
         return Err("expected * or an origin without a path, such as http://localhost:3000");
     }
     Ok(text.to_owned())

@@ -46,8 +46,9 @@ pub struct Client {
     clock: Arc<WallClock>,
     fatal: OnFatal,
     settles: bool,
-    /// When the last question for the newest metadata began; one is under way at a time, and who waited shares it.
-    barrier: Mutex<Option<Instant>>,
+    /// When the last successful request for the latest revision began, and its result. Callers that
+    /// were already waiting at that time share the result.
+    barrier: Mutex<Option<(Instant, u64)>>,
     shown: RwLock<Shown>,
 }
 
@@ -490,23 +491,29 @@ impl Database for Client {
             .collect()
     }
 
-    async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
-        let behind =
-            || Error::Unavailable("this node has yet to hear what the metadata say".into());
+    async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {
         let asked = Instant::now();
-        // Whoever asks at present may have more time than this caller.
+        // The caller that holds the lock may have a later deadline than this one.
         let last = tokio::time::timeout_at(deadline.into(), self.barrier.lock()).await;
-        let mut last = last.map_err(|_| behind())?;
-        if last.is_some_and(|began| began >= asked) {
-            return Ok(());
+        let mut last = last.map_err(|_| {
+            Error::Unavailable("the metadata leader did not respond in time".into())
+        })?;
+        if let Some((_, revision)) = last.filter(|(began, _)| *began >= asked) {
+            return Ok(revision);
         }
         let began = Instant::now();
         let outcome = accepted(self.change(Change::Barrier(true), deadline).await?)?;
-        if !self.mailboxes.wait_for(outcome.revision, deadline).await {
-            return Err(behind());
+        *last = Some((began, outcome.revision));
+        Ok(outcome.revision)
+    }
+
+    async fn await_revision(&self, revision: u64, deadline: Instant) -> Result<(), Error> {
+        match self.mailboxes.wait_for(revision, deadline).await {
+            true => Ok(()),
+            false => Err(Error::Unavailable(
+                "this node has not received the latest metadata yet".into(),
+            )),
         }
-        *last = Some(began);
-        Ok(())
     }
 
     fn now_ms(&self) -> u64 {

@@ -258,15 +258,20 @@ async fn a_forged_iterator_is_a_validation_error() {
     let stream = streamed(&server).await;
     is_logged(&server, feed(position(1, 3, 0)));
     let arn = stream.as_str().expect("an ARN");
-    let request = |group: u64, made_ms: u64| {
-        let fields = format!("shardId-{MADE_MS:020}-{group:08x}00000001||{made_ms}");
+    let request = |shard_ms: u64, group: u64, version: u64, made_ms: u64| {
+        let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||{made_ms}");
         json!({"ShardIterator": format!("{arn}|1|{}", STANDARD.encode(fields))})
     };
-    server.call("GetRecords", request(7, MADE_MS)).await;
+    server
+        .call("GetRecords", request(MADE_MS, 7, 1, MADE_MS))
+        .await;
     for forged in [
-        request(8, MADE_MS),
-        request(u64::MAX, MADE_MS),
-        request(7, u64::MAX),
+        request(MADE_MS + 1, 7, 1, MADE_MS),
+        request(MADE_MS, 8, 1, MADE_MS),
+        request(MADE_MS, u64::MAX, 1, MADE_MS),
+        request(MADE_MS, 7, 0, MADE_MS),
+        request(MADE_MS, 7, 2, MADE_MS),
+        request(MADE_MS, 7, 1, u64::MAX),
     ] {
         server
             .invalid("GetRecords", forged, "Invalid ShardIterator")

@@ -638,3 +638,15 @@ async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_l
         }
     }
 }
+
+#[tokio::test]
+async fn a_node_that_knows_its_metadata_is_old_describes_no_table() {
+    let server = Server::start().await;
+    server.hash_table().await;
+    let lags = &server.database.lags_behind_metadata;
+    lags.store(true, std::sync::atomic::Ordering::Relaxed);
+    let answer = server
+        .call_text("DescribeTable", r#"{"TableName":"hash"}"#)
+        .await;
+    assert_eq!(answer.status, 503, "{}", answer.text);
+}

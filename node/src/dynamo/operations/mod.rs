@@ -367,8 +367,12 @@ impl<D: Database> Context<'_, D> {
     async fn refresh(&self) -> Result<(), Error> {
         let now = Instant::now();
         let timeout = REFRESH_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 2);
-        match self.database.catch_up(now + timeout).await {
-            Ok(()) | Err(api::Error::Unavailable(_) | api::Error::OutcomeUnknown(_)) => Ok(()),
+        match self.database.latest_revision(now + timeout).await {
+            Ok(revision) => Ok(self
+                .database
+                .await_revision(revision, self.deadline)
+                .await?),
+            Err(api::Error::Unavailable(_) | api::Error::OutcomeUnknown(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

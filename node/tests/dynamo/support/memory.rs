@@ -47,6 +47,8 @@ pub struct Memory {
     pub throttles: AtomicBool,
     /// The metadata group has no leader.
     pub lacks_metadata_leader: AtomicBool,
+    /// The metadata leader responds, but its changes do not reach this node.
+    pub lags_behind_metadata: AtomicBool,
     /// What every item collection is said to have.
     pub collection_bytes: AtomicU64,
     /// All writes are refused with this.
@@ -487,9 +489,16 @@ impl Database for Memory {
         self.logged.lock().known.clone()
     }
 
-    async fn catch_up(&self, _: Instant) -> Result<(), Error> {
+    async fn latest_revision(&self, _: Instant) -> Result<u64, Error> {
         if self.lacks_metadata_leader.load(Ordering::Relaxed) {
             return Err(Error::Unavailable("no metadata leader".into()));
+        }
+        Ok(0)
+    }
+
+    async fn await_revision(&self, _: u64, _: Instant) -> Result<(), Error> {
+        if self.lags_behind_metadata.load(Ordering::Relaxed) {
+            return Err(Error::Unavailable("this node is behind".into()));
         }
         let mut logged = self.logged.lock();
         logged.known = logged.newest.clone();

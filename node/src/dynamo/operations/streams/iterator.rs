@@ -118,6 +118,12 @@ pub fn invalid() -> Error {
     Error::validation("Invalid ShardIterator")
 }
 
+/// The error for a position whose following records have been deleted.
+pub fn trimmed() -> Error {
+    let message = "The operation attempted to read past the oldest stream record in a shard";
+    Error::TrimmedDataAccess(message.into())
+}
+
 /// As the service words it (opensearch-project/data-prepper issue 4401).
 fn no_shard() -> Error {
     Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
@@ -177,9 +183,7 @@ async fn start<D: Database>(
             if after >= trimmed || trimmed <= begin {
                 return Ok(position_of(after));
             }
-            Err(Error::TrimmedDataAccess(
-                "The operation attempted to read past the oldest stream record in a shard".into(),
-            ))
+            Err(self::trimmed())
         }
         _ => Ok(Bytes::new()),
     }

@@ -76,22 +76,26 @@ pub async fn run<D: Database>(
         true => key_after(group, &feed.at),
         false => from,
     };
-    if !iterator.after.is_empty() && iterator.after < feed.at && feed.at > feed.began {
-        return Err(Error::TrimmedDataAccess(
-            "The operation attempted to read past the oldest stream record in a shard".into(),
-        ));
-    }
     let shards = shards_of(group.0, &log, &found.stream);
-    let shard = shards.iter().find(|shard| shard.id == iterator.shard);
-    let began = shard.map(|shard| shard.began.clone()).unwrap_or_default();
-    let ended = shard.and_then(|shard| shard.ended.clone());
+    // The shard's bounds keep a caller from reading changes that were logged for another stream.
+    let Some(shard) = shards.iter().find(|shard| shard.id == iterator.shard) else {
+        let is_forgotten = shards.iter().all(|shard| version < shard.id.version);
+        return Err(match is_forgotten && version > 0 {
+            true => iterator::trimmed(),
+            false => iterator::invalid(),
+        });
+    };
+    if !iterator.after.is_empty() && iterator.after < feed.at && feed.at > feed.began {
+        return Err(iterator::trimmed());
+    }
+    let (began, ended) = (&shard.began, &shard.ended);
     // Rows may be older than what is told with them: of a shard that has ended all must be there.
     let may_lack = ended.is_some() && read.last.is_none();
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
     }
     let mut changes: Vec<(Bytes, Change)> = Vec::new();
-    let mut is_over = read.last.is_none() && shard.is_none_or(|shard| shard.ended.is_some());
+    let mut is_over = read.last.is_none() && ended.is_some();
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
         if ended.as_ref().is_some_and(|ended| at > *ended) {
@@ -102,7 +106,7 @@ pub async fn run<D: Database>(
         let Ok(change) = Change::decode(row.value.clone()) else {
             continue;
         };
-        if at >= began && record::shows(&change) {
+        if at >= *began && record::shows(&change) {
             changes.push((at, change));
         }
     }
