@@ -105,7 +105,8 @@ pub trait Database: Send + Sync + 'static {
     fn latest_revision(&self, deadline: Instant)
     -> impl Future<Output = Result<u64, Error>> + Send;
 
-    /// Waits until this node has the metadata of `revision`. Fails with `Unavailable` at the deadline.
+    /// Waits until this node has the metadata of `revision`. Fails with `Unavailable` at the
+    /// deadline.
     fn await_revision(
         &self,
         revision: u64,

@@ -17,8 +17,8 @@ from kube.operator import NAMESPACE, images
 #: Leaves the cluster up, and takes one over that is up: for who writes tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
 IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
-#: The rounds in order, with their pytest options. With four tests at a time on two cores, kube-proxy
-#: cannot keep up.
+#: The rounds in order, with their pytest options. With four tests at a time on two cores,
+#: kube-proxy cannot keep up.
 ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
 #: The round of the tests that need no cluster. `scripts/api-server` runs it.
 STANDALONE = "standalone"

@@ -26,8 +26,8 @@ fn seeds_max(mutant: Mutant) -> u64 {
     }
 }
 
-/// Returns the seed to try first. It is the last seed known to catch the mutant, which saves running
-/// the seeds before it. If it no longer catches the mutant, all other seeds are tried.
+/// Returns the seed to try first. It is the last seed known to catch the mutant, which saves
+/// running the seeds before it. If it no longer catches the mutant, all other seeds are tried.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::EvaluatesBeforeOwnTerm => 25,

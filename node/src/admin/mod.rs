@@ -1,7 +1,7 @@
 //! What the operator asks of a node, served on the peers' port (DESIGN §1, §5; `node/proto/proto/admin.proto`).
 //!
-//! Only the operator certificate of this cluster may call the service. Other certificates, including
-//! those of nodes, get `PERMISSION_DENIED`. [`Control`] implements the calls.
+//! Only the operator certificate of this cluster may call the service. Other certificates,
+//! including those of nodes, get `PERMISSION_DENIED`. [`Control`] implements the calls.
 
 mod control;
 

@@ -97,8 +97,8 @@ impl Authority {
         })
     }
 
-    /// Verifies a call of `method`, such as `Get`, at `now` (seconds since 1970). Returns the caller
-    /// and, if keys are configured, the digest that the message must have.
+    /// Verifies a call of `method`, such as `Get`, at `now` (seconds since 1970). Returns the
+    /// caller and, if keys are configured, the digest that the message must have.
     ///
     /// # Errors
     /// DynamoDB's authentication errors.

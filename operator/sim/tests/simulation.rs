@@ -1,7 +1,7 @@
 //! Runs seeds of the operator simulator.
 //!
-//! `OPERATOR_SEEDS` sets the number of seeds and `FIRST_SEED` the first one. The test runner selects
-//! these tests by the prefix `simulation_`.
+//! `OPERATOR_SEEDS` sets the number of seeds and `FIRST_SEED` the first one. The test runner
+//! selects these tests by the prefix `simulation_`.
 
 use kv_operator_sim::sim::{Counts, Options, Outcome, run};
 use rayon::prelude::*;

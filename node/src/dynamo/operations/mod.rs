@@ -362,8 +362,8 @@ impl<D: Database> Context<'_, D> {
     /// Fetches the metadata changes that other nodes have acknowledged, so that a description
     /// reflects them.
     ///
-    /// If the metadata leader cannot be reached, the description uses this node's copy. Many clients
-    /// describe a table before they use it, and its items may still be available.
+    /// If the metadata leader cannot be reached, the description uses this node's copy. Many
+    /// clients describe a table before they use it, and its items may still be available.
     async fn refresh(&self) -> Result<(), Error> {
         let now = Instant::now();
         let timeout = REFRESH_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 2);
