@@ -200,7 +200,7 @@ fn shipped_programs_have_no_test_only_features() {
     // The selections of `scripts/build` and of a plain `cargo build`.
     let selections: [&[&str]; 2] = [&["-p", "kv-node", "-p", "kv-operator"], &[]];
     for selection in selections {
-        let options = ["tree", "--offline", "--edges=normal", "--prefix=none"];
+        let options = ["tree", "--locked", "--edges=normal", "--prefix=none"];
         let tree = cargo(&[&options[..], &["--format={f} {p}"], selection].concat());
         for (package, feature) in test_only {
             let mut enabled = tree.lines().filter_map(|line| {
