@@ -1,5 +1,50 @@
 //! Compiles the services; `protox` parses the .proto files, so that no protoc need be installed.
 
+use protox::prost_reflect::prost_types::FileDescriptorSet;
+use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+
+/// The messages of `kv.proto` that carry stored items to clients.
+const REPLIES: [&str; 7] = [
+    "GetReply",
+    "WriteReply",
+    "BatchReply",
+    "Items",
+    "Page",
+    "TransactGetReply",
+    "TransactGot",
+];
+
+/// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire
+/// format as an embedded message. All other messages are those of the client.
+fn compile_kv_server(mut files: FileDescriptorSet) -> std::io::Result<()> {
+    let directory =
+        std::path::Path::new(&std::env::var_os("OUT_DIR").unwrap_or_default()).join("server");
+    std::fs::create_dir_all(&directory)?;
+    let mut builder = tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .build_client(false)
+        .out_dir(directory);
+    for file in &mut files.file {
+        file.enum_type.clear();
+        for message in &mut file.message_type {
+            let name = message.name();
+            if !REPLIES.contains(&name) {
+                let path = format!(".ringkv.kv.v1.{name}");
+                builder = builder.extern_path(path, format!("crate::kv::{name}"));
+                continue;
+            }
+            let fields = message.field.iter_mut();
+            for field in fields.filter(|field| field.type_name() == ".ringkv.kv.v1.Item") {
+                field.set_type(Type::Bytes);
+                field.type_name = None;
+                field.proto3_optional = Some(field.label() != Label::Repeated);
+            }
+        }
+    }
+    builder.compile_fds(files)
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let files = protox::compile(["peer.proto"], ["proto"])?;
@@ -13,7 +58,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
-        .compile_fds(files)?;
+        .build_server(false)
+        .compile_fds(files.clone())?;
+    compile_kv_server(files)?;
     // A call that a server does not know yet is answered UNIMPLEMENTED, as one of an older version would.
     tonic_prost_build::configure()
         .bytes(".")

@@ -3,11 +3,11 @@
 pub mod admin;
 pub mod client;
 pub mod config;
-mod connection;
 pub mod control;
 pub mod database;
 pub mod dynamo;
 pub mod exit;
+pub mod frontend;
 pub mod kv;
 pub mod machine;
 pub mod node;

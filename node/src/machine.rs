@@ -1,5 +1,8 @@
 //! What the machine lets this process have.
 
+use std::fs;
+use std::path::Path;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sysinfo::System;
 
@@ -16,7 +19,8 @@ impl Memory {
     pub fn here() -> Memory {
         let mut system = System::new();
         system.refresh_memory();
-        let limit = system.cgroup_limits().map(|limits| limits.total_memory);
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let limit = cgroup_limit(Path::new("/sys/fs/cgroup"), &groups);
         Memory::of(system.total_memory(), limit)
     }
 
@@ -32,6 +36,26 @@ impl Memory {
             limit: limit.filter(|limit| *limit < machine),
         }
     }
+}
+
+/// Returns the lowest memory limit of the process's cgroup and its ancestors, in bytes. `groups` is
+/// the content of `/proc/self/cgroup` (cgroups(7)).
+///
+/// `sysinfo` reads only the root, which is the process's own group only in a cgroup namespace. That
+/// would miss the limit of a systemd service or of a privileged container.
+fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
+    let files = groups.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        let (root, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            "memory" => (root.join("memory"), "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let groups = Path::new(group).ancestors();
+        Some(groups.map(move |group| root.join(group).join(file)))
+    });
+    let limit = |file| fs::read_to_string(file).ok()?.trim().parse().ok();
+    files.flatten().filter_map(limit).min()
 }
 
 /// Files and sockets that the process may have open at a time.
@@ -56,6 +80,27 @@ pub fn raise_open_files() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_cgroup_and_its_ancestors_counts() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("a/b/memory.max", "max"),
+            ("a/memory.max", "200\n"),
+            ("memory.max", "300"),
+            ("memory/memory.limit_in_bytes", "100"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, limit).unwrap();
+        }
+        let limit = |groups| cgroup_limit(root.path(), groups);
+        assert_eq!(limit("0::/a/b\n"), Some(200));
+        assert_eq!(limit("0::/\n"), Some(300));
+        // With cgroup v1, a container sees its own group at the root.
+        assert_eq!(limit("5:cpu:/a\n4:memory:/docker/1234\n"), Some(100));
+        assert_eq!(limit(""), None);
+    }
 
     #[test]
     fn a_limit_that_is_none_is_not_taken_for_one() {

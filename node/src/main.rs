@@ -227,6 +227,9 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     if let Some(kv) = node.kv {
         let _ = writeln!(out, "gRPC on {kv}");
     }
+    if let Some(metrics) = node.metrics {
+        let _ = writeln!(out, "metrics on {metrics}");
+    }
     let _ = out.flush();
     tokio::select! {
         // A person at the terminal, or the end of all nodes at once: nobody waits for a drain.

@@ -152,7 +152,7 @@ def test_it_opens_as_many_files_as_it_may(dev):
 
 def test_more_clients_than_files_leave_some_to_the_disk(tmp_path, dev):
     node = dev(data_dir=tmp_path / "data", prefix=("prlimit", "--nofile=256"))
-    assert "each API takes 64 connections at a time" in node.process.said()
+    assert "allows only 64 client connections" in node.process.said()
     create_table(node.client(), "table")
     client = Bare(node.url)
     client.put("table", "first", 1)

@@ -5,6 +5,8 @@
 //! text and placeholders that the client sent ([`Expression`]): the one form that every version understands.
 
 use bytes::Bytes;
+use kv_model::encoding::item;
+use kv_model::expression::MAX_SUBSTITUTION_BYTES;
 use prost::Message;
 
 /// Text of an expression with the placeholders that it uses.
@@ -18,6 +20,28 @@ pub struct Expression {
     /// Encoded item (`kv_model::encoding::item`) whose attributes are the `:values`.
     #[prost(bytes = "bytes", tag = "3")]
     pub values: Bytes,
+}
+
+impl Expression {
+    /// Rejects placeholders that are larger than DynamoDB allows.
+    ///
+    /// # Errors
+    /// [`Error::Validation`].
+    pub fn check_size(&self) -> Result<(), Error> {
+        let names = self.names.iter().map(|(key, name)| key.len() + name.len());
+        // The encoded length is close enough unless it is near the limit.
+        let values = match self.values.len() > MAX_SUBSTITUTION_BYTES / 4 {
+            true => item::size(&self.values).unwrap_or(self.values.len()),
+            false => self.values.len(),
+        };
+        match names.sum::<usize>() + values > MAX_SUBSTITUTION_BYTES {
+            true => Err(Error::Validation(
+                "The attribute names and values of an expression must not exceed 2 MB in total"
+                    .into(),
+            )),
+            false => Ok(()),
+        }
+    }
 }
 
 /// How fresh a read must be.
@@ -119,6 +143,19 @@ pub struct Write {
     pub of_any_size: bool,
 }
 
+impl Write {
+    /// Applies [`Expression::check_size`] to the condition and the update.
+    ///
+    /// # Errors
+    /// [`Error::Validation`].
+    pub fn check_size(&self) -> Result<(), Error> {
+        if let Some(Action::Update(update)) = &self.action {
+            update.check_size()?;
+        }
+        self.condition.iter().try_for_each(Expression::check_size)
+    }
+}
+
 /// What a write costs in an index.
 #[derive(Clone, PartialEq, Message)]
 pub struct IndexUse {
@@ -186,6 +223,7 @@ pub struct Got {
 
 /// A page of a query or scan: items of the rows `[start, end)` in order, or backwards from `end`.
 /// A page ends at `limit` items looked at, after `max_bytes` of items looked at, or at the end of the range.
+/// It ends earlier if its expressions are expensive.
 #[derive(Clone, PartialEq, Message)]
 pub struct Page {
     #[prost(uint64, tag = "1")]

@@ -17,6 +17,17 @@ use crate::store::{self, KeyRange, Keyspace, Reader};
 
 /// A fetched item costs a step for each started 4 KiB.
 const FETCH_STEP_BYTES: u64 = 4096;
+/// A page ends once its items, multiplied by the bytes of its expressions, exceed this. Evaluating
+/// so much takes some tens of milliseconds. Between two pages, the caller checks its deadline.
+const EVALUATED_BYTES_MAX: u64 = 32 << 20;
+
+impl Page {
+    /// The length of the filter and the projection with their placeholders, in bytes.
+    pub fn expression_bytes(&self) -> usize {
+        let expressions = self.filter.iter().chain(&self.projection);
+        expressions.map(prost::Message::encoded_len).sum()
+    }
+}
 
 impl Paged {
     /// What counts for the bound of a page, bytes: the items looked at, and behind entries of a local index the items that they were made of, each
@@ -101,6 +112,8 @@ struct Pager<'p> {
     page: &'p Page,
     filter: Option<Condition>,
     projection: Option<Projection>,
+    /// The most items that may be evaluated.
+    scanned_max: u64,
     paged: Paged,
 }
 
@@ -125,6 +138,7 @@ impl<'p> Pager<'p> {
             page,
             filter,
             projection,
+            scanned_max: EVALUATED_BYTES_MAX / page.expression_bytes().max(1) as u64,
             paged: Paged::default(),
         })
     }
@@ -157,7 +171,8 @@ impl<'p> Pager<'p> {
             self.take(key, encoded)?;
         }
         let limited = self.page.limit > 0 && self.paged.scanned >= u64::from(self.page.limit);
-        if limited || self.paged.looked_at() >= self.page.max_bytes {
+        let is_expensive = self.paged.scanned >= self.scanned_max;
+        if limited || is_expensive || self.paged.looked_at() >= self.page.max_bytes {
             self.paged.last = Some(Bytes::copy_from_slice(key));
             return Ok(false);
         }

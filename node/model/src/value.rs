@@ -19,6 +19,10 @@ pub use limits::{DEPTH_MAX, ITEM_SIZE_MAX, check_item, item_size};
 /// Attributes by name. Ordered, so that encodings of equal items are equal bytes.
 pub type Item = BTreeMap<String, AttributeValue>;
 
+/// The members of a nested map, ordered by name. An item can hold 100,000 small maps, so they are
+/// sorted vectors: B-trees would make such an item take 90 MB.
+pub type Map = litemap::LiteMap<String, AttributeValue>;
+
 /// One attribute's value.
 #[derive(Clone, Debug, PartialEq)]
 // Behind a tag of one byte each move of a value is made of odd pieces, which a processor can't forward from store to load. The size is the same.
@@ -29,7 +33,7 @@ pub enum AttributeValue {
     B(Bytes),
     Bool(bool),
     Null,
-    M(Item),
+    M(Map),
     L(Vec<AttributeValue>),
     /// A set of strings: sorted, without duplicates, not empty.
     Ss(Vec<String>),
@@ -40,6 +44,13 @@ pub enum AttributeValue {
 }
 
 impl AttributeValue {
+    /// Returns a map of these members. If a name occurs twice, the last value counts.
+    pub fn map(members: impl IntoIterator<Item = (String, AttributeValue)>) -> Self {
+        let mut members = Map::from_iter(members).into_tuple_vec();
+        members.shrink_to_fit();
+        Self::M(Map::from_sorted_store_unchecked(members))
+    }
+
     /// The type as the service's JSON and messages name it.
     pub fn type_name(&self) -> &'static str {
         match self {

@@ -17,6 +17,12 @@ pub mod peer {
 pub mod kv {
     tonic::include_proto!("ringkv.kv.v1");
 
+    /// The server, whose replies hold serialized items. An item with many small maps would take a
+    /// hundred times its size as an [`Item`].
+    pub mod server {
+        include!(concat!(env!("OUT_DIR"), "/server/ringkv.kv.v1.rs"));
+    }
+
     /// `kv.proto` compiled (a `FileDescriptorSet`), for the reflection service.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kv.bin"));
 }

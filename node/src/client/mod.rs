@@ -255,6 +255,9 @@ impl Client {
     ) -> Result<Paged, Error> {
         if let Some(route) = route {
             let strong = page.consistency() == Consistency::Strong;
+            let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
+            let _memory =
+                memory.ok_or_else(|| Error::Throttled("too many pages are being read".into()))?;
             let local = block_in_place(|| {
                 self.read_here(route, strong, |store| match read::page(store, &page) {
                     Ok(paged) => Some(paged),

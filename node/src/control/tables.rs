@@ -11,6 +11,7 @@ use kv_proto::admin::{ControlTableReply, ControlTableRequest};
 use crate::admin::ControlError;
 use crate::database::Database;
 use crate::dynamo::{self, Ids, Operation};
+use crate::frontend::Limits;
 
 /// Less than the operator waits, so that it hears why.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -52,7 +53,10 @@ pub async fn run<D: Database>(
         trace: Ids::new().next().as_str().to_owned(),
     };
     let deadline = Instant::now() + DEADLINE;
-    let (status, body) = dynamo::answer(database, operation, caller, deadline, &body).await;
+    // The operator's requests are small, and must not be throttled because of clients.
+    let memory = Limits::default().reserve();
+    let (status, body) =
+        dynamo::answer(database, operation, caller, deadline, &memory, &body).await;
     Ok(ControlTableReply {
         status: status.into(),
         body: body.into(),

@@ -1,5 +1,7 @@
 //! What a request is refused with: the service's exception types, statuses and words.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use kv_core::api;
 
@@ -99,6 +101,28 @@ fn cancelled(reasons: &[Reason]) -> String {
     format!(
         "Transaction cancelled, please refer cancellation reasons for specific reasons [{codes}]"
     )
+}
+
+/// The longest error message, in bytes. Messages repeat parts of the request, which can be 16 MiB.
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
+
+/// The reasons of a cancelled transaction show no further items after this many bytes of JSON.
+const REASON_ITEMS_BYTES_MAX: usize = 8 << 20;
+
+/// Returns `message`, or its start and its end if it is longer than `bytes_max`. Both are kept,
+/// because the repeated input is usually in the middle.
+pub fn shortened(message: &str, bytes_max: usize) -> Cow<'_, str> {
+    if message.len() <= bytes_max {
+        return Cow::Borrowed(message);
+    }
+    let start = &message[..message.floor_char_boundary(bytes_max / 2)];
+    let end = &message[message.ceil_char_boundary(message.len() - bytes_max / 2)..];
+    Cow::Owned(format!("{start}...{end}"))
+}
+
+/// Appends an error message of bounded length to an object.
+pub fn write_message(o: &mut output::Object<'_>, name: &str, message: &str) {
+    o.string(name, &shortened(message, MESSAGE_BYTES_MAX));
 }
 
 const CORAL: &str = "com.amazon.coral.service#";
@@ -201,7 +225,7 @@ impl Error {
                 Error::Serialization(None) | Error::UnknownOperation => {}
                 Error::Serialization(Some(message)) => o.string("Message", message),
                 Error::SerializationOf(message) | Error::AccessDenied(message) => {
-                    o.string("Message", message);
+                    write_message(o, "Message", message);
                 }
                 Error::Named(
                     "IdempotentParameterMismatchException" | "TransactionInProgressException",
@@ -215,13 +239,17 @@ impl Error {
                 }
                 Error::TransactionCanceled(reasons) => {
                     o.array("CancellationReasons", reasons, |reason, out| {
+                        let item = reason
+                            .item
+                            .as_ref()
+                            .filter(|_| out.len() < REASON_ITEMS_BYTES_MAX);
                         output::object(out, |o| {
                             o.string("Code", reason.code);
-                            if let Some(item) = &reason.item {
+                            if let Some(item) = item {
                                 o.value("Item", |out| output::item(item, out));
                             }
                             if let Some(message) = &reason.message {
-                                o.string("Message", message);
+                                write_message(o, "Message", message);
                             }
                         });
                     });
@@ -231,7 +259,7 @@ impl Error {
                     o.string("message", throttle.words());
                     throttle.write_reasons(o);
                 }
-                _ => o.string("message", &self.to_string()),
+                _ => write_message(o, "message", &self.to_string()),
             }
         });
     }

@@ -10,11 +10,13 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 use http::HeaderName;
 use http::header::{self, HeaderMap};
 
-use super::bodies::{Place, Room};
 use super::error::Error;
+use crate::frontend::Reservation;
 
 /// So much of a body is unpacked at a time, less than a millisecond's work: others run in between.
 const STEP_BYTES: usize = 256 << 10;
+/// The window and the tables of a decoder, in bytes.
+const DECODER_BYTES: usize = 80 << 10;
 /// Smaller answers go as they are, as the service's do (Alternator's `test_compressed_response`).
 const ANSWER_BYTES_MIN: usize = 4096;
 
@@ -28,19 +30,20 @@ pub fn is_packed(headers: &HeaderMap) -> bool {
     !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")
 }
 
-/// A compressed body as it was before. It takes room of its `place` while it grows.
+/// A compressed body as it was before. The compressed and the plain bytes are added to `memory`.
 ///
 /// # Errors
 /// It is no gzip, of another encoding, or larger than `bytes_max`; or there is no room for it.
 pub async fn inflate(
     headers: &HeaderMap,
     body: &[u8],
-    place: &Place<&Room>,
+    memory: &Reservation,
     bytes_max: usize,
 ) -> Result<Vec<u8>, Error> {
     if !encoding(headers).eq_ignore_ascii_case("gzip") {
         return Err(unreadable());
     }
+    memory.grow(body.len() + DECODER_BYTES).await?;
     let mut reader = MultiGzDecoder::new(body);
     let mut plain = Vec::new();
     loop {
@@ -51,7 +54,7 @@ pub async fn inflate(
                 "The decompressed request is too large",
             )));
         }
-        place.grow(read).map_err(|_| Error::throttled())?;
+        memory.try_grow(read)?;
         if read < STEP_BYTES {
             return Ok(plain);
         }
@@ -162,6 +165,7 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+    use crate::frontend::{Limits, Sizes};
 
     fn headers(name: HeaderName, value: &'static str) -> HeaderMap {
         [(name, HeaderValue::from_static(value))]
@@ -175,16 +179,16 @@ mod tests {
         let packed = Coding::Gzip.compress(&plain);
         let gzip = headers(header::CONTENT_ENCODING, "GZip");
         let inflated = async |headers: &HeaderMap, packed: &[u8], most: usize, room: usize| {
-            let room = Room::new(room);
-            inflate(headers, packed, &Place::new(&room), most).await
+            let limits = Limits::new(Sizes {
+                requests_bytes: room,
+                ..Sizes::default()
+            });
+            inflate(headers, packed, &limits.reserve(), most).await
         };
         let (most, room) = (plain.len(), 2 * plain.len());
         assert_eq!(inflated(&gzip, &packed, most, room).await, Ok(plain));
         assert!(inflated(&gzip, &packed, most - 1, room).await.is_err());
-        assert_eq!(
-            inflated(&gzip, &packed, most, most / 2).await,
-            Err(Error::throttled())
-        );
+        assert!(inflated(&gzip, &packed, most, most / 2).await.is_err());
         assert!(inflated(&gzip, b"no gzip", most, room).await.is_err());
         let half = &packed[..packed.len() - 9];
         assert!(inflated(&gzip, half, most, room).await.is_err());

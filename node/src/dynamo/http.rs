@@ -17,14 +17,16 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use kv_core::api::{Caller, RequestClass};
 
-use super::answers::{self, Backlog};
-use super::bodies::{BODY_BYTES_MAX, Body, Unread};
 use super::error::Error;
 use super::operations::{Context, Operation};
-use super::{Client, Metrics, Server, cors, gzip, input, request_id};
+use super::{Metrics, Server, cors, gzip, input, request_id};
 use crate::database::Database;
+use crate::frontend::Client;
+use crate::frontend::body::{self, Body};
 use crate::telemetry::trace;
 
+/// The largest body of a request, in bytes.
+const BODY_BYTES_MAX: usize = 16 << 20;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
@@ -32,6 +34,8 @@ const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// Room that an answer begins with; most need no more.
 const ANSWER_BYTES: usize = 512;
+/// A response is charged by its length, so its buffer must not be much larger.
+const SLACK_BYTES_MAX: usize = 16 << 10;
 const UNKNOWN: &str = "<UnknownOperationException/>\n";
 
 /// Answers one request of a client. Never fails: what goes wrong is an answer too.
@@ -44,13 +48,25 @@ pub async fn handle<D: Database>(
     if !cors::allows(&server.config, &parts.headers) {
         return bare(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
     }
-    let read = tokio::time::timeout(server.config.body_timeout, server.bodies.read(body)).await;
+    let timeout = server.config.body_timeout;
+    let read = body::read(&client, &parts, body, BODY_BYTES_MAX, timeout).await;
     let id = server.ids.next();
     let mut response = match read {
-        Ok(Ok(body)) => answer(&server, client.backlog.clone(), &parts, body, &id).await,
-        Ok(Err(Unread::NoRoom)) => crowded(&server.metrics),
-        Ok(Err(Unread::TooLarge)) => return too_large(parts.version),
-        Ok(Err(Unread::Lost)) | Err(_) => return bare(StatusCode::REQUEST_TIMEOUT, Bytes::new()),
+        Ok(body) => answer(&server, &client, &parts, body, &id).await,
+        Err(body::Error::Discarded { digest }) => {
+            let now = server.config.clock.now();
+            if server
+                .authority
+                .verify_digest(&parts, || digest, now)
+                .is_ok()
+            {
+                client.authenticate(parts.version);
+            }
+            throttled(&server.metrics)
+        }
+        Err(body::Error::Evicted) => throttled(&server.metrics),
+        Err(body::Error::TooLarge) => return too_large(parts.version),
+        Err(body::Error::Lost) => return bare(StatusCode::REQUEST_TIMEOUT, Bytes::new()),
     };
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, id.header());
@@ -58,8 +74,8 @@ pub async fn handle<D: Database>(
     if let Some(date) = server.config.clock.date() {
         headers.insert(header::DATE, date);
     }
-    let is_last =
-        Instant::now() >= client.old_at || server.config.is_stopping.load(Ordering::Relaxed);
+    let is_last = client.is_older_than(server.config.connection_age)
+        || server.config.is_stopping.load(Ordering::Relaxed);
     // HTTP/2 says so with a frame of its own, once the listener ends and no sooner: many clients fail what they send while it is on its way.
     if is_last && parts.version <= Version::HTTP_11 {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -70,9 +86,9 @@ pub async fn handle<D: Database>(
 
 async fn answer<D: Database>(
     server: &Server<D>,
-    backlog: Arc<Backlog>,
+    client: &Arc<Client>,
     parts: &Parts,
-    body: Body<'_>,
+    body: Body,
     id: &request_id::RequestId,
 ) -> Response<Full<Bytes>> {
     match parts.method {
@@ -81,7 +97,7 @@ async fn answer<D: Database>(
             let text = format!("healthy: dynamodb.{}.amazonaws.com ", server.config.region);
             bare(StatusCode::OK, text.into())
         }
-        Method::POST => post(server, backlog, parts, body, id).await,
+        Method::POST => post(server, client, parts, body, id).await,
         _ => bare(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
@@ -89,8 +105,8 @@ async fn answer<D: Database>(
     }
 }
 
-/// What a request hears for whose body there is no room.
-fn crowded(metrics: &Metrics) -> Response<Full<Bytes>> {
+/// The response to a request for whose body or result there is no memory.
+fn throttled(metrics: &Metrics) -> Response<Full<Bytes>> {
     let error = Error::throttled();
     metrics.failed(None, error.name());
     let mut out = Vec::new();
@@ -103,9 +119,9 @@ fn crowded(metrics: &Metrics) -> Response<Full<Bytes>> {
 
 async fn post<D: Database>(
     server: &Server<D>,
-    backlog: Arc<Backlog>,
+    client: &Arc<Client>,
     parts: &Parts,
-    body: Body<'_>,
+    body: Body,
     id: &request_id::RequestId,
 ) -> Response<Full<Bytes>> {
     let content_type = media_type(&parts.headers);
@@ -134,7 +150,10 @@ async fn post<D: Database>(
     let operation = Operation::of_target(target);
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     let known = operation.as_ref().ok().copied();
-    let result = serve(server, parts, &body, operation, started, id, &mut out).await;
+    let result = serve(
+        server, client, parts, body, operation, started, id, &mut out,
+    )
+    .await;
     if let Some(operation) = known {
         let took = started.elapsed();
         server.metrics.served(operation, took);
@@ -144,6 +163,8 @@ async fn post<D: Database>(
             trace::request(&trace, "dynamodb", operation.name(), took, error);
         }
     }
+    // A response can be replaced with a throttling error only if the request has changed nothing.
+    let may_throttle = result.is_ok() && known.is_some_and(Operation::only_reads_items);
     let status = match result {
         Ok(()) => StatusCode::OK,
         Err(error) => {
@@ -160,7 +181,17 @@ async fn post<D: Database>(
     if let Some(coding) = coding {
         out = coding.compress(&out);
     }
-    let mut response = bare(status, backlog.hold(out));
+    if out.capacity() - out.len() > SLACK_BYTES_MAX {
+        out.shrink_to_fit();
+    }
+    let held = match may_throttle {
+        true => client.try_hold(out.into()),
+        false => Ok(client.hold(out.into())),
+    };
+    let Ok(out) = held else {
+        return throttled(&server.metrics);
+    };
+    let mut response = bare(status, out);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, answer_type);
     if let Some(coding) = coding {
@@ -175,14 +206,15 @@ async fn post<D: Database>(
 /// Runs an operation; its answer goes to `out`.
 async fn serve<D: Database>(
     server: &Server<D>,
+    client: &Client,
     parts: &Parts,
-    body: &Body<'_>,
+    body: Body,
     operation: Result<Operation, Error>,
     started: Instant,
     id: &request_id::RequestId,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let (sent, place) = (&*body.bytes, &body.place);
+    let (sent, upload) = (&*body.bytes, body.charge);
     let is_packed = gzip::is_packed(&parts.headers);
     // A running operation checks its body itself; a refused request's must be JSON first. What is compressed is not looked into before it is known who
     // sent it: a few bytes can be work for all processors.
@@ -195,14 +227,16 @@ async fn serve<D: Database>(
         .authority
         .verify(parts, sent, server.config.clock.now())
         .map_err(refuse)?;
+    client.authenticate(parts.version);
     let Ok(_permit) = server.in_flight.try_acquire() else {
         return Err(Error::throttled());
     };
     let _serving = server.metrics.serving();
+    let memory = server.config.limits.reserve();
     let unpacked;
     let plain: &[u8] = match is_packed {
         true => {
-            unpacked = gzip::inflate(&parts.headers, sent, place, BODY_BYTES_MAX).await?;
+            unpacked = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
             &unpacked
         }
         false => sent,
@@ -226,22 +260,25 @@ async fn serve<D: Database>(
             // HTTP/2 has it there.
             .or_else(|| parts.uri.authority().map(Authority::as_str)),
         deadline: started + server.config.deadline,
+        memory: &memory,
     };
     let body = input::unmarked(plain);
     if body.is_empty() {
         return Err(Error::Serialization(None));
     }
-    let ran = answers::run(&server.answers, &context, body, out).await;
+    context.admit(body).await?;
+    drop(upload);
+    let ran = operation.run(&context, body, out).await;
     // Refused before anything was done.
     if ran != Err(Error::Serialization(None)) {
         return ran;
     }
+    memory.try_grow(2 * body.len())?;
     let Some(mended) = input::with_whole_characters(body) else {
         return ran;
     };
-    place.grow(mended.len()).map_err(|_| Error::throttled())?;
     out.clear();
-    answers::run(&server.answers, &context, &mended, out).await
+    operation.run(&context, &mended, out).await
 }
 
 /// The client's own trace (W3C Trace Context).

@@ -8,12 +8,9 @@
 //! Words, types and the order of checks are the service's, so that clients and their tests can't tell the difference.
 //! Where some were seen stands beside them; `ack-api-quirks` is a catalogue of answers that were tried out on the service in October 2026
 //! (`docs/api-quirks` in aws-controllers-k8s/dynamodb-controller).
-//! Everything is bounded: connections, requests in flight, bytes of a body and of all of them, bytes of answers that wait for their clients, time for
-//! headers, body and reading.
+//! [`crate::frontend`] limits the connections and the memory that clients may use.
 
-mod answers;
 mod auth;
-mod bodies;
 mod capacity;
 mod clock;
 mod cors;
@@ -25,6 +22,7 @@ mod http;
 mod input;
 mod keys;
 mod legacy;
+mod memory;
 mod metrics;
 mod operations;
 pub(crate) mod output;
@@ -34,35 +32,27 @@ mod request_id;
 mod throttle;
 mod values;
 
-use std::convert::Infallible;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
+use futures::FutureExt as _;
 use kv_core::api::Caller;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{Connection, Patience};
 use crate::database::Database;
-pub(crate) use answers::Backlog;
+use crate::frontend::{Limits, Listener, Reservation, Timeouts};
 pub use auth::{AccessKey, Authority, Principal, account_of};
-pub(crate) use bodies::{Place, Room};
 pub use clock::WallClock;
-pub(crate) use error::{Error, Reason};
+pub(crate) use error::{Error, Reason, shortened};
 pub use metrics::Metrics;
-pub(crate) use operations::Operation;
-pub use operations::check_update_item;
+pub use operations::{Operation, check_update_item};
 pub(crate) use request_id::{Ids, RequestId};
 
-/// After an `accept` that failed, as for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The region in ARNs if a request names none.
+pub const DEFAULT_REGION: &str = "us-east-1";
 
 /// How the API is served.
 #[derive(Clone, Debug)]
@@ -92,13 +82,9 @@ pub struct Config {
     pub connection_age: Duration,
     /// How long open requests may go on after shutdown began.
     pub drain_timeout: Duration,
-    pub connections_max: usize,
     /// More than these are answered with `ThrottlingException`.
     pub in_flight_max: usize,
-    /// Memory for the bodies of all requests. More than that is answered with `ThrottlingException` as well.
-    pub bodies_bytes_max: usize,
-    /// Memory for the answers that wait for their clients; the same holds beyond it.
-    pub answers_bytes_max: usize,
+    pub limits: Arc<Limits>,
     /// Set once the node is about to stop: answers then ask clients to connect anew, elsewhere.
     pub is_stopping: Arc<AtomicBool>,
     /// What the dates of signatures are held against.
@@ -111,7 +97,7 @@ impl Default for Config {
             keys: Vec::new(),
             cors_origins: Vec::new(),
             default_account: "000000000000".into(),
-            region: "us-east-1".into(),
+            region: DEFAULT_REGION.into(),
             apart: false,
             deadline: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
@@ -119,18 +105,16 @@ impl Default for Config {
             unread_timeout: Duration::from_secs(60),
             connection_age: Duration::from_secs(300),
             drain_timeout: Duration::from_secs(10),
-            connections_max: 10_000,
             in_flight_max: 4096,
-            bodies_bytes_max: 256 << 20,
-            answers_bytes_max: 256 << 20,
+            limits: Arc::default(),
             is_stopping: Arc::default(),
             clock: Arc::default(),
         }
     }
 }
 
-/// Runs an operation for another front end: the same checks on the same body, without HTTP. `room` is that for
-/// answers which wait for its clients.
+/// Runs an operation for another front end: the same checks on the same body, without HTTP. The
+/// memory that it needs is added to `memory`.
 ///
 /// # Errors
 /// What the client is answered instead.
@@ -139,7 +123,7 @@ pub(crate) async fn run<D: Database>(
     operation: Operation,
     caller: Caller,
     deadline: Instant,
-    room: &Room,
+    memory: &Arc<Reservation>,
     body: &[u8],
 ) -> Result<Vec<u8>, Error> {
     let context = operations::Context {
@@ -151,32 +135,40 @@ pub(crate) async fn run<D: Database>(
         region: "",
         endpoint: None,
         deadline,
+        memory,
     };
     let mut out = Vec::with_capacity(512);
-    answers::run(room, &context, body, &mut out).await?;
+    context.admit(body).await?;
+    operation.run(&context, body, &mut out).await?;
     Ok(out)
 }
 
-/// As [`run`], answered as HTTP would be: status and body, errors as the service writes them.
-pub(crate) async fn answer<D: Database>(
+/// Runs an operation as the root of the caller's account, and returns the status and the body that
+/// HTTP would. The memory that it needs is added to `memory`.
+pub async fn answer<D: Database>(
     database: &Arc<D>,
     operation: Operation,
     caller: Caller,
     deadline: Instant,
+    memory: &Arc<Reservation>,
     body: &[u8],
 ) -> (u16, Vec<u8>) {
-    let config = Config::default();
     let context = operations::Context {
         database,
         operation,
         caller,
         is_root: true,
-        region: &config.region,
+        region: DEFAULT_REGION,
         endpoint: None,
         deadline,
+        memory,
     };
     let mut out = Vec::with_capacity(512);
-    match operation.run(&context, body, &mut out).await {
+    let running = async {
+        context.admit(body).await?;
+        operation.run(&context, body, &mut out).await
+    };
+    match running.await {
         Ok(()) => (200, out),
         Err(error) => {
             out.clear();
@@ -194,17 +186,7 @@ struct Server<D> {
     authority: Authority,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
-    bodies: Room,
-    answers: Arc<Room>,
     ids: request_id::Ids,
-}
-
-/// What the requests of one connection share.
-#[derive(Debug)]
-struct Client {
-    backlog: Arc<Backlog>,
-    /// From then on an answer is the connection's last.
-    old_at: Instant,
 }
 
 /// Serves the API on `listener` until `shutdown`; then finishes open requests within [`Config::drain_timeout`].
@@ -215,7 +197,17 @@ pub async fn serve<D: Database>(
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,
 ) {
-    let connections = Arc::new(Semaphore::new(config.connections_max));
+    let listener = Listener {
+        socket: listener,
+        limits: config.limits.clone(),
+        timeouts: Timeouts {
+            opening: config.idle_timeout,
+            unread: config.unread_timeout,
+        },
+        ping_interval: config.idle_timeout / 2,
+        drain_timeout: config.drain_timeout,
+        open_connections: metrics.connections.clone(),
+    };
     let server = Arc::new(Server {
         authority: Authority::new(
             config.keys.clone(),
@@ -224,100 +216,11 @@ pub async fn serve<D: Database>(
             config.apart,
         ),
         in_flight: Semaphore::new(config.in_flight_max),
-        bodies: Room::new(config.bodies_bytes_max),
-        answers: Arc::new(Room::new(config.answers_bytes_max)),
         ids: request_id::Ids::new(),
         database,
         metrics,
         config,
     });
-    let builder = Arc::new(builder(&server.config));
-    let graceful = GracefulShutdown::new();
-    loop {
-        // At the bound connections wait in the kernel's queue.
-        let permit = tokio::select! {
-            // Never closed, so one always comes.
-            Ok(permit) = Arc::clone(&connections).acquire_owned() => permit,
-            () = shutdown.cancelled() => break,
-        };
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shutdown.cancelled() => break,
-        };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
-            // Of one connection or of the moment, whatever its number; closing connections give descriptors back.
-            Err(error) => {
-                tracing::warn!(%error, "can't accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        let watcher = graceful.watcher();
-        let (server, builder) = (Arc::clone(&server), Arc::clone(&builder));
-        tokio::spawn(async move {
-            connection(server, &builder, stream, watcher).await;
-            drop(permit);
-        });
-    }
-    drop(listener);
-    if tokio::time::timeout(server.config.drain_timeout, graceful.shutdown())
-        .await
-        .is_err()
-    {
-        tracing::warn!("requests were still open when the time to finish them was over");
-    }
-}
-
-async fn connection<D: Database>(
-    server: Arc<Server<D>>,
-    builder: &auto::Builder<TokioExecutor>,
-    stream: TcpStream,
-    watcher: hyper_util::server::graceful::Watcher,
-) {
-    // Answers are small and written at once.
-    if stream.set_nodelay(true).is_err() {
-        return;
-    }
-    server.metrics.connections.inc();
-    let backlog = Arc::new(Backlog::new(Arc::clone(&server.answers)));
-    let client = Arc::new(Client {
-        backlog: Arc::clone(&backlog),
-        old_at: Instant::now() + spread(server.config.connection_age),
-    });
-    let service = service_fn(|request| {
-        let (server, client) = (Arc::clone(&server), Arc::clone(&client));
-        async move { Ok::<_, Infallible>(http::handle(server, client, request).await) }
-    });
-    let patience = Patience {
-        opening: server.config.idle_timeout,
-        unread: server.config.unread_timeout,
-    };
-    let stream = Connection::new(stream, patience, backlog);
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
-    if let Err(error) = watcher.watch(connection.into_owned()).await {
-        tracing::debug!(%error, "connection ended");
-    }
-    server.metrics.connections.dec();
-}
-
-/// A time from `least` to twice that: what began together is not to end together.
-fn spread(least: Duration) -> Duration {
-    let random = RandomState::new().hash_one(()) as u32;
-    least + least.mul_f64(f64::from(random) / f64::from(u32::MAX))
-}
-
-fn builder(config: &Config) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(config.idle_timeout);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(256)
-        .keep_alive_interval(config.idle_timeout / 2)
-        .keep_alive_timeout(config.idle_timeout / 2);
-    builder
+    let handle = move |client, request| http::handle(server.clone(), client, request).map(Ok);
+    listener.serve(shutdown, handle).await;
 }

@@ -15,24 +15,14 @@
 //! TLS on networks that you do not trust.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::future::{Ready, ready};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{self, Context, Poll};
 
-use bytes::Bytes;
-use futures::future::Either;
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use hyper::body::Frame;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::Status;
-use tonic::body::Body;
-use tonic::server::NamedService;
-use tower::Service;
 
 use super::Config;
 use super::status::Refusal;
@@ -44,12 +34,9 @@ pub const SCHEME: &str = "RINGKV-HMAC-SHA256";
 /// The largest accepted difference between the clocks of the client and the cluster, in seconds.
 const SKEW_MAX: u64 = 5 * 60;
 
-/// A gRPC message starts with a compression flag and a big-endian 32-bit length.
-const PREFIX_BYTES: usize = 5;
-
 type Digest = [u8; 32];
 
-/// The authenticated caller. [`Authenticated`] adds it to the extensions of each request.
+/// The authenticated caller. The router adds it to the extensions of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Principal {
     pub access_key: String,
@@ -97,11 +84,24 @@ impl Authority {
         })
     }
 
-    /// Verifies a call of `method`, such as `Get`, at `now` (seconds since 1970). Returns the
-    /// caller and, if keys are configured, the digest that the message must have.
+    /// Verifies a call of `method`, such as `Get`. Returns the caller and, if keys are configured,
+    /// the digest that the message must have.
     ///
     /// # Errors
     /// DynamoDB's authentication errors.
+    pub(super) fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        method: &str,
+    ) -> Result<(Principal, Option<Digest>), Error> {
+        self.verify(
+            headers,
+            method,
+            u64::try_from(self.clock.now()).unwrap_or(0),
+        )
+    }
+
+    /// `now` is in seconds since 1970.
     fn verify(
         &self,
         headers: &HeaderMap,
@@ -146,7 +146,7 @@ impl Authority {
     }
 
     /// Counts a rejected call and returns its status.
-    fn reject(&self, error: Error) -> Status {
+    pub(super) fn reject(&self, error: Error) -> Status {
         self.metrics.failed(None, error.name());
         Refusal::Api(error).status(self.ids.next().as_str(), false)
     }
@@ -193,126 +193,18 @@ fn signature(secret: &str, method: &str, seconds: u64, digest: &Digest) -> Diges
     mac.finalize().into_bytes().into()
 }
 
-/// A service that passes only authenticated calls to `inner`.
-#[derive(Clone, Debug)]
-pub(super) struct Authenticated<S> {
-    pub inner: S,
-    pub authority: Arc<Authority>,
-}
-
-impl<S: NamedService> NamedService for Authenticated<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S> Service<http::Request<Body>> for Authenticated<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-{
-    type Response = S::Response;
-    type Error = Infallible;
-    type Future = Either<S::Future, Ready<Result<S::Response, Infallible>>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
+/// Checks that `message` is the one that was signed.
+///
+/// # Errors
+/// [`Error::InvalidSignature`].
+pub(super) fn check_digest(message: &[u8], signed: &Digest) -> Result<(), Error> {
+    if Digest::from(Sha256::digest(message)) == *signed {
+        return Ok(());
     }
-
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let authority = &self.authority;
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let now = u64::try_from(authority.clock.now()).unwrap_or(0);
-        let (principal, digest) = match authority.verify(request.headers(), method, now) {
-            Ok(verified) => verified,
-            Err(error) => return Either::Right(ready(Ok(authority.reject(error).into_http()))),
-        };
-        request.extensions_mut().insert(principal);
-        if let Some(digest) = digest {
-            request = request.map(|body| {
-                Body::new(SignedBody {
-                    body,
-                    check: DigestCheck::new(digest),
-                    authority: authority.clone(),
-                })
-            });
-        }
-        Either::Left(self.inner.call(request))
-    }
-}
-
-/// A request body that fails instead of yielding the last bytes of a message with the wrong digest.
-/// The decoder waits for a complete message, so it never sees such a message.
-struct SignedBody {
-    body: Body,
-    check: DigestCheck,
-    authority: Arc<Authority>,
-}
-
-impl hyper::body::Body for SignedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = task::ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-            && let Err(error) = self.check.update(data)
-        {
-            return Poll::Ready(Some(Err(self.authority.reject(error))));
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-}
-
-/// Checks that a body consists of one gRPC message with the expected digest.
-struct DigestCheck {
-    expected: Digest,
-    /// The bytes of the prefix that have arrived.
-    prefix: Vec<u8>,
-    /// The number of bytes that have arrived after the prefix.
-    received: u64,
-    hasher: Sha256,
-}
-
-impl DigestCheck {
-    fn new(expected: Digest) -> Self {
-        DigestCheck {
-            expected,
-            prefix: Vec::with_capacity(PREFIX_BYTES),
-            received: 0,
-            hasher: Sha256::new(),
-        }
-    }
-
-    /// Processes the next bytes of the body.
-    ///
-    /// # Errors
-    /// [`Error::InvalidSignature`] if the bytes complete a message with another digest, or if they
-    /// continue after the message.
-    fn update(&mut self, data: &[u8]) -> Result<(), Error> {
-        let (prefix, data) = data.split_at(data.len().min(PREFIX_BYTES - self.prefix.len()));
-        self.prefix.extend_from_slice(prefix);
-        let [_, a, b, c, d] = self.prefix[..] else {
-            return Ok(());
-        };
-        let length = u64::from(u32::from_be_bytes([a, b, c, d]));
-        self.received += data.len() as u64;
-        self.hasher.update(data);
-        let matches = || Digest::from(self.hasher.clone().finalize()) == self.expected;
-        if self.received < length || self.received == length && matches() {
-            return Ok(());
-        }
-        Err(Error::InvalidSignature(
-            "The request message does not match the signed digest. Sign exactly the bytes that are \
-             sent, and send one message per call."
-                .into(),
-        ))
-    }
+    Err(Error::InvalidSignature(
+        "The request message does not match the signed digest. Sign exactly the bytes that are sent."
+            .into(),
+    ))
 }
 
 #[cfg(test)]
@@ -366,27 +258,5 @@ mod tests {
             assert_eq!(verify(Some(&bad)).expect_err(&bad).name(), name, "{bad}");
         }
         assert_eq!(verify(None), Err(Error::MissingAuthenticationToken));
-    }
-
-    #[test]
-    fn only_the_signed_message_passes_however_the_body_is_fragmented() {
-        let passes = |signed: &[u8], body: &[u8], frame_bytes| {
-            let mut check = DigestCheck::new(Sha256::digest(signed).into());
-            body.chunks(frame_bytes)
-                .all(|data| check.update(data).is_ok())
-        };
-        for frame_bytes in 1..20 {
-            assert!(passes(b"abc", b"\0\0\0\0\x03abc", frame_bytes));
-            assert!(passes(b"", b"\0\0\0\0\0", frame_bytes));
-            for body in [
-                &b"\0\0\0\0\x03abd"[..],
-                // A shorter length would make the decoder see only a part of the signed message.
-                b"\0\0\0\0\x02abc",
-                b"\0\0\0\0\0",
-                b"\0\0\0\0\x03abc\0\0\0\0\x01x",
-            ] {
-                assert!(!passes(b"abc", body, frame_bytes), "{body:?}");
-            }
-        }
     }
 }

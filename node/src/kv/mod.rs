@@ -1,7 +1,7 @@
 //! The native client API: `ringkv.kv.v1` over gRPC.
 //!
 //! ```text
-//!  connection ─► auth ─► tonic: message, at most 16 MiB ─► service: limit, deadline ─► request: the operation's JSON body
+//!  connection ─► router: auth, message, memory ─► tonic ─► service: limit, deadline ─► request: the operation's JSON body
 //!                                                                                            │
 //!               message or status ◄── reply, status ◄── dynamo::operations: checks, Database ◄┘
 //! ```
@@ -12,10 +12,10 @@
 //! `UNIMPLEMENTED` until there are some.
 
 mod auth;
-mod listen;
-mod messages;
+mod memory;
 mod reply;
 mod request;
+mod router;
 mod service;
 mod status;
 mod values;
@@ -23,25 +23,24 @@ mod values;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_proto::kv::kv_server::KvServer;
+use futures::FutureExt as _;
+use kv_proto::kv::server::kv_server::KvServer;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
+use tonic::service::Routes;
 
-use crate::connection::Patience;
 use crate::database::Database;
-use crate::dynamo::{AccessKey, Metrics, Room, WallClock};
-use auth::{Authenticated, Authority};
+use crate::dynamo::{AccessKey, Metrics, WallClock};
+use crate::frontend::{Limits, Listener, Timeouts};
+use auth::Authority;
 pub use auth::{SCHEME, authorization};
-use messages::Bounded;
+use router::Router;
 
 /// Largest message of a client, bytes.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The same of questions about health and services, which anybody may ask.
 const QUESTION_BYTES_MAX: usize = 4096;
-const STREAMS_A_CONNECTION_MAX: u32 = 256;
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How the API is served.
 #[derive(Clone, Debug)]
@@ -62,13 +61,9 @@ pub struct Config {
     pub unread_timeout: Duration,
     /// How long open requests may go on after shutdown began.
     pub drain_timeout: Duration,
-    pub connections_max: usize,
     /// More than these are answered with `RESOURCE_EXHAUSTED`.
     pub in_flight_max: usize,
-    /// Memory for the messages of all calls until they are answered; so is what finds none.
-    pub messages_bytes_max: usize,
-    /// Memory for the answers that wait for their clients; the same holds beyond it.
-    pub answers_bytes_max: usize,
+    pub limits: Arc<Limits>,
     /// What the dates of signatures are held against.
     pub clock: Arc<WallClock>,
 }
@@ -84,10 +79,8 @@ impl Default for Config {
             message_timeout: Duration::from_secs(60),
             unread_timeout: Duration::from_secs(60),
             drain_timeout: Duration::from_secs(10),
-            connections_max: 10_000,
             in_flight_max: 4096,
-            messages_bytes_max: 256 << 20,
-            answers_bytes_max: 256 << 20,
+            limits: Arc::default(),
             clock: Arc::default(),
         }
     }
@@ -98,15 +91,13 @@ impl Default for Config {
 pub enum Error {
     #[error("the reflection service has no descriptors")]
     Reflection(#[from] tonic_reflection::server::Error),
-    #[error("the gRPC server ended")]
-    Server(#[from] tonic::transport::Error),
 }
 
 /// Serves the API, health and reflection on `listener` until `shutdown`; then finishes open requests within
 /// [`Config::drain_timeout`].
 ///
 /// # Errors
-/// The server ended by itself.
+/// [`Error`].
 pub async fn serve<D: Database>(
     listener: TcpListener,
     database: Arc<D>,
@@ -114,30 +105,16 @@ pub async fn serve<D: Database>(
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,
 ) -> Result<(), Error> {
-    let drain_timeout = config.drain_timeout;
-    let answers = Arc::new(Room::new(config.answers_bytes_max));
-    let patience = Patience {
-        opening: config.opening_timeout,
-        unread: config.unread_timeout,
-    };
-    let connections = listen::accept(
-        listener,
-        (config.connections_max, patience),
-        answers.clone(),
-        metrics.clone(),
-        shutdown.clone(),
-    );
-    let (room, timeout) = (Room::new(config.messages_bytes_max), config.message_timeout);
-    let authority = Arc::new(Authority::new(&config, metrics.clone()));
-    let service = service::Service::new(database, &config, metrics, answers);
-    let service = Bounded {
-        inner: KvServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        room: Arc::new(room),
-        timeout,
-    };
-    let service = Authenticated {
-        inner: service,
-        authority,
+    let listener = Listener {
+        socket: listener,
+        limits: config.limits.clone(),
+        timeouts: Timeouts {
+            opening: config.opening_timeout,
+            unread: config.unread_timeout,
+        },
+        ping_interval: PING_INTERVAL,
+        drain_timeout: config.drain_timeout,
+        open_connections: metrics.connections.clone(),
     };
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<KvServer<service::Service<D>>>().await;
@@ -147,23 +124,19 @@ pub async fn serve<D: Database>(
         .build_v1()?;
     let health_service = health_service.max_decoding_message_size(QUESTION_BYTES_MAX);
     let reflection = reflection.max_decoding_message_size(QUESTION_BYTES_MAX);
-    // No greatest age of connections: when one ends, clients written with tonic fail the calls that they have not sent yet.
-    let server = Server::builder()
-        .max_concurrent_streams(STREAMS_A_CONNECTION_MAX)
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .add_service(service)
-        .add_service(health_service)
-        .add_service(reflection);
-    let stopped = shutdown.clone();
-    let serving = server.serve_with_incoming_shutdown(connections, stopped.cancelled_owned());
-    let overdue = async {
-        shutdown.cancelled().await;
-        tokio::time::sleep(drain_timeout).await;
-    };
-    tokio::select! {
-        ended = serving => ended?,
-        () = overdue => tracing::warn!("gRPC requests were still open when the time to finish them was over"),
-    }
+    let service = service::Service::new(database, &config, metrics.clone());
+    let router = Arc::new(Router {
+        kv: KvServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX),
+        public: Routes::new(health_service)
+            .add_service(reflection)
+            .prepare(),
+        authority: Authority::new(&config, metrics),
+        limits: config.limits,
+        message_timeout: config.message_timeout,
+    });
+    // Connections have no maximum age: when one ends, clients written with tonic fail the calls
+    // that they have not sent yet.
+    let handle = move |client, request| router.clone().handle(client, request).map(Ok);
+    listener.serve(shutdown, handle).await;
     Ok(())
 }

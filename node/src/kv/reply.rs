@@ -2,30 +2,44 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use kv_model::json::Checked;
 use kv_model::value;
 use kv_proto::kv::batch_write::Write;
-use kv_proto::kv::{
-    BatchReply, BatchRequest, BatchWrite, Consumed, GetReply, Item, Items, Page, Reads,
-    TransactGetReply, TransactGot, TransactWriteReply, WriteReply, Writes,
+use kv_proto::kv::server::{
+    BatchReply, GetReply, Items, Page, TransactGetReply, TransactGot, WriteReply,
 };
-use serde::Deserialize;
+use kv_proto::kv::{BatchWrite, Consumed, Item, Reads, TransactWriteReply, Writes};
+use prost::Message as _;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 
 use super::status::Refusal;
 use super::values;
 use crate::dynamo::Error;
 
-type Parsed = Checked<value::Item>;
+/// A serialized `Item` message. Each item is serialized as soon as it has been parsed, so that only
+/// one is decoded at a time.
+struct Serialized(Bytes);
+
+impl<'de> Deserialize<'de> for Serialized {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let item = Checked::<value::Item>::deserialize(deserializer)?.into_result();
+        Ok(Serialized(values::serialize(
+            &item.map_err(D::Error::custom)?,
+        )))
+    }
+}
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Answer {
-    item: Option<Parsed>,
-    attributes: Option<Parsed>,
-    items: Vec<Parsed>,
+    item: Option<Serialized>,
+    attributes: Option<Serialized>,
+    items: Vec<Serialized>,
     count: u64,
     scanned_count: u64,
-    last_evaluated_key: Option<Parsed>,
+    last_evaluated_key: Option<Serialized>,
     consumed_capacity: Option<Capacity>,
 }
 
@@ -39,7 +53,7 @@ struct Capacity {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct BatchAnswer {
-    responses: BTreeMap<String, Vec<Parsed>>,
+    responses: BTreeMap<String, Vec<Serialized>>,
     unprocessed_keys: BTreeMap<String, UnprocessedKeys>,
     unprocessed_items: BTreeMap<String, Vec<UnprocessedWrite>>,
     consumed_capacity: Vec<Capacity>,
@@ -55,13 +69,13 @@ struct TransactAnswer {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Found {
-    item: Option<Parsed>,
+    item: Option<Serialized>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct UnprocessedKeys {
-    keys: Vec<Parsed>,
+    keys: Vec<Serialized>,
 }
 
 #[derive(Deserialize)]
@@ -74,19 +88,19 @@ struct UnprocessedWrite {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct PutRequest {
-    item: Parsed,
+    item: Serialized,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct DeleteRequest {
-    key: Parsed,
+    key: Serialized,
 }
 
 pub(super) fn get(text: &[u8]) -> Result<GetReply, Refusal> {
     let answer: Answer = parse(text)?;
     Ok(GetReply {
-        item: answer.item.map(item).transpose()?,
+        item: answer.item.map(|item| item.0),
         context: Default::default(),
         consumed: answer.consumed_capacity.map(consumed),
     })
@@ -95,7 +109,7 @@ pub(super) fn get(text: &[u8]) -> Result<GetReply, Refusal> {
 pub(super) fn write(text: &[u8]) -> Result<WriteReply, Refusal> {
     let answer: Answer = parse(text)?;
     Ok(WriteReply {
-        attributes: answer.attributes.map(item).transpose()?,
+        attributes: answer.attributes.map(|item| item.0),
         context: Default::default(),
         consumed: answer.consumed_capacity.map(consumed),
     })
@@ -104,30 +118,30 @@ pub(super) fn write(text: &[u8]) -> Result<WriteReply, Refusal> {
 pub(super) fn page(text: &[u8]) -> Result<Page, Refusal> {
     let answer: Answer = parse(text)?;
     Ok(Page {
-        items: items(answer.items)?,
+        items: items(answer.items),
         count: answer.count,
         scanned: answer.scanned_count,
-        last_key: answer.last_evaluated_key.map(item).transpose()?,
+        last_key: answer.last_evaluated_key.map(|item| item.0),
         context: Default::default(),
         consumed: answer.consumed_capacity.map(consumed),
     })
 }
 
 /// What was not done is given back with what the request said beside it.
-pub(super) fn batch(text: &[u8], request: &BatchRequest) -> Result<BatchReply, Refusal> {
+pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<BatchReply, Refusal> {
     let answer: BatchAnswer = parse(text)?;
     let mut reply = BatchReply {
         consumed: answer.consumed_capacity.into_iter().map(consumed).collect(),
         ..Default::default()
     };
     for (table, found) in answer.responses {
-        let items = items(found)?;
+        let items = items(found);
         reply.items.insert(table, Items { items });
     }
     for (table, left) in answer.unprocessed_keys {
-        let sent = request.reads.get(&table);
+        let sent = reads.get(&table);
         let reads = Reads {
-            keys: items(left.keys)?,
+            keys: left.keys.into_iter().map(item).collect::<Result<_, _>>()?,
             consistency: sent.and_then(|sent| sent.consistency),
             projection: sent.map(|sent| sent.projection.clone()).unwrap_or_default(),
             names: sent.map(|sent| sent.names.clone()).unwrap_or_default(),
@@ -162,27 +176,21 @@ pub(super) fn transact_write(text: &[u8]) -> Result<TransactWriteReply, Refusal>
 
 pub(super) fn transact_get(text: &[u8]) -> Result<TransactGetReply, Refusal> {
     let answer: TransactAnswer = parse(text)?;
-    let got = |found: Found| {
-        let item = found.item.map(item).transpose()?;
-        Ok(TransactGot { item })
+    let got = |found: Found| TransactGot {
+        item: found.item.map(|item| item.0),
     };
     Ok(TransactGetReply {
-        items: answer
-            .responses
-            .into_iter()
-            .map(got)
-            .collect::<Result<_, Refusal>>()?,
+        items: answer.responses.into_iter().map(got).collect(),
         consumed: answer.consumed_capacity.into_iter().map(consumed).collect(),
     })
 }
 
-fn items(all: Vec<Parsed>) -> Result<Vec<Item>, Refusal> {
-    all.into_iter().map(item).collect()
+fn items(all: Vec<Serialized>) -> Vec<Bytes> {
+    all.into_iter().map(|item| item.0).collect()
 }
 
-fn item(parsed: Parsed) -> Result<Item, Refusal> {
-    let read = parsed.into_result();
-    read.map(values::item).map_err(|error| own_fault(&error))
+fn item(serialized: Serialized) -> Result<Item, Refusal> {
+    Item::decode(serialized.0).map_err(|error| own_fault(&error))
 }
 
 fn consumed(capacity: Capacity) -> Consumed {

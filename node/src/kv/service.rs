@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use kv_core::api::{Caller, RequestClass};
-use kv_proto::kv::kv_server::Kv;
+use kv_proto::kv::server::kv_server::Kv;
+use kv_proto::kv::server::{BatchReply, GetReply, Page, TransactGetReply, WriteReply};
 use kv_proto::kv::{
-    BatchReply, BatchRequest, DeleteRequest, GetReply, GetRequest, Page, PutRequest, QueryRequest,
-    ScanRequest, TransactGetReply, TransactGetRequest, TransactWriteReply, TransactWriteRequest,
-    UpdateRequest, WriteReply,
+    BatchRequest, DeleteRequest, GetRequest, Item, PutRequest, QueryRequest, ScanRequest,
+    TransactGetRequest, TransactWriteReply, TransactWriteRequest, UpdateRequest,
 };
+use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
@@ -20,8 +21,13 @@ use super::auth::Principal;
 use super::status::{REQUEST_ID, Refusal};
 use super::{Config, reply, request};
 use crate::database::Database;
-use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, Room, run};
+use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
+use crate::frontend::Reservation;
 use crate::telemetry::trace;
+
+/// An extension of the response to a call that changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OnlyReads;
 
 #[derive(Debug)]
 pub(super) struct Service<D> {
@@ -34,7 +40,6 @@ struct Shared<D> {
     deadline: Duration,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
-    answers: Arc<Room>,
     ids: Ids,
 }
 
@@ -44,6 +49,7 @@ struct Call<D> {
     id: RequestId,
     operation: Operation,
     caller: Caller,
+    memory: Arc<Reservation>,
     started: Instant,
     /// What the client gave it.
     timeout: Option<Duration>,
@@ -52,20 +58,13 @@ struct Call<D> {
 }
 
 impl<D: Database> Service<D> {
-    /// `answers` is the room for those that wait for their clients.
-    pub(super) fn new(
-        database: Arc<D>,
-        config: &Config,
-        metrics: Arc<Metrics>,
-        answers: Arc<Room>,
-    ) -> Self {
+    pub(super) fn new(database: Arc<D>, config: &Config, metrics: Arc<Metrics>) -> Self {
         Service {
             shared: Arc::new(Shared {
                 database,
                 deadline: config.deadline,
                 metrics,
                 in_flight: Semaphore::new(config.in_flight_max),
-                answers,
                 ids: Ids::new(),
             }),
         }
@@ -74,6 +73,8 @@ impl<D: Database> Service<D> {
     fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call<D>, Status> {
         let principal = request.extensions().get::<Principal>().cloned();
         let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
+        let memory = request.extensions().get::<Arc<Reservation>>().cloned();
+        let memory = memory.ok_or_else(|| Status::internal("the call has no reservation"))?;
         let (id, metadata) = (self.shared.ids.next(), request.metadata());
         Ok(Call {
             shared: self.shared.clone(),
@@ -85,6 +86,7 @@ impl<D: Database> Service<D> {
                 class: RequestClass::Foreground.into(),
                 trace: trace::trace_of(id.as_str(), traceparent(metadata)),
             },
+            memory,
             started: Instant::now(),
             timeout: timeout(metadata),
             refused: OnceLock::new(),
@@ -127,7 +129,7 @@ impl<D: Database> Call<D> {
             operation,
             caller,
             deadline,
-            &shared.answers,
+            &self.memory,
             body,
         );
         Ok(answer.await?)
@@ -151,15 +153,20 @@ impl<D: Database> Call<D> {
         if let Ok(id) = MetadataValue::try_from(self.id.as_str()) {
             response.metadata_mut().insert(REQUEST_ID, id);
         }
+        if self.operation.only_reads_items() {
+            response.extensions_mut().insert(OnlyReads);
+        }
         response
     }
 
-    /// A call with one answer.
+    /// A call with one answer. Its request message must have been dropped.
     async fn unary<A>(
         &self,
         body: Result<Vec<u8>, Refusal>,
         reply: impl FnOnce(&[u8]) -> Result<A, Refusal>,
     ) -> Result<Response<A>, Status> {
+        self.memory
+            .shrink_to(body.as_ref().map_or(0, Vec::capacity));
         let answer = async { reply(&self.run(&body?).await?) }.await;
         match answer {
             Ok(answer) => Ok(self.respond(answer)),
@@ -190,16 +197,19 @@ impl<D: Database> Rest<D> {
     async fn page(mut self) -> Result<(Page, Option<Self>), Status> {
         // What was read goes out before more is, and a client that has left is missed.
         tokio::task::yield_now().await;
+        let request_bytes = self.call.memory.bytes();
         let page = async {
             let body = request::scan(&self.request)?;
             reply::page(&self.call.run(&body).await?)
         };
         let page = page.await.map_err(|refusal| self.call.refuse(refusal))?;
+        self.call.memory.shrink_to(request_bytes);
         let scanned = u32::try_from(page.scanned).unwrap_or(u32::MAX);
         let limit = &mut self.request.limit;
         let is_enough = *limit > 0 && scanned >= *limit;
         *limit = limit.saturating_sub(scanned);
-        self.request.start_key.clone_from(&page.last_key);
+        let last_key = page.last_key.clone().map(Item::decode).transpose();
+        self.request.start_key = last_key.map_err(|error| Status::internal(error.to_string()))?;
         let is_last = is_enough || page.last_key.is_none();
         Ok((page, (!is_last).then_some(self)))
     }
@@ -209,13 +219,13 @@ impl<D: Database> Rest<D> {
 impl<D: Database> Kv for Service<D> {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetReply>, Status> {
         let call = self.begin(Operation::GetItem, &request)?;
-        let body = request::get(request.get_ref());
+        let body = request::get(&request.into_inner());
         call.unary(body, reply::get).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteReply>, Status> {
         let call = self.begin(Operation::PutItem, &request)?;
-        let body = request::put(request.get_ref());
+        let body = request::put(&request.into_inner());
         call.unary(body, reply::write).await
     }
 
@@ -224,7 +234,7 @@ impl<D: Database> Kv for Service<D> {
         request: Request<UpdateRequest>,
     ) -> Result<Response<WriteReply>, Status> {
         let call = self.begin(Operation::UpdateItem, &request)?;
-        let body = request::update(request.get_ref());
+        let body = request::update(&request.into_inner());
         call.unary(body, reply::write).await
     }
 
@@ -233,7 +243,7 @@ impl<D: Database> Kv for Service<D> {
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteReply>, Status> {
         let call = self.begin(Operation::DeleteItem, &request)?;
-        let body = request::delete(request.get_ref());
+        let body = request::delete(&request.into_inner());
         call.unary(body, reply::write).await
     }
 
@@ -250,12 +260,15 @@ impl<D: Database> Kv for Service<D> {
             (_, true) => request::batch_writes(sent),
             (_, false) => request::batch_reads(sent),
         };
-        call.unary(body, |text| reply::batch(text, sent)).await
+        // The reply repeats the parameters of reads whose keys are unprocessed.
+        let mut reads = request.into_inner().reads;
+        reads.values_mut().for_each(|reads| reads.keys = Vec::new());
+        call.unary(body, |text| reply::batch(text, &reads)).await
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Page>, Status> {
         let call = self.begin(Operation::Query, &request)?;
-        let body = request::query(request.get_ref());
+        let body = request::query(&request.into_inner());
         call.unary(body, reply::page).await
     }
 
@@ -278,7 +291,7 @@ impl<D: Database> Kv for Service<D> {
     ) -> Result<Response<TransactWriteReply>, Status> {
         let operation = Operation::TransactWriteItems;
         let call = self.begin(operation, &request)?;
-        let body = request::transact_write(request.get_ref());
+        let body = request::transact_write(&request.into_inner());
         call.unary(Ok(body), reply::transact_write).await
     }
 
@@ -288,7 +301,7 @@ impl<D: Database> Kv for Service<D> {
     ) -> Result<Response<TransactGetReply>, Status> {
         let operation = Operation::TransactGetItems;
         let call = self.begin(operation, &request)?;
-        let body = request::transact_get(request.get_ref());
+        let body = request::transact_get(&request.into_inner());
         call.unary(Ok(body), reply::transact_get).await
     }
 }

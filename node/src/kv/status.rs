@@ -24,12 +24,14 @@ use tonic::{Code, Status};
 use tonic_types::pb;
 
 use super::values;
-use crate::dynamo::{Error, Reason};
+use crate::dynamo::{Error, Reason, shortened};
 
 const DOMAIN: &str = "ringkv.dev";
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// What details hold of items: they travel in trailers, as base64, of which clients take 8 or 16 KiB and fail otherwise without saying why.
 const ITEMS_BYTES_MAX: usize = 4096;
+/// The longest message of a status, in bytes. It is sent twice in the trailers.
+const MESSAGE_BYTES_MAX: usize = 1536;
 /// Metadata of every answer.
 pub(super) const REQUEST_ID: &str = "x-request-id";
 
@@ -65,7 +67,10 @@ impl Refusal {
         let reason = self.name();
         let (code, message, why) = match self {
             Refusal::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
-            Refusal::Api(error) => (code(&error, late), error.to_string(), why(error)),
+            Refusal::Api(error) => {
+                let message = shortened(&error.to_string(), MESSAGE_BYTES_MAX).into_owned();
+                (code(&error, late), message, why(error))
+            }
         };
         let mut details = vec![
             any(
@@ -112,8 +117,9 @@ impl Refusal {
 fn why(error: Error) -> Option<Any> {
     match error {
         Error::ConditionalCheckFailed { item } => {
-            let item = decoded(&item?).filter(|item| item.encoded_len() <= ITEMS_BYTES_MAX);
-            let failed = ConditionFailed { item: Some(item?) };
+            let failed = ConditionFailed {
+                item: Some(decoded(&item?)?),
+            };
             Some(any("ringkv.kv.v1.ConditionFailed", &failed))
         }
         Error::TransactionCanceled(reasons) => {
@@ -137,13 +143,15 @@ fn why(error: Error) -> Option<Any> {
 fn reason(reason: Reason) -> CancellationReason {
     CancellationReason {
         code: reason.code.into(),
-        message: reason.message.unwrap_or_default(),
+        message: shortened(&reason.message.unwrap_or_default(), MESSAGE_BYTES_MAX).into_owned(),
         item: reason.item.as_deref().and_then(decoded),
     }
 }
 
+/// Returns the message of an encoded item, if it is small enough for the details.
 fn decoded(encoded: &[u8]) -> Option<Item> {
-    item::decode(encoded).ok().map(values::item)
+    let serialized = values::serialize(&item::decode(encoded).ok()?);
+    (serialized.len() <= ITEMS_BYTES_MAX).then(|| Item::decode(serialized).ok())?
 }
 
 fn code(error: &Error, late: bool) -> Code {

@@ -2,9 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use kv_model::value::{self, AttributeValue};
 use kv_proto::kv::value::Kind;
-use kv_proto::kv::{Binaries, Item, List, Strings, Value};
+use kv_proto::kv::{Item, Strings, Value};
+use prost::encoding::{self, WireType};
 
 use crate::dynamo::output::{array, object, string};
 
@@ -43,32 +45,62 @@ fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
     string(&STANDARD.encode(bytes), out);
 }
 
-/// The message of an item.
-pub(super) fn item(item: value::Item) -> Item {
-    Item {
-        attributes: item
-            .into_iter()
-            .map(|(name, value)| (name, message(value)))
-            .collect(),
+/// Serializes an item as an `Item` message of `kv.proto`.
+pub(super) fn serialize(item: &value::Item) -> Bytes {
+    let mut out = Vec::new();
+    put_members(item.iter(), &mut out);
+    out.shrink_to_fit();
+    out.into()
+}
+
+fn put_members<'a>(
+    members: impl Iterator<Item = (&'a String, &'a AttributeValue)>,
+    out: &mut Vec<u8>,
+) {
+    for (name, value) in members {
+        put_message(1, out, |entry| {
+            encoding::string::encode(1, name, entry);
+            put_message(2, entry, |out| put_value(value, out));
+        });
     }
 }
 
-fn message(value: AttributeValue) -> Value {
-    let kind = match value {
-        AttributeValue::S(text) => Kind::S(text),
-        AttributeValue::N(number) => Kind::N(number.to_string()),
-        AttributeValue::B(bytes) => Kind::B(bytes),
-        AttributeValue::Bool(flag) => Kind::Bool(flag),
-        AttributeValue::Null => Kind::Null(true),
-        AttributeValue::M(map) => Kind::M(item(map)),
-        AttributeValue::L(list) => Kind::L(List {
-            values: list.into_iter().map(message).collect(),
+/// Appends the field of a `Value` message.
+fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
+    match value {
+        AttributeValue::S(text) => encoding::string::encode(1, text, out),
+        AttributeValue::N(number) => encoding::string::encode(2, &number.to_string(), out),
+        AttributeValue::B(bytes) => encoding::bytes::encode(3, bytes, out),
+        AttributeValue::Bool(flag) => encoding::bool::encode(4, flag, out),
+        AttributeValue::Null => encoding::bool::encode(5, &true, out),
+        AttributeValue::M(map) => put_message(6, out, |out| put_members(map.iter(), out)),
+        AttributeValue::L(list) => put_message(7, out, |out| {
+            for value in list {
+                put_message(1, out, |out| put_value(value, out));
+            }
         }),
-        AttributeValue::Ss(values) => Kind::Ss(Strings { values }),
-        AttributeValue::Ns(numbers) => Kind::Ns(Strings {
-            values: numbers.iter().map(ToString::to_string).collect(),
+        AttributeValue::Ss(texts) => put_message(8, out, |out| {
+            encoding::string::encode_repeated(1, texts, out)
         }),
-        AttributeValue::Bs(values) => Kind::Bs(Binaries { values }),
-    };
-    Value { kind: Some(kind) }
+        AttributeValue::Ns(numbers) => put_message(9, out, |out| {
+            for number in numbers {
+                encoding::string::encode(1, &number.to_string(), out);
+            }
+        }),
+        AttributeValue::Bs(all) => {
+            put_message(10, out, |out| encoding::bytes::encode_repeated(1, all, out))
+        }
+    }
+}
+
+/// Appends an embedded message whose fields `fill` writes.
+fn put_message(number: u32, out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
+    encoding::encode_key(number, WireType::LengthDelimited, out);
+    let start = out.len();
+    fill(out);
+    let end = out.len();
+    // The length is known only now. It is appended and then moved to the front.
+    encoding::encode_varint((end - start) as u64, out);
+    let length_bytes = out.len() - end;
+    out[start..].rotate_right(length_bytes);
 }

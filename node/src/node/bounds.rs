@@ -1,26 +1,21 @@
-//! How much of the machine those may take who connect.
+//! Divides the open files and the memory of the process among those who connect to it.
 //!
-//! A flush that can't make its file ends the node, and so does the system if the process has more memory than it may: neither may be in the hands of
-//! clients, whom nobody has asked yet who they are.
+//! The node ends if a flush cannot create its file, or if the process exceeds its memory limit.
+//! Clients must not be able to cause either.
 
+use crate::frontend::Sizes;
 use crate::machine::{self, Memory};
-use crate::{dynamo, transport};
+use crate::transport;
 
-/// Of the files that may be open one part each is for the engine's tables, the clients of either API, and the log, peers and all else.
+/// One part each of the open files is for the engine's tables, for authenticated clients, for other
+/// clients, and for the log, peers and everything else.
 const PARTS_OF_FILES: usize = 4;
-/// Of the memory one part each is for what comes and for what goes, over either API.
-const PARTS_OF_MEMORY: u64 = 16;
-/// The largest body finds room in three quarters of it.
-const BYTES_LEAST: usize = 24 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
-    /// Connections of clients to one API.
-    pub(super) connections: usize,
+    pub(super) clients: Sizes,
     /// Connections of peers and operators.
     pub(super) peers: usize,
-    /// Memory for what comes over one API, and as much for what goes.
-    pub(super) bytes: usize,
 }
 
 impl Bounds {
@@ -28,27 +23,23 @@ impl Bounds {
         Bounds::of(machine::open_files(), Memory::here().ours())
     }
 
-    /// Says so if clients may have fewer connections than usual.
-    pub(super) fn tell(self) {
-        let usual = dynamo::Config::default().connections_max;
-        if self.connections < usual {
+    /// Logs a warning if the limit of open files reduces the number of connections.
+    pub(super) fn warn_if_low(self) {
+        if self.clients.connections < Sizes::CONNECTIONS_MAX {
             tracing::warn!(
-                "each API takes {} connections at a time instead of {usual}, as this process may have few files open: raise its limit (ulimit -n) to {}",
-                self.connections,
-                usual * PARTS_OF_FILES
+                "the limit of open files allows only {} client connections; raise it to {} (ulimit -n)",
+                self.clients.connections,
+                Sizes::CONNECTIONS_MAX * PARTS_OF_FILES
             );
         }
     }
 
     fn of(open_files: usize, memory: u64) -> Bounds {
-        let usual = dynamo::Config::default();
         let files = open_files / PARTS_OF_FILES;
-        let bytes = usize::try_from(memory / PARTS_OF_MEMORY).unwrap_or(usize::MAX);
         Bounds {
-            connections: files.min(usual.connections_max),
+            clients: Sizes::new(memory, files),
             // As many are dialled.
             peers: (files / 2).min(transport::Limits::default().connections),
-            bytes: bytes.clamp(BYTES_LEAST, usual.bodies_bytes_max),
         }
     }
 }
@@ -58,16 +49,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_take_what_the_machine_can_spare_and_never_more_than_usual() {
-        const GIB: u64 = 1 << 30;
-        let small = Bounds {
-            connections: 256,
-            peers: 128,
-            bytes: 32 << 20,
-        };
-        assert_eq!(Bounds::of(1024, GIB / 2), small);
-        let large = Bounds::of(1 << 20, 4 * GIB);
-        assert_eq!((large.connections, large.bytes), (10_000, 256 << 20));
-        assert_eq!(large, Bounds::of(1 << 20, 64 * GIB));
+    fn clients_get_half_of_the_files_and_half_of_the_memory() {
+        for memory in [512 << 20, 1 << 30, 4 << 30, 64 << 30] {
+            let Bounds { clients, peers } = Bounds::of(1024, memory);
+            assert_eq!((clients.connections, peers), (256, 128));
+            let Sizes {
+                connections: _,
+                unauthenticated_bytes,
+                connections_bytes,
+                transfers_bytes,
+                requests_bytes,
+            } = clients;
+            let bytes =
+                unauthenticated_bytes + connections_bytes + transfers_bytes + requests_bytes;
+            assert!(bytes as u64 <= memory / 2, "{clients:?}");
+        }
     }
 }

@@ -26,7 +26,6 @@ use crate::control::NodeControl;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Event;
 use crate::storage::{DataDir, MemoryDir};
-use crate::telemetry::Telemetry;
 use crate::transport::Transport;
 
 /// How long leaders may take to be handed over at a stop.
@@ -40,7 +39,7 @@ pub struct Node {
     runtime: Runtime,
     pub control: Arc<NodeControl>,
     transport: Option<Arc<Transport>>,
-    telemetry: Option<Telemetry>,
+    probes: Option<tokio::task::JoinHandle<()>>,
     front: CancellationToken,
     fronts: Vec<tokio::task::JoinHandle<()>>,
     space_watch: tokio::task::JoinHandle<()>,
@@ -87,7 +86,7 @@ impl Node {
         let Node {
             runtime,
             transport,
-            telemetry,
+            probes,
             front,
             fronts,
             space_watch,
@@ -126,7 +125,9 @@ impl Node {
         if let Some(transport) = transport {
             transport.shutdown().await;
         }
-        drop(telemetry);
+        if let Some(probes) = probes {
+            probes.abort();
+        }
         runtime.stop().await;
     }
 }

@@ -19,10 +19,11 @@ use crate::client::Client;
 use crate::config::AccessKey;
 use crate::control::NodeControl;
 use crate::exit::ExitStatus;
+use crate::frontend::Limits;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
-use crate::telemetry::{Metrics, NodeMetrics, Telemetry};
+use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
 use crate::{dynamo, kv};
 
@@ -119,14 +120,14 @@ impl Parts {
             .local_addr()
             .map_err(|e| Failure::new(ExitStatus::of_listen(&e), e))?;
         let bounds = Bounds::for_this_machine();
-        bounds.tell();
+        bounds.warn_if_low();
+        let limits = Arc::new(Limits::new(bounds.clients));
+        metrics.register(|registry| limits.register(registry));
         let kv_config = kv::Config {
             keys: keys.clone(),
             deadline,
-            connections_max: bounds.connections,
-            messages_bytes_max: bounds.bytes,
-            answers_bytes_max: bounds.bytes,
-            apart: apart.then(|| dynamo::Config::default().region),
+            limits: limits.clone(),
+            apart: apart.then(|| dynamo::DEFAULT_REGION.into()),
             clock: clock.clone(),
             ..kv::Config::default()
         };
@@ -136,9 +137,7 @@ impl Parts {
             cors_origins,
             deadline,
             apart,
-            connections_max: bounds.connections,
-            bodies_bytes_max: bounds.bytes,
-            answers_bytes_max: bounds.bytes,
+            limits,
             is_stopping: is_stopping.clone(),
             clock: clock.clone(),
             ..dynamo::Config::default()
@@ -174,7 +173,7 @@ impl Parts {
                 }
             }));
         }
-        let telemetry = match listeners.metrics {
+        let probes = match listeners.metrics {
             Some(listener) => {
                 let address = listener
                     .local_addr()
@@ -186,10 +185,12 @@ impl Parts {
                     Some(why) => Err(why.to_owned()),
                     None => Ok(()),
                 };
-                let started = Telemetry::serve(listener, address, metrics, health);
-                Some(started.map_err(|error| {
-                    Failure::new(ExitStatus::of_listen(&error.source), chain(&error))
-                })?)
+                let pages = kv_probes::Pages {
+                    metrics: Box::new(move || metrics.text()),
+                    readiness: Box::new(health),
+                };
+                let task = tokio::spawn(kv_probes::serve(listener, pages));
+                Some((address, task))
             }
             None => None,
         };
@@ -205,8 +206,8 @@ impl Parts {
             runtime,
             control,
             transport,
-            metrics: telemetry.as_ref().map(Telemetry::local_addr),
-            telemetry,
+            metrics: probes.as_ref().map(|(address, _)| *address),
+            probes: probes.map(|(_, task)| task),
             front,
             fronts,
             space_watch,

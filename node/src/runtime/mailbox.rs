@@ -20,6 +20,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
+use super::reads::PageMemory;
 
 /// How long shards are waited for that are asked something: one that waits for its disk answers nothing.
 const ANSWERS: Duration = Duration::from_secs(2);
@@ -60,6 +61,7 @@ pub struct Mailboxes {
     /// Revision of the view, to wait for.
     pub revision: watch::Sender<u64>,
     pub clock: Clock,
+    pub page_memory: PageMemory,
     pub(super) refuse_writes: AtomicBool,
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
     /// Time that appends to the log took, fsync included.

@@ -210,6 +210,7 @@ impl Prepared {
             view: ArcSwap::from_pointee(View::default()),
             revision,
             clock: Clock,
+            page_memory: reads::PageMemory::new(Memory::here().ours()),
             refuse_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
@@ -280,6 +281,7 @@ impl Prepared {
                 waiting: HashMap::new(),
                 snapshots: HashMap::new(),
                 next_token: 0,
+                reads: Default::default(),
             };
             shards.push(tokio::spawn(task.run()));
         }

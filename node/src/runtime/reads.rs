@@ -7,13 +7,16 @@
 //! ```
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv_core::api::{Answer, Operation};
+use kv_core::api::{Answer, Operation, Page};
 use kv_core::partition::ReadResult;
 use kv_core::read;
 use kv_core::store::{KeyRange, Keyspace, Reader, Result, Store, Visitor};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout_at;
 
 /// Of so long a time a thread reads at most that much, and what one read more takes: far less than it takes to miss a leader.
 const SPAN: Duration = Duration::from_millis(100);
@@ -56,6 +59,55 @@ impl Reader for Prompt<'_> {
     /// Only from memory: it may look at many blocks.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.cached.scan(range, reverse, visit)
+    }
+}
+
+/// Limits the memory of the pages that are being read. Each page has a thread, and may decode a
+/// large expression and a large item.
+#[derive(Clone, Debug)]
+pub struct PageMemory {
+    /// One permit per MiB.
+    permits: Arc<Semaphore>,
+    total_mib: usize,
+}
+
+impl PageMemory {
+    /// The items of a page.
+    const ITEMS_MIB: usize = 2;
+    /// The largest decoded item: 400,000 empty strings in a list.
+    const DECODED_ITEM_MIB: usize = 20;
+    /// A parsed expression is at most this many times as large as its encoding.
+    const EXPRESSION_FACTOR: usize = 64;
+
+    /// Returns the limit for a process that may use `memory` bytes.
+    pub fn new(memory: u64) -> PageMemory {
+        let total_mib = ((memory / 8) >> 20).clamp(64, 4096) as usize;
+        PageMemory {
+            permits: Arc::new(Semaphore::new(total_mib)),
+            total_mib,
+        }
+    }
+
+    /// Waits for the memory to read `page`. Returns `None` at the deadline.
+    pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        let decoded_mib = match page.expression_bytes() {
+            0 => 0,
+            bytes => Self::DECODED_ITEM_MIB + ((bytes * Self::EXPRESSION_FACTOR) >> 20),
+        };
+        let mib = (Self::ITEMS_MIB + decoded_mib).min(self.total_mib);
+        let permit = self.permits.clone().acquire_many_owned(mib as u32);
+        timeout_at(deadline.into(), permit).await.ok()?.ok()
+    }
+}
+
+/// The size of the stored data in a result, in bytes.
+pub fn bytes_of(result: &ReadResult) -> usize {
+    let length = |record: &Option<Bytes>| record.as_ref().map_or(0, Bytes::len);
+    match result {
+        ReadResult::Record(record) => length(record),
+        ReadResult::Records(records) => records.iter().map(length).sum(),
+        ReadResult::Answer(answer) => answer.encoded_len(),
+        ReadResult::Failed(_) | ReadResult::Invalid(_) => 0,
     }
 }
 

@@ -3,7 +3,7 @@
 //! It runs on the workers that carry requests and frames, so neither has to wake another thread. Invariant: before it waits for the disk, or for a
 //! thread that does, it gives its worker's other tasks away (`block_in_place`); reads have a bound instead (`reads.rs`).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,11 @@ use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log
 const EVENTS_A_STEP: usize = 1024;
 /// Steps before other tasks have their turn. A write takes two: its row is read in between.
 const STEPS_A_TURN: usize = 3;
+/// After reads have returned this many bytes, further reads wait for the next step. A step evaluates
+/// what was read, so this limits both its memory and its duration.
+const READ_BYTES_A_STEP: usize = 1 << 20;
+/// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
+const PAGE_WAIT: Duration = Duration::from_secs(1);
 /// Processor time is measured over so long at least, µs.
 const MEASURE_US: u64 = 1_000_000;
 /// Rows that a partition is sampled by when it is too large.
@@ -75,6 +80,16 @@ pub struct ShardTask {
     pub waiting: HashMap<u64, Waiting>,
     pub snapshots: HashMap<u64, OpenSnapshot>,
     pub next_token: u64,
+    /// Reads that the core has asked for and that have not begun.
+    pub reads: VecDeque<Read>,
+}
+
+/// The fields of an [`Output::Read`].
+pub struct Read {
+    id: u64,
+    group: GroupId,
+    operation: Operation,
+    raw: bool,
 }
 
 /// Processor time of this process so far, µs.
@@ -104,6 +119,7 @@ impl ShardTask {
             if now >= last_tick + TICK_US {
                 last_tick = now;
                 inputs.push(Input::Tick);
+                self.cancel_abandoned(&mut inputs);
                 if now >= measured_at + MEASURE_US {
                     let (past, spent) = (now - measured_at, processor_us());
                     let rate = spent.saturating_sub(measured) * 1_000_000 / past;
@@ -198,6 +214,17 @@ impl ShardTask {
         true
     }
 
+    /// Tells the core to stop retrying the requests whose clients have left.
+    fn cancel_abandoned(&mut self, inputs: &mut Vec<Input>) {
+        let abandoned = self.waiting.extract_if(
+            |_, waiting| matches!(waiting, Waiting::Request(reply) if reply.is_closed()),
+        );
+        let tokens: BTreeSet<u64> = abandoned.map(|(token, _)| token).collect();
+        if !tokens.is_empty() {
+            inputs.push(Input::Cancel(tokens));
+        }
+    }
+
     fn token(&mut self, waiting: Waiting) -> u64 {
         self.next_token += 1;
         self.waiting.insert(self.next_token, waiting);
@@ -231,6 +258,17 @@ impl ShardTask {
         }
         if !frames.is_empty() {
             self.network.send_all(frames);
+        }
+        self.begin_reads(inputs);
+    }
+
+    /// Begins waiting reads. If some are left, `inputs` is not empty, so another step follows.
+    fn begin_reads(&mut self, inputs: &mut Vec<Input>) {
+        let mut bytes = 0;
+        while bytes < READ_BYTES_A_STEP
+            && let Some(read) = self.reads.pop_front()
+        {
+            bytes += self.read(read.id, read.group, read.operation, read.raw, inputs);
         }
     }
 
@@ -268,7 +306,12 @@ impl ShardTask {
                 group,
                 operation,
                 raw,
-            } => self.read(id, group, operation, raw, inputs),
+            } => self.reads.push_back(Read {
+                id,
+                group,
+                operation,
+                raw,
+            }),
             Output::Reply { token, result } => {
                 if let Some(Waiting::Request(reply)) = self.waiting.remove(&token) {
                     // A client that has gone needs no answer.
@@ -361,7 +404,8 @@ impl ShardTask {
         }
     }
 
-    /// What is quick is read at once, the rest by a thread of its own.
+    /// What is quick is read at once, the rest by a thread of its own. Returns the bytes that were
+    /// read at once.
     pub(super) fn read(
         &self,
         id: u64,
@@ -369,7 +413,7 @@ impl ShardTask {
         operation: Operation,
         raw: bool,
         inputs: &mut Vec<Input>,
-    ) {
+    ) -> usize {
         // Pages are long, and one that reads from memory keeps others waiting too.
         let is_long = matches!(operation, Operation::Page(_));
         let found = match is_long {
@@ -379,12 +423,18 @@ impl ShardTask {
         let fatal = self.fatal.clone();
         if !matches!(found, Err(store::Error::NotCached)) {
             let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
-            return inputs.push(Input::Read { id, group, result });
+            let bytes = reads::bytes_of(&result);
+            inputs.push(Input::Read { id, group, result });
+            return bytes;
         }
         let (store, mailboxes, shard) = (self.store.clone(), self.mailboxes.clone(), self.number);
         // The feeder reads all of a partition, once; a snapshot keeps that from taking the place of what requests read.
         let is_once = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
-        aside(move || {
+        let page = match &operation {
+            Operation::Page(page) => Some(page.clone()),
+            _ => None,
+        };
+        let run = move || {
             let found = match is_once {
                 true => store
                     .snapshot()
@@ -393,7 +443,26 @@ impl ShardTask {
             };
             let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
             mailboxes.tell(shard, Input::Read { id, group, result });
+        };
+        let Some(page) = page else {
+            aside(run);
+            return 0;
+        };
+        let mailboxes = self.mailboxes.clone();
+        tokio::spawn(async move {
+            let deadline = std::time::Instant::now() + PAGE_WAIT;
+            match mailboxes.page_memory.reserve(&page, deadline).await {
+                Some(permit) => aside(move || {
+                    run();
+                    drop(permit);
+                }),
+                None => {
+                    let result = ReadResult::Failed("too many pages are being read".into());
+                    mailboxes.tell(shard, Input::Read { id, group, result });
+                }
+            }
         });
+        0
     }
 
     /// On a thread of its own: it may look at many files.

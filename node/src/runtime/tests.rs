@@ -250,6 +250,7 @@ fn of_shard(
         waiting: HashMap::new(),
         snapshots: HashMap::new(),
         next_token: 0,
+        reads: Default::default(),
     }
 }
 

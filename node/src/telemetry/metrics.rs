@@ -13,9 +13,6 @@ use prometheus_client::registry::Registry;
 
 const PREFIX: &str = "ringkv";
 
-/// What [`Metrics::text`] is, for the HTTP header.
-pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 /// All of a node's metrics; clones share the registry.
 #[derive(Clone)]
 pub struct Metrics {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::stream;
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
@@ -15,6 +15,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kv_node::dynamo::{Config, Metrics, serve};
+use kv_node::frontend::{Limits, Sizes};
 use kv_node::kv;
 use kv_proto::kv::kv_client::KvClient;
 use kv_proto::kv::{GetRequest, Item, PutRequest, ScanRequest, Value, value};
@@ -228,142 +229,218 @@ async fn bodies_end_at_16_mib() {
     );
 }
 
-#[tokio::test]
-async fn bodies_have_a_bound_together() {
-    let server = Server::start_with(Config {
-        bodies_bytes_max: 1 << 20,
-        ..Config::default()
-    })
-    .await;
-    let address = server.url.trim_start_matches("http://");
-    let mut slow = TcpStream::connect(address).await.expect("connected");
-    let body = "x".repeat(600_000);
-    let head = format!(
-        "POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
-        body.len() + 1
-    );
-    let sent = [head.as_bytes(), body.as_bytes()].concat();
-    slow.write_all(&sent).await.expect("sent");
-
-    // All of it but one byte is there, sooner or later: then there is no room for another such.
-    let large = json!({ "Limit": "x".repeat(300_000) }).to_string();
-    let deadline = Instant::now() + LONG;
-    let refused = loop {
-        let answer = server.call_text("ListTables", &large).await;
-        if answer.text.contains("ThrottlingException") {
-            break answer;
-        }
-        assert!(Instant::now() < deadline, "{}", answer.text);
+/// Limits with small pools, and a function that reads one of their metrics.
+fn small_limits() -> (Arc<Limits>, impl Fn(&str, &str) -> usize) {
+    let limits = Arc::new(Limits::new(Sizes {
+        unauthenticated_bytes: 2 << 20,
+        transfers_bytes: 1 << 20,
+        requests_bytes: 8 << 20,
+        ..Sizes::default()
+    }));
+    let mut registry = Registry::default();
+    limits.register(&mut registry);
+    let metric = move |name: &str, budget: &str| {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).expect("written");
+        let prefix = format!("{name}{{budget=\"{budget}\"}} ");
+        let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.expect("a metric").parse().expect("a number")
     };
-    assert_eq!(refused.status, 400);
-    assert!(!refused.header("x-amzn-requestid").is_empty());
-    server.call("ListTables", json!({})).await;
-
-    slow.write_all(b"x").await.expect("sent");
-    let mut answer = String::new();
-    slow.read_to_string(&mut answer).await.expect("an answer");
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
-    let answer = server.call_text("ListTables", &large).await;
-    assert!(
-        answer.text.contains("SerializationException"),
-        "{}",
-        answer.text
-    );
+    (limits, metric)
 }
 
-#[tokio::test]
-async fn messages_have_a_bound_together() {
-    let server = Server::start().await;
-    server.hash_table().await;
-    let config = kv::Config {
-        messages_bytes_max: 1 << 20,
-        ..kv::Config::default()
-    };
-    let (address, _stop) = native(&server, config).await;
-    // A message of a million bytes, of which the last third never comes.
-    let mut sent = vec![0; 600_000];
-    sent[..5].copy_from_slice(&[0, 0, 0x0f, 0x42, 0x40]);
-    let sent = Ok::<_, Infallible>(Frame::data(Bytes::from(sent)));
-    let body = StreamBody::new(stream::iter([sent]).chain(stream::pending()));
-    let request = Request::post(format!("http://{address}/ringkv.kv.v1.Kv/Put"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(body)
-        .expect("a request");
-    let client = Client::builder(TokioExecutor::new())
-        .http2_only(true)
-        .build_http();
-    let slow = tokio::spawn(client.request(request));
-
-    let mut kv = KvClient::new(channel(&address, None).await);
-    let deadline = Instant::now() + LONG;
-    let refused = loop {
-        match kv.put(put(300_000)).await {
-            Err(status) => break status,
-            Ok(_) => assert!(Instant::now() < deadline, "there is always room"),
-        }
-    };
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    kv.put(put(10)).await.expect("there is room for small ones");
-    slow.abort();
-    while let Err(status) = kv.put(put(300_000)).await {
-        assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
-        assert!(Instant::now() < deadline, "its place is still taken");
-    }
-}
-
-/// What a message becomes is larger than itself, and there until the answer is gone.
-#[tokio::test]
-async fn a_message_has_its_place_until_its_client_has_read_the_answer() {
-    let server = Server::start().await;
-    server.hash_table().await;
-    let config = kv::Config {
-        messages_bytes_max: 800_000,
-        ..kv::Config::default()
-    };
-    let (address, _stop) = native(&server, config).await;
-    let mut deaf = KvClient::new(channel(&address, Some(0)).await);
-    let waiting = tokio::spawn(async move { deaf.put(put(390_000)).await });
-    let key = json!({"TableName": "hash", "Key": {"a": {"S": "k"}}});
-    let deadline = Instant::now() + LONG;
-    while server.call("GetItem", key.clone()).await["Item"].is_null() {
-        assert!(Instant::now() < deadline, "the message is not taken");
-    }
-    let mut kv = KvClient::new(channel(&address, None).await);
-    let refused = kv.put(put(390_000)).await.expect_err("there is no room");
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    waiting.abort();
-    while kv.put(put(390_000)).await.is_err() {
-        assert!(Instant::now() < deadline, "its place is still taken");
-    }
-}
-
-#[tokio::test]
-async fn answers_have_a_bound_together() {
+async fn start_with_limits(limits: Arc<Limits>) -> Server {
     let config = Config {
-        answers_bytes_max: 1 << 20,
+        limits,
         ..Config::default()
     };
     let server = Server::start_with(config).await;
     server.hash_table().await;
+    server
+}
+
+async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + LONG;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "{what}");
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Sends an HTTP/1.1 request and reads the start of its response.
+async fn exchange(stream: &mut TcpStream, operation: &str, body: &str) -> String {
+    stream
+        .write_all(written(operation, body).as_bytes())
+        .await
+        .expect("sent");
+    let mut response = Vec::with_capacity(4096);
+    stream.read_buf(&mut response).await.expect("a response");
+    String::from_utf8(response).expect("UTF-8")
+}
+
+#[tokio::test]
+async fn bodies_that_are_held_back_do_not_starve_other_clients() {
+    for budget in ["unauthenticated", "transfers"] {
+        let (limits, metric) = small_limits();
+        let server = start_with_limits(limits).await;
+        let address = server.url.trim_start_matches("http://");
+        let mut established = TcpStream::connect(address).await.expect("connected");
+        assert!(
+            exchange(&mut established, "ListTables", "{}")
+                .await
+                .contains("200 OK")
+        );
+
+        let request = written("ListTables", &" ".repeat(60_000));
+        let mut holders = Vec::new();
+        for _ in 0..100 {
+            let mut holder = TcpStream::connect(address).await.expect("connected");
+            if budget == "transfers" {
+                exchange(&mut holder, "ListTables", "{}").await;
+            }
+            // An evicted connection may be closed before everything is sent.
+            let _ = holder
+                .write_all(&request.as_bytes()[..request.len() - 1])
+                .await;
+            holders.push(holder);
+        }
+        eventually(budget, async || {
+            metric("client_evictions_total", budget) > 50
+        })
+        .await;
+        let limit = metric("client_memory_limit_bytes", budget);
+        assert!(metric("client_memory_bytes", budget) <= limit);
+
+        let mut new = TcpStream::connect(address).await.expect("connected");
+        for stream in [&mut established, &mut new] {
+            assert!(
+                exchange(stream, "ListTables", "{}")
+                    .await
+                    .contains("200 OK")
+            );
+            // A large body evicts only holders that have stalled for a second.
+            let large = format!("{{}}{}", " ".repeat(300_000));
+            eventually(budget, async || {
+                exchange(stream, "ListTables", &large)
+                    .await
+                    .contains("200 OK")
+            })
+            .await;
+        }
+        drop(holders);
+        eventually(budget, async || metric("client_memory_bytes", budget) == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_signed_body_without_memory_still_authenticates_its_connection() {
+    let limits = Limits::new(Sizes {
+        unauthenticated_bytes: 256 << 10,
+        ..Sizes::default()
+    });
+    let server = start_with_limits(Arc::new(limits)).await;
+    let address = server.url.trim_start_matches("http://");
+    let mut stream = TcpStream::connect(address).await.expect("connected");
+    let large = format!("{{}}{}", " ".repeat(300_000));
+    assert!(
+        exchange(&mut stream, "ListTables", &large)
+            .await
+            .contains("ThrottlingException")
+    );
+    assert!(
+        exchange(&mut stream, "ListTables", &large)
+            .await
+            .contains("200 OK")
+    );
+}
+
+#[tokio::test]
+async fn http2_streams_without_bodies_close_their_connection() {
+    let (limits, metric) = small_limits();
+    let server = start_with_limits(limits.clone()).await;
+    let config = kv::Config {
+        limits,
+        ..kv::Config::default()
+    };
+    let (grpc, _stop) = native(&server, config).await;
+    let mut kv = KvClient::new(channel(&grpc, None).await);
+    kv.put(put(10)).await.expect("a put");
+    for address in [server.url.trim_start_matches("http://"), &grpc] {
+        let stream = TcpStream::connect(address).await.expect("connected");
+        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.expect("HTTP/2");
+        let request = || {
+            let body = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
+            let request = Request::post(format!("http://{address}/ringkv.kv.v1.Kv/Put"));
+            request.body(body).expect("a request")
+        };
+        let _calls: Vec<_> = (0..256).map(|_| sender.send_request(request())).collect();
+        let _ = timeout(LONG, connection)
+            .await
+            .expect("the connection is closed");
+        kv.put(put(10))
+            .await
+            .expect("an authenticated connection stays open");
+        server.call("ListTables", json!({})).await;
+    }
+    eventually("release", async || {
+        metric("client_memory_bytes", "unauthenticated") == 0
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_grpc_message_is_limited_by_its_decoded_size() {
+    let server = Server::start().await;
+    let (address, _stop) = native(&server, kv::Config::default()).await;
+    let message = b"\x0a\x00".repeat(300_000);
+    let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+    let request = Request::post(format!("http://{address}/ringkv.kv.v1.Kv/TransactWrite"));
+    let request = request
+        .body(Full::new(Bytes::from(body)))
+        .expect("a request");
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .build_http();
+    let response = client.request(request).await.expect("a response");
+    let status = tonic::Status::from_header_map(response.headers()).expect("a status");
+    assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
+    assert!(status.message().contains("MiB per request"), "{status:?}");
+}
+
+#[tokio::test]
+async fn unread_responses_are_evicted_for_newer_ones() {
+    let (limits, metric) = small_limits();
+    let server = start_with_limits(limits).await;
     large_items(&server, 2).await;
     let scan = signed(&server, "Scan", r#"{"TableName": "hash"}"#);
-    let waiting = deaf().request(scan).await.expect("the head of an answer");
-
-    let key = json!({"TableName": "hash", "Key": {"a": {"S": "0"}}});
-    let refused = server.refused("GetItem", key.clone()).await;
-    assert_eq!(refused.0, "ThrottlingException");
+    let unread = deaf().request(scan).await.expect("the head of a response");
+    assert!(metric("client_memory_bytes", "transfers") > 700_000);
     server.call("ListTables", json!({})).await;
-    // Whoever has written is told so.
-    let item = json!({"a": {"S": "0"}, "x": {"S": "x".repeat(350_000)}});
-    let replace = json!({"TableName": "hash", "Item": item, "ReturnValues": "ALL_OLD"});
-    assert_eq!(server.call("PutItem", replace).await["Attributes"], item);
 
-    drop(waiting);
-    let deadline = Instant::now() + LONG;
-    while server.call_text("GetItem", &key.to_string()).await.status != 200 {
-        assert!(Instant::now() < deadline, "its place is still taken");
-    }
+    let key = json!({"TableName": "hash", "Key": {"a": {"S": "0"}}}).to_string();
+    eventually("a read", async || {
+        let response = server.call_text("GetItem", &key).await;
+        assert!(response.status == 200 || response.text.contains("ThrottlingException"));
+        response.status == 200
+    })
+    .await;
+    assert_eq!(metric("client_evictions_total", "transfers"), 1);
+    assert!(unread.into_body().collect().await.is_err());
+}
+
+#[tokio::test]
+async fn the_response_to_a_write_is_never_replaced_with_a_throttling_error() {
+    let (limits, _) = small_limits();
+    let server = start_with_limits(limits).await;
+    large_items(&server, 2).await;
+    let scan = signed(&server, "Scan", r#"{"TableName": "hash"}"#);
+    let _unread = deaf().request(scan).await.expect("the head of a response");
+    let delete = json!({"TableName": "hash", "Key": {"a": {"S": "0"}}, "ReturnValues": "ALL_OLD"});
+    assert_eq!(
+        server.call("DeleteItem", delete).await["Attributes"]["a"]["S"],
+        "0"
+    );
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ mod connections;
 mod errors;
 mod indexes;
 mod items;
+mod memory;
 mod not_offered;
 mod pages;
 mod policies;

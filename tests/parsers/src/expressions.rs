@@ -56,7 +56,7 @@ fn item() -> Item {
         ("a".to_owned(), list(&[number(1), string("x")])),
         ("b".to_owned(), AttributeValue::Ss(vec!["x".into()])),
         ("c".to_owned(), number(3)),
-        ("m".to_owned(), AttributeValue::M(map)),
+        ("m".to_owned(), AttributeValue::map(map)),
     ])
 }
 

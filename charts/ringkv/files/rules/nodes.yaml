@@ -150,6 +150,17 @@ groups:
         what is hot.
       condition: HotKey KeyTooHot
       runbook: operator/DESIGN.md#conditions
+  - alert: RingkvClientsEvicted
+    expr: rate(ringkv_client_evictions_total[2m]) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} keeps closing client connections
+      description: >-
+        The node's memory budget "{{ $labels.budget }}" has been full for ten minutes, so it ends the
+        oldest connections or uploads. Look for unauthenticated traffic, very large connection pools
+        and slow clients, or give KvCluster {{ $labels.ringkv_cluster }} more memory.
+      runbook: docs/limits.md#monitoring
   - alert: RingkvIndexesLag
     expr: max by (namespace, ringkv_cluster) (ringkv_index_lag_seconds) > 60
     for: 10m

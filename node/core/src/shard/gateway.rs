@@ -234,6 +234,18 @@ impl Gateway {
         acts.push(Act::Forward(target, forward));
     }
 
+    /// Forgets the requests with these tokens. They get no reply and no further attempts. An attempt
+    /// that has been sent may still be applied.
+    pub fn cancel(&mut self, tokens: &BTreeSet<u64>) {
+        self.pending.retain(|id, pending| {
+            let is_cancelled = tokens.contains(&pending.token);
+            if is_cancelled {
+                self.timers.remove(&(pending.until, *id));
+            }
+            !is_cancelled
+        });
+    }
+
     /// The metadata are known anew.
     pub fn on_view(&mut self, view: &View) {
         self.learned.on_view(view);

@@ -98,6 +98,8 @@ pub enum Input {
     /// A frame from another node, or from another shard of this one.
     Frame(NodeId, Bytes),
     Request(Request),
+    /// The clients of the requests with these tokens have left.
+    Cancel(BTreeSet<u64>),
     Transact(Transact),
     TransactRead(TransactRead),
     /// A change of the metadata; to the first shard only.

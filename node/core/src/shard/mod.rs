@@ -486,6 +486,7 @@ impl Shard {
             } => self.on_piece(transfer, pairs, done),
             Input::Installed(group) => self.on_installed(group),
             Input::View(view) => self.on_view(view),
+            Input::Cancel(tokens) => self.gateway.cancel(&tokens),
             Input::Suspects(suspects) => self.gateway.suspects = suspects,
             Input::RefuseWrites(refuse) => {
                 self.mood.refuse_writes = refuse;

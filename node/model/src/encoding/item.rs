@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::Error;
 use super::reader::{Reader, put_counted, put_varint};
-use crate::value::{AttributeValue, Item};
+use crate::value::{AttributeValue, Item, Map};
 use raw::{Container, RawValue};
 
 pub use transcode::{size, write_json};
@@ -55,7 +55,7 @@ pub fn encode(item: &Item) -> Bytes {
 /// Appends an encoded item, say to a record's header.
 pub fn encode_into(item: &Item, out: &mut Vec<u8>) {
     out.push(FORMAT);
-    put_attributes(item, out);
+    put_attributes(item.iter(), out);
 }
 
 /// Encodes the item that has these attributes. Their names must ascend, as an [`Item`]'s do: else it can't be decoded.
@@ -68,8 +68,11 @@ pub fn encode_ascending<'a>(
     out.into()
 }
 
-fn put_attributes(item: &Item, out: &mut Vec<u8>) {
-    put_ascending(item.iter().map(|(name, value)| (&**name, value)), out);
+fn put_attributes<'a>(
+    attributes: impl ExactSizeIterator<Item = (&'a String, &'a AttributeValue)>,
+    out: &mut Vec<u8>,
+) {
+    put_ascending(attributes.map(|(name, value)| (&**name, value)), out);
 }
 
 fn put_ascending<'a>(
@@ -100,7 +103,7 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
         AttributeValue::Bool(false) => out.push(tag::FALSE),
         AttributeValue::Bool(true) => out.push(tag::TRUE),
         AttributeValue::Null => out.push(tag::NULL),
-        AttributeValue::M(map) => put_sized(tag::M, out, |out| put_attributes(map, out)),
+        AttributeValue::M(map) => put_sized(tag::M, out, |out| put_attributes(map.iter(), out)),
         AttributeValue::L(list) => put_list(tag::L, list, out, put_value),
         AttributeValue::Ss(members) => {
             put_list(tag::SS, members, out, |text, out| {
@@ -144,7 +147,11 @@ fn put_sized(tag: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 /// The [`Error`] that says what is wrong with the bytes.
 pub fn decode(bytes: &[u8]) -> Result<Item, Error> {
     let mut attributes = attributes(bytes)?;
-    let item = decode_attributes(&mut attributes, 1)?;
+    let mut item = Item::new();
+    while attributes.next() {
+        let (name, value) = decode_attribute(&mut attributes, 1)?;
+        item.insert(name, value);
+    }
     attributes.finish()?;
     Ok(item)
 }
@@ -177,14 +184,13 @@ fn attributes(bytes: &[u8]) -> Result<Container<'_>, Error> {
     }
 }
 
-fn decode_attributes(attributes: &mut Container<'_>, level: usize) -> Result<Item, Error> {
-    let mut item = Item::new();
-    while attributes.next() {
-        let name = std::str::from_utf8(attributes.name()?)?;
-        let value = decode_value(&mut attributes.reader, level)?;
-        item.insert(name.to_owned(), value);
-    }
-    Ok(item)
+fn decode_attribute(
+    attributes: &mut Container<'_>,
+    level: usize,
+) -> Result<(String, AttributeValue), Error> {
+    let name = std::str::from_utf8(attributes.name()?)?;
+    let value = decode_value(&mut attributes.reader, level)?;
+    Ok((name.to_owned(), value))
 }
 
 fn decode_value(reader: &mut Reader<'_>, level: usize) -> Result<AttributeValue, Error> {
@@ -196,9 +202,14 @@ fn decode_value(reader: &mut Reader<'_>, level: usize) -> Result<AttributeValue,
         RawValue::Bool(value) => AttributeValue::Bool(value),
         RawValue::Null => AttributeValue::Null,
         RawValue::M(mut map) => {
-            let item = decode_attributes(&mut map, level + 1)?;
+            let mut members = map.vector();
+            while map.next() {
+                members.push(decode_attribute(&mut map, level + 1)?);
+            }
             map.finish()?;
-            AttributeValue::M(item)
+            members.shrink_to_fit();
+            // `Container::name` has checked the order.
+            AttributeValue::M(Map::from_sorted_store_unchecked(members))
         }
         RawValue::L(list) => {
             AttributeValue::L(list.collect(|reader| decode_value(reader, level + 1))?)

@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use super::error::ApplyError;
 use super::path::{Path, Step};
 use super::update::{Action, UpdateOperand, UpdateValue};
-use crate::value::{AttributeValue, Item};
+use crate::number::Number;
+use crate::value::{AttributeValue, CONTAINER_SIZE, ITEM_SIZE_MAX, Item, Map};
 
 /// The new item: `old` with the changes, or a new item with `key` where there was none.
 pub(super) fn apply(
@@ -18,9 +19,14 @@ pub(super) fn apply(
     key: &Item,
 ) -> Result<Item, ApplyError> {
     let before = old.unwrap_or(key);
+    let mut operands = Operands {
+        item: before,
+        bytes: 0,
+    };
     let assigned = |action: &Action| match action {
-        Action::Set { path: _, value } => value.evaluate(before).map(Some),
-        Action::Remove { .. } | Action::Add { .. } | Action::Delete { .. } => Ok(None),
+        Action::Set { path: _, value } => operands.value(value).map(Some),
+        Action::Add { path: _, operand } => operands.count(operand).map(|()| None),
+        Action::Remove { .. } | Action::Delete { .. } => Ok(None),
     };
     let values: Vec<_> = actions.iter().map(assigned).collect::<Result<_, _>>()?;
     let mut draft = Draft {
@@ -35,45 +41,71 @@ pub(super) fn apply(
     draft.finish()
 }
 
-impl UpdateValue {
-    fn evaluate(&self, item: &Item) -> Result<AttributeValue, ApplyError> {
-        let number = |operand: &UpdateOperand| match operand.evaluate(item)? {
-            AttributeValue::N(number) => Ok(number),
-            _ => Err(ApplyError::OperandType),
-        };
-        match self {
-            UpdateValue::Operand(operand) => operand.evaluate(item),
-            UpdateValue::Sum(left, right) => Ok(AttributeValue::N(
-                number(left)?.checked_add(number(right)?)?,
-            )),
-            UpdateValue::Difference(left, right) => Ok(AttributeValue::N(
-                number(left)?.checked_sub(number(right)?)?,
-            )),
-        }
-    }
+/// Computes the values that an update assigns.
+///
+/// An expression can copy one large value hundreds of times. The targets of its actions do not
+/// overlap, so every copy ends up in the new item. The update can therefore be rejected as soon as
+/// the copies alone exceed the size of an item, before they are made.
+struct Operands<'i> {
+    item: &'i Item,
+    /// The size of the values that have been copied, by DynamoDB's rules.
+    bytes: usize,
 }
 
-impl UpdateOperand {
-    fn evaluate(&self, item: &Item) -> Result<AttributeValue, ApplyError> {
-        match self {
-            UpdateOperand::Path(path) => {
-                path.get(item).cloned().ok_or(ApplyError::MissingAttribute)
+impl Operands<'_> {
+    fn value(&mut self, value: &UpdateValue) -> Result<AttributeValue, ApplyError> {
+        let number = match value {
+            UpdateValue::Operand(operand) => return self.operand(operand),
+            UpdateValue::Sum(left, right) => self.number(left)?.checked_add(self.number(right)?),
+            UpdateValue::Difference(left, right) => {
+                self.number(left)?.checked_sub(self.number(right)?)
             }
-            UpdateOperand::Value(value) => Ok(AttributeValue::clone(value)),
-            UpdateOperand::IfNotExists(path, default) => match path.get(item) {
-                Some(value) => Ok(value.clone()),
-                None => default.evaluate(item),
+        };
+        Ok(AttributeValue::N(number?))
+    }
+
+    fn number(&mut self, operand: &UpdateOperand) -> Result<Number, ApplyError> {
+        // The operand itself does not become part of the item.
+        let bytes = std::mem::take(&mut self.bytes);
+        let value = self.operand(operand);
+        self.bytes = bytes;
+        match value? {
+            AttributeValue::N(number) => Ok(number),
+            _ => Err(ApplyError::OperandType),
+        }
+    }
+
+    fn operand(&mut self, operand: &UpdateOperand) -> Result<AttributeValue, ApplyError> {
+        let source = match operand {
+            UpdateOperand::Path(path) => path.get(self.item).ok_or(ApplyError::MissingAttribute)?,
+            UpdateOperand::Value(value) => value,
+            UpdateOperand::IfNotExists(path, default) => match path.get(self.item) {
+                Some(value) => value,
+                None => return self.operand(default),
             },
             UpdateOperand::ListAppend(front, back) => {
-                let AttributeValue::L(mut list) = front.evaluate(item)? else {
+                let AttributeValue::L(mut list) = self.operand(front)? else {
                     return Err(ApplyError::OperandType);
                 };
-                let AttributeValue::L(back) = back.evaluate(item)? else {
+                // Two lists become one.
+                self.bytes -= CONTAINER_SIZE;
+                let AttributeValue::L(back) = self.operand(back)? else {
                     return Err(ApplyError::OperandType);
                 };
+                list.reserve_exact(back.len());
                 list.extend(back);
-                Ok(AttributeValue::L(list))
+                return Ok(AttributeValue::L(list));
             }
+        };
+        self.count(source)?;
+        Ok(source.clone())
+    }
+
+    fn count(&mut self, value: &AttributeValue) -> Result<(), ApplyError> {
+        self.bytes += value.size_bytes();
+        match self.bytes > ITEM_SIZE_MAX {
+            true => Err(ApplyError::ItemTooLarge),
+            false => Ok(()),
         }
     }
 }
@@ -90,7 +122,8 @@ struct Draft<'u> {
 
 /// A place in a document.
 enum Slot<'i> {
-    Member(&'i mut Item, &'i str),
+    Attribute(&'i mut Item, &'i str),
+    Member(&'i mut Map, &'i str),
     Element(&'i mut Vec<AttributeValue>, usize),
 }
 
@@ -98,12 +131,12 @@ impl<'i> Slot<'i> {
     /// The place at `path`, if what should hold it is there and of the right type.
     fn find(item: &'i mut Item, path: &'i Path) -> Option<Self> {
         let Some((last, parents)) = path.inner().split_last() else {
-            return Some(Slot::Member(item, path.head()));
+            return Some(Slot::Attribute(item, path.head()));
         };
         let mut value = item.get_mut(path.head())?;
         for step in parents {
             value = match (value, step) {
-                (AttributeValue::M(members), Step::Field(name)) => members.get_mut(name)?,
+                (AttributeValue::M(members), Step::Field(name)) => members.get_mut(&**name)?,
                 (AttributeValue::L(list), Step::Index(index)) => list.get_mut(*index as usize)?,
                 _ => return None,
             };
@@ -119,6 +152,7 @@ impl<'i> Slot<'i> {
 
     fn value(&mut self) -> Option<&mut AttributeValue> {
         match self {
+            Slot::Attribute(item, name) => item.get_mut(*name),
             Slot::Member(members, name) => members.get_mut(*name),
             Slot::Element(list, index) => list.get_mut(*index),
         }
@@ -214,6 +248,10 @@ fn parent(path: &Path) -> (&str, &[Step]) {
 /// Writes `value`, or gives it back if it is to be appended to a list.
 fn write(slot: Slot<'_>, value: AttributeValue) -> Option<AttributeValue> {
     match slot {
+        Slot::Attribute(item, name) => {
+            item.insert(name.to_owned(), value);
+            None
+        }
         Slot::Member(members, name) => {
             members.insert(name.to_owned(), value);
             None
@@ -231,6 +269,10 @@ fn write(slot: Slot<'_>, value: AttributeValue) -> Option<AttributeValue> {
 /// Removes a member at once; gives `path` back if it is that of a list's element.
 fn clear<'u>(slot: Slot<'_>, path: &'u Path) -> Option<&'u Path> {
     match slot {
+        Slot::Attribute(item, name) => {
+            item.remove(name);
+            None
+        }
         Slot::Member(members, name) => {
             members.remove(name);
             None

@@ -139,6 +139,8 @@ pub enum Reason {
     /// Longer than [`super::MAX_BYTES`].
     #[error("Expression size has exceeded the maximum allowed size;")]
     TooLarge,
+    #[error("The expression exceeds 2 MB after its attribute names are substituted")]
+    NamesTooLarge,
     /// `near` is the text from the token before the wrong one to the token after it.
     #[error("Syntax error; token: \"{token}\", near: \"{near}\"")]
     Syntax {
@@ -245,6 +247,8 @@ pub enum ApplyError {
     OperandType,
     #[error("The provided expression refers to an attribute that does not exist in the item")]
     MissingAttribute,
+    #[error("Item size to update has exceeded the maximum allowed size")]
+    ItemTooLarge,
     /// A sum or difference has no place in the service's range of numbers.
     #[error(transparent)]
     Number(#[from] crate::number::Error),

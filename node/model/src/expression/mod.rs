@@ -60,6 +60,10 @@ pub const MAX_BYTES: usize = 4096;
 pub const MAX_OPERATORS: usize = 300;
 /// Most operands in the list of an `IN`.
 pub const MAX_IN_OPERANDS: usize = 100;
+/// The largest total size of the names and values of an expression, in bytes (DynamoDB developer
+/// guide, "Constraints in Amazon DynamoDB"). It also limits the length of an expression's names when
+/// each use is counted, because sorting and comparing paths takes time for each use.
+pub const MAX_SUBSTITUTION_BYTES: usize = 2 << 20;
 /// Most names and indexes in a document path.
 pub const MAX_PATH_LEVELS: usize = 32;
 /// Deepest nesting of parentheses and function calls. The service has no such limit of its own, but

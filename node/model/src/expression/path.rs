@@ -4,6 +4,7 @@
 //! together: overlaps are found, and items projected, in one walk over sorted paths.
 
 use std::fmt;
+use std::sync::Arc;
 
 use super::error::{Error, KeyRole, Reason};
 use crate::value::{AttributeValue, Item};
@@ -14,24 +15,25 @@ pub enum Step {
     /// An element of a list, from 0.
     Index(u32),
     /// A member of a map.
-    Field(String),
+    Field(Arc<str>),
 }
 
 /// Where a value stands in an item: an attribute's name, and steps into its value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path {
-    head: String,
+    /// Names are shared, because an expression can use one long name a thousand times.
+    head: Arc<str>,
     /// Apart from the head, since most paths have none: they need no second allocation.
     inner: Vec<Step>,
 }
 
 impl Path {
     /// The attribute `name` itself.
-    pub fn attribute(name: impl Into<String>) -> Self {
+    pub fn attribute(name: impl Into<Arc<str>>) -> Self {
         Path::new(name.into(), Vec::new())
     }
 
-    pub(super) fn new(head: String, inner: Vec<Step>) -> Self {
+    pub(super) fn new(head: Arc<str>, inner: Vec<Step>) -> Self {
         Path { head, inner }
     }
 
@@ -60,8 +62,8 @@ impl Path {
     /// The value at this path.
     pub fn get<'i>(&self, item: &'i Item) -> Option<&'i AttributeValue> {
         let mut steps = self.inner.iter();
-        steps.try_fold(item.get(&self.head)?, |value, step| match (value, step) {
-            (AttributeValue::M(members), Step::Field(name)) => members.get(name),
+        steps.try_fold(item.get(&*self.head)?, |value, step| match (value, step) {
+            (AttributeValue::M(members), Step::Field(name)) => members.get(&**name),
             (AttributeValue::L(elements), Step::Index(index)) => elements.get(*index as usize),
             _ => None,
         })
@@ -133,6 +135,9 @@ fn clash(one: &Path, two: &Path) -> Option<Clash> {
 
 /// Up to this many paths, comparing all pairs is faster than sorting.
 const PAIRWISE_MAX: usize = 8;
+/// No expression of [`MAX_BYTES`](super::MAX_BYTES) has more paths. Legacy parameters can have so
+/// many more that comparing all pairs would take minutes.
+const EXPRESSION_PATHS_MAX: usize = super::MAX_BYTES / 2;
 
 /// Refuses `items` whose paths overlap or conflict. An overlap is told before a conflict, and of each
 /// the pair whose second path comes first.
@@ -142,8 +147,11 @@ pub(super) fn check_clashes<T>(items: &[T], path: fn(&T) -> &Path) -> Result<(),
         let mut sorted: Vec<&Path> = items.iter().map(path).collect();
         sorted.sort_unstable();
         let mut neighbours = sorted.windows(2);
-        if neighbours.all(|pair| clash(pair[0], pair[1]).is_none()) {
+        let Some(pair) = neighbours.find(|pair| clash(pair[0], pair[1]).is_some()) else {
             return Ok(());
+        };
+        if items.len() > EXPRESSION_PATHS_MAX {
+            return check_clashes::<&Path>(pair, |path| path);
         }
     }
     let mut conflict = None;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Limits;
 use super::error::{Error, PlaceholderMap, Reason};
 use super::lexer::is_word_byte;
+use super::{Limits, MAX_SUBSTITUTION_BYTES};
 use crate::value::AttributeValue;
 
 /// Longest placeholder, its `#` or `:` included.
@@ -18,9 +18,11 @@ const PLACEHOLDER_LEN_MAX: usize = 255;
 /// [`check_all_used`]: Placeholders::check_all_used
 #[derive(Clone, Debug, Default)]
 pub struct Placeholders {
-    names: Vec<Entry<String>>,
+    names: Vec<Entry<Arc<str>>>,
     values: Vec<Entry<Arc<AttributeValue>>>,
     limits: Limits,
+    /// The total length of the names that have been substituted, in bytes.
+    substituted_bytes: usize,
 }
 
 /// Sorted by `key`, which holds its `#` or `:`.
@@ -41,8 +43,8 @@ impl Placeholders {
         names: Option<BTreeMap<String, String>>,
         values: Option<BTreeMap<String, AttributeValue>>,
     ) -> Result<Self, Error> {
-        let names = match names {
-            Some(map) => entries(map, PlaceholderMap::Names, b'#', |name| name)?,
+        let names: Vec<Entry<Arc<str>>> = match names {
+            Some(map) => entries(map, PlaceholderMap::Names, b'#', Arc::from)?,
             None => Vec::new(),
         };
         if let Some(empty) = names.iter().find(|entry| entry.value.is_empty()) {
@@ -58,6 +60,7 @@ impl Placeholders {
             names,
             values,
             limits: Limits::Service,
+            substituted_bytes: 0,
         })
     }
 
@@ -81,13 +84,15 @@ impl Placeholders {
     }
 
     /// The attribute name that `placeholder` (with its `#`) stands for; it is used from now on.
-    pub(super) fn name(&mut self, placeholder: &str) -> Result<&str, Reason> {
-        match lookup(&mut self.names, placeholder) {
-            Some(name) => Ok(name),
-            None => Err(Reason::UndefinedName {
-                name: placeholder.to_owned(),
-            }),
+    pub(super) fn name(&mut self, placeholder: &str) -> Result<&Arc<str>, Reason> {
+        let name = lookup(&mut self.names, placeholder).ok_or_else(|| Reason::UndefinedName {
+            name: placeholder.to_owned(),
+        })?;
+        self.substituted_bytes += name.len();
+        if self.substituted_bytes > MAX_SUBSTITUTION_BYTES {
+            return Err(Reason::NamesTooLarge);
         }
+        Ok(name)
     }
 
     /// The value that `placeholder` (with its `:`) stands for; it is used from now on.

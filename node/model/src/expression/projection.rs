@@ -99,13 +99,13 @@ fn project_value(value: &AttributeValue, paths: &[&Path], depth: usize) -> Optio
         AttributeValue::M(members) => {
             let project_member = |(step, branch): (&Step, &[&Path])| match step {
                 Step::Field(name) => {
-                    let value = project_value(members.get(name)?, branch, depth + 1)?;
-                    Some((name.clone(), value))
+                    let value = project_value(members.get(&**name)?, branch, depth + 1)?;
+                    Some((name.to_string(), value))
                 }
                 Step::Index(_) => None,
             };
-            let projected: Item = branches.filter_map(project_member).collect();
-            (!projected.is_empty()).then_some(AttributeValue::M(projected))
+            let projected: Vec<_> = branches.filter_map(project_member).collect();
+            (!projected.is_empty()).then(|| AttributeValue::map(projected))
         }
         AttributeValue::L(elements) => {
             let project_element = |(step, branch): (&Step, &[&Path])| match step {

@@ -68,10 +68,13 @@ pub(super) fn resolve_path(
     }
 }
 
-fn resolve_name(syntax: NameSyntax<'_>, placeholders: &mut Placeholders) -> Result<String, Reason> {
+fn resolve_name(
+    syntax: NameSyntax<'_>,
+    placeholders: &mut Placeholders,
+) -> Result<Arc<str>, Reason> {
     match syntax {
-        NameSyntax::Plain(name) => Ok(name.to_owned()),
-        NameSyntax::Placeholder(name) => Ok(placeholders.name(name)?.to_owned()),
+        NameSyntax::Plain(name) => Ok(name.into()),
+        NameSyntax::Placeholder(name) => placeholders.name(name).cloned(),
     }
 }
 

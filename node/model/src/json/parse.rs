@@ -42,8 +42,10 @@ pub(super) fn item<'de, D: Deserializer<'de>>(
         problems: &mut problems,
         level: 1,
     };
-    let item = seed.deserialize(deserializer)?;
-    Ok(problems.result(item.unwrap_or_default()))
+    let mut item = Item::new();
+    // If a name occurs twice, the last value counts.
+    item.extend(seed.deserialize(deserializer)?.into_iter().flatten());
+    Ok(problems.result(item))
 }
 
 /// The first mismatch of types, or else the first invalid value. Boxed, as there is hardly ever one.
@@ -195,7 +197,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     refuse!(boolean, number, text, list);
 }
 
-/// A map of values: an item, a key or an `M`.
+/// The members of an item, a key or an `M`, in the order of the text.
 pub(super) struct MapSeed<'p> {
     pub(super) problems: &'p mut Problems,
     /// Of the values in it.
@@ -212,7 +214,7 @@ impl MapSeed<'_> {
 }
 
 impl<'de> DeserializeSeed<'de> for MapSeed<'_> {
-    type Value = Option<Item>;
+    type Value = Option<Vec<(String, AttributeValue)>>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_any(self)
@@ -220,14 +222,14 @@ impl<'de> DeserializeSeed<'de> for MapSeed<'_> {
 }
 
 impl<'de> Visitor<'de> for MapSeed<'_> {
-    type Value = Option<Item>;
+    type Value = Option<Vec<(String, AttributeValue)>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a map of AttributeValues")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut item = Item::new();
+        let mut members = Vec::new();
         while let Some(name) = map.next_key::<String>()? {
             let mut value = AttributeValue::Null;
             let seed = ValueSeed {
@@ -236,10 +238,10 @@ impl<'de> Visitor<'de> for MapSeed<'_> {
                 place: &mut value,
             };
             if map.next_value_seed(seed)?.is_some() {
-                item.insert(name, value);
+                members.push((name, value));
             }
         }
-        Ok(Some(item))
+        Ok(Some(members))
     }
 
     refuse!(boolean, number, text, list, null);
@@ -285,7 +287,10 @@ impl<'de> Visitor<'de> for ValueListSeed<'_> {
             match list.next_element_seed(seed)? {
                 Some(Some(())) => values.push(value),
                 Some(None) => {}
-                None => return Ok(Some(values)),
+                None => {
+                    values.shrink_to_fit();
+                    return Ok(Some(values));
+                }
             }
         }
     }

@@ -10,8 +10,15 @@ use crate::value::{AttributeValue, Item};
 
 /// Appends an item: `{"name":{"S":"…"},…}`, names in order.
 pub fn write_item(item: &Item, out: &mut Vec<u8>) {
+    write_members(item.iter(), out);
+}
+
+fn write_members<'a>(
+    members: impl Iterator<Item = (&'a String, &'a AttributeValue)>,
+    out: &mut Vec<u8>,
+) {
     out.push(b'{');
-    for (index, (name, value)) in item.iter().enumerate() {
+    for (index, (name, value)) in members.enumerate() {
         if index > 0 {
             out.push(b',');
         }
@@ -33,7 +40,7 @@ pub fn write_value(value: &AttributeValue, out: &mut Vec<u8>) {
         AttributeValue::B(bytes) => write_base64(bytes, out),
         AttributeValue::Bool(true) | AttributeValue::Null => out.extend_from_slice(b"true"),
         AttributeValue::Bool(false) => out.extend_from_slice(b"false"),
-        AttributeValue::M(map) => write_item(map, out),
+        AttributeValue::M(map) => write_members(map.iter(), out),
         AttributeValue::L(list) => write_list(list, out, write_value),
         AttributeValue::Ss(members) => {
             write_list(members, out, |text, out| write_string(text, out));

@@ -27,7 +27,7 @@ impl AttributeValue {
             Self::N(number) => number.size_bytes(),
             Self::B(bytes) => bytes.len(),
             Self::Bool(_) | Self::Null => 1,
-            Self::M(map) => CONTAINER_SIZE + ELEMENT_SIZE * map.len() + item_size(map),
+            Self::M(map) => CONTAINER_SIZE + ELEMENT_SIZE * map.len() + members_size(map),
             Self::L(list) => {
                 let elements = list.iter().map(|value| ELEMENT_SIZE + value.size_bytes());
                 CONTAINER_SIZE + elements.sum::<usize>()
@@ -68,9 +68,12 @@ impl AttributeValue {
 
 /// Bytes that the service counts for an item: names and values.
 pub fn item_size(item: &Item) -> usize {
-    item.iter()
-        .map(|(name, value)| name.len() + value.size_bytes())
-        .sum()
+    members_size(item)
+}
+
+fn members_size<'a>(members: impl IntoIterator<Item = (&'a String, &'a AttributeValue)>) -> usize {
+    let size = |(name, value): (&String, &AttributeValue)| name.len() + value.size_bytes();
+    members.into_iter().map(size).sum()
 }
 
 /// Checks all that holds for every item before it is stored: names, nesting, size. Returns the size.

@@ -50,7 +50,7 @@ fn l(elements: &[AttributeValue]) -> AttributeValue {
 }
 
 fn m(members: &[(&str, AttributeValue)]) -> AttributeValue {
-    AttributeValue::M(item(members))
+    AttributeValue::map(item(members))
 }
 
 fn item(attributes: &[(&str, AttributeValue)]) -> Item {

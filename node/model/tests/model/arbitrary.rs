@@ -54,7 +54,7 @@ pub fn value() -> impl Strategy<Value = AttributeValue> {
     leaf.prop_recursive(4, 24, 4, |inner| {
         prop_oneof![
             vec(inner.clone(), 0..4).prop_map(AttributeValue::L),
-            btree_map(text(), inner, 0..4).prop_map(AttributeValue::M),
+            btree_map(text(), inner, 0..4).prop_map(AttributeValue::map),
         ]
     })
 }

@@ -99,7 +99,7 @@ fn key_parameters_match_the_schema_exactly() {
         &[("b", text("a"))],
         &[("id", text("a")), ("b", text("a"))],
         &[("id", number(1))],
-        &[("id", AttributeValue::M(Item::new()))],
+        &[("id", AttributeValue::map(Item::new()))],
     ] {
         let error = table.validate_key(&item(attributes)).unwrap_err();
         assert_eq!(error, Error::Mismatch);

@@ -88,9 +88,9 @@ fn sizes_follow_the_developer_guide() {
         (AttributeValue::B(Bytes::from_static(b"abc")), 3),
         (AttributeValue::Bool(false), 1),
         (AttributeValue::Null, 1),
-        (AttributeValue::M(Item::new()), 3),
+        (AttributeValue::map(Item::new()), 3),
         (
-            AttributeValue::M(item(&[("ab", text("xyz"))])),
+            AttributeValue::map(item(&[("ab", text("xyz"))])),
             3 + 1 + 2 + 3,
         ),
         (AttributeValue::L(vec![]), 3),

@@ -4,10 +4,9 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use http::request::Parts;
-use sha2::{Digest, Sha256};
 
 /// Method, path, query, signed headers and the hash of the body.
-pub(super) fn request(parts: &Parts, body: &[u8], signed_headers: &str) -> String {
+pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> String {
     let mut out = String::with_capacity(512);
     out.push_str(parts.method.as_str());
     out.push('\n');
@@ -24,7 +23,7 @@ pub(super) fn request(parts: &Parts, body: &[u8], signed_headers: &str) -> Strin
     out.push('\n');
     out.push_str(signed_headers);
     out.push('\n');
-    out.push_str(&hex::encode(Sha256::digest(body)));
+    out.push_str(&hex::encode(digest));
     out
 }
 

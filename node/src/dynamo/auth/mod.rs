@@ -102,6 +102,16 @@ impl Authority {
     /// # Errors
     /// The authentication errors of the service.
     pub fn verify(&self, parts: &Parts, body: &[u8], now: i64) -> Result<Principal, Error> {
+        self.verify_digest(parts, || Sha256::digest(body).into(), now)
+    }
+
+    /// Like [`Authority::verify`]. `digest` returns the SHA-256 of the body, if that is needed.
+    pub(super) fn verify_digest(
+        &self,
+        parts: &Parts,
+        digest: impl FnOnce() -> [u8; 32],
+        now: i64,
+    ) -> Result<Principal, Error> {
         let parameters = Parameters::of(parts)?;
         if self.keys.is_empty() {
             let credential = parameters.credential.split('/').collect::<Vec<_>>();
@@ -131,7 +141,7 @@ impl Authority {
             .keys
             .get(&scope.access_key)
             .ok_or(Error::UnrecognizedClient)?;
-        self.check_signature(parts, body, &parameters, &date, &scope, key)?;
+        self.check_signature(parts, digest(), &parameters, &date, &scope, key)?;
         Ok(Principal {
             access_key: scope.access_key,
             account: key.account.clone(),
@@ -142,13 +152,13 @@ impl Authority {
     fn check_signature(
         &self,
         parts: &Parts,
-        body: &[u8],
+        digest: [u8; 32],
         parameters: &Parameters<'_>,
         date: &str,
         scope: &Scope,
         key: &AccessKey,
     ) -> Result<(), Error> {
-        let canonical = canonical::request(parts, body, &parameters.signed_headers);
+        let canonical = canonical::request(parts, digest, &parameters.signed_headers);
         let to_sign = format!(
             "{ALGORITHM}\n{date}\n{}/{}/{SERVICE}/{TERMINATOR}\n{}",
             scope.date,

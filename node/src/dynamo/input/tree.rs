@@ -1,39 +1,90 @@
-//! A body as a tree, for what is shown of it in messages: cut off below some depth, for bodies may be nested deeper than a parser that
-//! calls itself can follow.
+//! One value of a body as a tree, to show it in an error message. A tree is a hundred times as large
+//! as its text, so it is cut off at a depth and at a number of values.
 
+use std::cell::Cell;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+
+use super::fields::Text;
+use super::violations::{Step, StepName};
 
 /// Levels of JSON that are kept; `serde_json` goes 128 deep.
 const LEVELS: usize = 100;
+/// A message has no room for more values than this.
+const VALUES: usize = 2048;
 /// What is shown of the rest.
 const REST: &str = "...";
 
-/// Parses a body.
-///
-/// # Errors
-/// It is no JSON.
-pub fn tree(body: &[u8]) -> serde_json::Result<Value> {
-    let mut deserializer = serde_json::Deserializer::from_slice(body);
-    Branch { levels: LEVELS }.deserialize(&mut deserializer)
+/// Returns the value at `path` in a JSON text, if there is one.
+pub fn value_at(mut text: &[u8], path: &[Step]) -> Option<Value> {
+    for step in path {
+        let mut deserializer = serde_json::Deserializer::from_slice(text);
+        let child = deserializer.deserialize_any(Child(&step.name)).ok()??;
+        text = child.get().as_bytes();
+    }
+    let root = Branch {
+        levels: LEVELS,
+        values_left: &Cell::new(VALUES),
+    };
+    root.deserialize(&mut serde_json::Deserializer::from_slice(text))
+        .ok()
 }
 
-/// A value of which so many levels are kept.
-struct Branch {
-    levels: usize,
-}
+/// Finds the text of one element or member. Of two members with the same name, the last counts.
+struct Child<'s>(&'s StepName);
 
-impl Branch {
-    fn below(&self) -> Branch {
-        Branch {
-            levels: self.levels - 1,
+impl<'de> Visitor<'de> for Child<'_> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array or an object")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let (mut found, mut index) = (None, 0);
+        while let Some(element) = list.next_element()? {
+            if matches!(self.0, StepName::Element(wanted) if *wanted == index) {
+                found = Some(element);
+            }
+            index += 1;
         }
+        Ok(found)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some((name, value)) = map.next_entry::<Text<'de>, _>()? {
+            match self.0 {
+                StepName::Field(wanted) if *name == **wanted => found = Some(value),
+                StepName::Key(wanted) if *name == **wanted => found = Some(value),
+                _ => {}
+            }
+        }
+        Ok(found)
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Branch {
+/// A value of which so many levels are kept.
+struct Branch<'c> {
+    levels: usize,
+    values_left: &'c Cell<usize>,
+}
+
+impl<'c> Branch<'c> {
+    /// Returns the seed of the next child, unless the tree has enough values.
+    fn below(&self) -> Option<Branch<'c>> {
+        self.values_left.set(self.values_left.get().checked_sub(1)?);
+        Some(Branch {
+            levels: self.levels - 1,
+            values_left: self.values_left,
+        })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Branch<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -46,7 +97,7 @@ impl<'de> DeserializeSeed<'de> for Branch {
     }
 }
 
-impl<'de> Visitor<'de> for Branch {
+impl<'de> Visitor<'de> for Branch<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,16 +130,23 @@ impl<'de> Visitor<'de> for Branch {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut elements = Vec::new();
-        while let Some(element) = list.next_element_seed(self.below())? {
-            elements.push(element);
+        while let Some(child) = self.below() {
+            match list.next_element_seed(child)? {
+                Some(element) => elements.push(element),
+                None => return Ok(Value::Array(elements)),
+            }
         }
+        while list.next_element::<IgnoredAny>()?.is_some() {}
         Ok(Value::Array(elements))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut members = Map::new();
         while let Some(name) = map.next_key::<String>()? {
-            members.insert(name, map.next_value_seed(self.below())?);
+            match self.below() {
+                Some(child) => drop(members.insert(name, map.next_value_seed(child)?)),
+                None => map.next_value::<IgnoredAny>().map(drop)?,
+            }
         }
         Ok(Value::Object(members))
     }

@@ -1,11 +1,9 @@
 //! Violations of constraints, told as the service tells of them: sorted into the table's order, and together, or one of them alone. Only
-//! here is the body parsed into a tree, to show its values.
+//! here are parts of the body parsed into trees, to show their values.
 
 use std::fmt;
 
-use serde_json::Value;
-
-use super::tree::tree;
+use super::tree::value_at;
 use super::words::{self, render, render_json};
 use super::{Rule, Shape, Structure};
 use crate::dynamo::error::Error;
@@ -74,12 +72,9 @@ pub fn explain(mut violations: Vec<Violation>, input: &'static Structure, body: 
         violations.retain(|violation| violation.form != Form::Last);
     }
     violations.truncate(VIOLATIONS_MAX);
-    let Ok(tree) = tree(body) else {
-        return Error::Serialization(None);
-    };
     let count = violations.len();
     let plural = if count == 1 { "" } else { "s" };
-    let told: Vec<String> = violations.iter().map(|v| v.explain(input, &tree)).collect();
+    let told: Vec<String> = violations.iter().map(|v| v.explain(input, body)).collect();
     Error::Validation(format!(
         "{count} validation error{plural} detected: {}",
         told.join("; ")
@@ -108,16 +103,13 @@ impl Violation {
         }
     }
 
-    fn explain(&self, input: &'static Structure, tree: &Value) -> String {
-        let (mut value, mut shape) = (Some(tree), Shape::Structure(input));
-        for step in &self.path {
-            value = value.and_then(|value| match &step.name {
-                StepName::Field(name) => value.get(name),
-                StepName::Key(name) => value.get(name),
-                StepName::Element(index) => value.get(index),
-            });
-            shape = shape.below(&step.name);
-        }
+    fn explain(&self, input: &'static Structure, body: &[u8]) -> String {
+        let steps = self.path.iter();
+        let shape = steps.fold(Shape::Structure(input), |shape, step| {
+            shape.below(&step.name)
+        });
+        let value = value_at(body, &self.path);
+        let value = value.as_ref();
         let shown = match self.form {
             Form::First => render_json(value),
             _ => render(value, shape),

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::Shape;
+use crate::dynamo::error::shortened;
 
 /// What the service says where a parameterized collection, itself an element of a collection, is something else.
 pub const CAST: &str = "class sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl cannot be cast to class java.lang.Class (sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl and java.lang.Class are in module java.base of loader 'bootstrap')";
@@ -59,7 +60,7 @@ pub fn java_name(name: &str) -> String {
 fn render_into(value: &Value, shape: Option<Shape>, out: &mut String) {
     match (value, shape) {
         (Value::Null, _) => out.push_str("null"),
-        (Value::String(text), _) => out.push_str(text),
+        (Value::String(text), _) => out.push_str(&shortened(text, 2 * RENDERED_MAX)),
         (Value::Bool(_) | Value::Number(_), _) => out.push_str(&value.to_string()),
         (Value::Array(elements), shape) => {
             let inner = match shape {
@@ -108,7 +109,7 @@ fn all_into<'v>(
             break;
         }
         if let Some(name) = name {
-            out.push_str(&name);
+            out.push_str(&shortened(&name, 2 * RENDERED_MAX));
             out.push('=');
         }
         render_into(value, shape, out);

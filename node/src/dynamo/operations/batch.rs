@@ -57,11 +57,21 @@ pub async fn run_all<T, F>(requests: Vec<F>) -> Result<Vec<Outcome<T>>, Error>
 where
     F: Future<Output = Result<T, api::Error>>,
 {
-    let mut outcomes = Vec::with_capacity(requests.len());
+    // On one task, so that they set out in their order: those of one partition happen in it.
+    outcomes_of(join_all(requests).await)
+}
+
+/// Sorts the results of a batch into those that are done and those that are unprocessed.
+///
+/// # Errors
+/// As [`run_all`].
+pub fn outcomes_of<T>(
+    results: impl IntoIterator<Item = Result<T, api::Error>>,
+) -> Result<Vec<Outcome<T>>, Error> {
+    let mut outcomes = Vec::new();
     let mut refused = None;
     let mut done = 0;
-    // On one task, so that they set out in their order: those of one partition happen in it.
-    for result in join_all(requests).await {
+    for result in results {
         outcomes.push(match result {
             Ok(value) => {
                 done += 1;

@@ -10,9 +10,10 @@ use kv_model::expression::Limits;
 use kv_model::value::Item;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tokio::task::JoinSet;
 
-use super::batch::{Outcome, Pairs, run_all};
-use super::get_item::{size, wanted, write};
+use super::batch::{Outcome, Pairs, outcomes_of};
+use super::get_item::{size, wanted};
 use super::{Context, consistency, read};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
@@ -20,12 +21,16 @@ use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Wanted, check_parameters};
 use crate::dynamo::input::{BATCH_GET_ITEM, Bool, Names, Text};
 use crate::dynamo::keys;
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::values::{self, Layer};
+use crate::frontend::Reservation;
 
 const KEYS_MAX: usize = 100;
 /// What one answer holds at most; the rest is left unprocessed.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// After this much JSON, the other keys are left unprocessed too. 16 MiB of binary values fit.
+const JSON_BYTES_MAX: usize = 22 << 20;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -62,7 +67,8 @@ struct Part<'r, 'a> {
 /// One table's part of an answer.
 #[derive(Default)]
 struct Answered {
-    found: Vec<Bytes>,
+    /// The index of the key, the item and its capacity units.
+    found: Vec<(usize, Bytes, f64)>,
     units: f64,
     unprocessed: Vec<usize>,
 }
@@ -85,19 +91,37 @@ pub async fn run<D: Database>(
                 ..Default::default()
             };
             let (database, caller) = (Arc::clone(context.database), context.caller.clone());
-            let deadline = context.deadline;
-            gets.push(async move { database.get(&caller, get, deadline).await });
+            let (deadline, memory) = (context.deadline, context.memory.clone());
+            gets.push(async move {
+                let got = database.get(&caller, get, deadline).await?;
+                // The item, and about as much for its JSON. Without it the key stays unprocessed.
+                let bytes = 2 * got.item.as_ref().map_or(0, Bytes::len);
+                match memory.try_grow(bytes) {
+                    Ok(()) => Ok(got),
+                    Err(error) => Err(api::Error::Throttled(error.to_string())),
+                }
+            });
         }
     }
-    // A task each: a read is done where it is asked for, and many may wait for the disk.
-    let gets = gets.into_iter().map(tokio::spawn).map(|got| async move {
-        let joined = got.await;
-        joined.unwrap_or_else(|error| Err(api::Error::Unavailable(error.to_string())))
-    });
-    let outcomes = run_all(gets.collect()).await?;
+    // Each read has a task, because it may wait for the disk. They end when the set is dropped.
+    let mut tasks = JoinSet::new();
+    let reserved = context.memory.bytes();
+    for (index, get) in gets.into_iter().enumerate() {
+        tasks.spawn(async move { (index, get.await) });
+    }
+    let mut results = Vec::with_capacity(tasks.len());
+    while let Some(joined) = tasks.join_next().await {
+        results.push(joined.map_err(|error| api::Error::Unavailable(error.to_string()))?);
+    }
+    results.sort_unstable_by_key(|(index, _)| *index);
+    let outcomes = outcomes_of(results.into_iter().map(|(_, result)| result))?;
     let answered = collect(&parts, outcomes);
+    let found = answered.iter().flat_map(|answered| &answered.found);
+    context
+        .memory
+        .shrink_to(reserved + found.map(|(_, item, _)| item.len()).sum::<usize>());
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    answer(&parts, &answered, report, out)
+    answer(context.memory, &parts, answered, report, out)
 }
 
 /// The checks that need no table.
@@ -190,8 +214,11 @@ fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<Answered>
                 continue;
             }
             bytes += size;
-            answered.units += capacity::read_units(size, part.consistency == Consistency::Strong);
-            answered.found.extend(got.item);
+            let units = capacity::read_units(size, part.consistency == Consistency::Strong);
+            match got.item {
+                Some(item) => answered.found.push((index, item, units)),
+                None => answered.units += units,
+            }
         }
         answered
     };
@@ -199,25 +226,32 @@ fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<Answered>
 }
 
 fn answer(
+    memory: &Reservation,
     parts: &[Part<'_, '_>],
-    answered: &[Answered],
+    mut answered: Vec<Answered>,
     report: Report,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let both = || parts.iter().zip(answered);
-    let mut failed = Ok(());
+    let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
         o.object("Responses", |o| {
-            for (part, answered) in both() {
+            for (part, answered) in parts.iter().zip(&mut answered) {
                 o.value_of(part.name, |out| {
-                    output::array(out, &answered.found, |encoded, out| {
-                        if let Err(error) = write(encoded, part.wanted.as_ref(), out) {
-                            failed = Err(error);
+                    out.push(b'[');
+                    for (at, (index, item, units)) in answered.found.iter().enumerate() {
+                        if out.len() > JSON_BYTES_MAX {
+                            answered.unprocessed.push(*index);
+                            continue;
                         }
-                    });
+                        out.extend((at > 0).then_some(b','));
+                        items.item(item, part.wanted.as_ref(), out);
+                        answered.units += units;
+                    }
+                    out.push(b']');
                 });
             }
         });
+        let both = || parts.iter().zip(&answered);
         o.object("UnprocessedKeys", |o| {
             for (part, answered) in both().filter(|(_, answered)| !answered.unprocessed.is_empty())
             {
@@ -236,7 +270,7 @@ fn answer(
             });
         }
     });
-    failed
+    items.finish()
 }
 
 /// Gives back the part of a request that was not served, as it came.

@@ -7,7 +7,7 @@ use std::mem;
 use kv_core::api::{Consistency, Get};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
-use kv_model::json::{Checked, write_item};
+use kv_model::json::Checked;
 use kv_model::value::Item;
 use serde::Deserialize;
 
@@ -17,6 +17,7 @@ use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
 use crate::dynamo::input::{Bool, GET_ITEM, Names, Text};
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::{self, Layer};
 use crate::dynamo::{keys, output};
 
@@ -81,10 +82,10 @@ pub async fn run<D: Database>(
         .get(&context.caller, get, context.deadline)
         .await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    let mut failed = Ok(());
+    let mut items = ItemWriter::new(context.memory);
     output::object(out, |o| {
         if let Some(encoded) = &got.item {
-            o.value("Item", |out| failed = write(encoded, wanted.as_ref(), out));
+            o.value("Item", |out| items.item(encoded, wanted.as_ref(), out));
         }
         if report != Report::None {
             let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
@@ -92,7 +93,7 @@ pub async fn run<D: Database>(
             capacity::report(o, report, &request.table_name, units);
         }
     });
-    failed
+    items.finish()
 }
 
 /// What a `ProjectionExpression` or `AttributesToGet` asks for.
@@ -112,23 +113,6 @@ pub(super) fn wanted(
     let wanted = Wanted::parse(text, &mut expressions)?;
     expressions.check_all_used()?;
     Ok(Some(wanted))
-}
-
-/// Writes an encoded item, or what is wanted of it.
-pub(super) fn write(
-    encoded: &[u8],
-    wanted: Option<&Wanted>,
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    match wanted {
-        None => output::item(encoded, out),
-        Some(wanted) => {
-            let whole =
-                item::decode(encoded).map_err(|error| Error::Internal(error.to_string()))?;
-            write_item(&wanted.projection.apply(&whole), out);
-        }
-    }
-    Ok(())
 }
 
 /// Size of an encoded item by the service's rules, bytes.

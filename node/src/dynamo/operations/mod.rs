@@ -56,17 +56,15 @@ use super::auth::digits_of;
 use super::describe;
 use super::error::Error;
 use super::input::{self, Structure, account_of_arn, table_name_of};
+use super::memory;
 use super::policy::{self, Part};
 use crate::database::Database;
+use crate::frontend::Reservation;
 
 /// Names an operation of the service.
 macro_rules! operations {
     ($($operation:ident),* $(,)?) => {
         /// An operation that is served.
-        #[expect(
-            clippy::enum_variant_names,
-            reason = "the names are the service's"
-        )]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Operation {
             $($operation),*
@@ -196,8 +194,22 @@ impl Operation {
         )
     }
 
+    /// Whether it reads items and changes nothing.
+    pub(crate) fn only_reads_items(self) -> bool {
+        matches!(
+            self,
+            Operation::GetItem
+                | Operation::Query
+                | Operation::Scan
+                | Operation::SearchVectors
+                | Operation::BatchGetItem
+                | Operation::TransactGetItems
+                | Operation::GetRecords
+        )
+    }
+
     /// Whether it runs PartiQL, and so by other operations.
-    fn is_of_statements(self) -> bool {
+    pub(super) fn is_of_statements(self) -> bool {
         matches!(
             self,
             Operation::ExecuteStatement
@@ -234,7 +246,7 @@ impl Operation {
     ///
     /// # Errors
     /// What the client is answered instead.
-    pub fn run<'a, D: Database>(
+    pub(super) fn run<'a, D: Database>(
         self,
         context: &'a Context<'_, D>,
         body: &'a [u8],
@@ -318,9 +330,35 @@ pub struct Context<'c, D> {
     /// The `Host` of the request.
     pub endpoint: Option<&'c str>,
     pub deadline: Instant,
+    /// The memory of the request. An operation adds what it reads.
+    pub memory: &'c Arc<Reservation>,
 }
 
 impl<D: Database> Context<'_, D> {
+    /// Reserves the memory that `body` needs when it is decoded.
+    ///
+    /// # Errors
+    /// A throttling error, or a validation error if the request is too large for an idle node.
+    pub async fn admit(&self, body: &[u8]) -> Result<(), Error> {
+        let bytes = memory::estimate(self.operation, body);
+        Ok(self.memory.grow(bytes).await?)
+    }
+
+    /// Reads a page, or as much of it as one call may.
+    async fn page(&self, page: api::Page) -> Result<api::Paged, Error> {
+        page.filter
+            .iter()
+            .chain(&page.projection)
+            .try_for_each(api::Expression::check_size)?;
+        if Instant::now() >= self.deadline {
+            return Err(api::Error::Unavailable("the deadline has passed".into()).into());
+        }
+        Ok(self
+            .database
+            .page(&self.caller, page, self.deadline)
+            .await?)
+    }
+
     /// How tables are shown now, with all that is known of them.
     fn view(&self) -> describe::View<'_> {
         describe::View {

@@ -14,10 +14,15 @@ use super::target::Target;
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Kind, Report};
 use crate::dynamo::error::Error;
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
+use crate::frontend::Reservation;
 
 /// What a page looks at at most.
 pub const PAGE_BYTES: u64 = 1024 * 1024;
+
+/// The memory of an item in a page beside its content, in bytes.
+const ITEM_HANDLE_BYTES: usize = 64;
 
 /// Checks `Select` against the parameters beside it; yields whether only the count is wanted. The words of both operations were recorded by
 /// moto's tests against the service (`test_dynamodb_select`, October 2026); two of them a `Scan` says without the count of errors (ExtendDB
@@ -118,10 +123,9 @@ pub async fn walk<D: Database>(
             index: number.into(),
             fetch: wish.fetch,
         };
-        let page = context
-            .database
-            .page(&context.caller, page, context.deadline)
-            .await?;
+        let page = context.page(page).await?;
+        let bytes = page.items.iter().map(|item| ITEM_HANDLE_BYTES + item.len());
+        context.memory.try_grow(bytes.sum())?;
         whole.items.extend(page.items);
         whole.count += page.count;
         whole.scanned += page.scanned;
@@ -137,6 +141,8 @@ pub async fn walk<D: Database>(
         } else {
             start = after(&last);
         }
+        // A local read does not suspend. This lets the server notice that the client has left.
+        tokio::task::yield_now().await;
     }
     Ok(whole)
 }
@@ -167,20 +173,22 @@ pub(super) fn end_of(bound: Bound<Vec<u8>>) -> Bytes {
 
 /// Writes the answer; `table` is as the request names it: an ARN is answered with itself.
 pub fn answer(
+    memory: &Reservation,
     page: &Paged,
     target: Target<'_>,
     table: &str,
     count_only: bool,
     (report, consistency): (Report, Consistency),
     out: &mut Vec<u8>,
-) {
-    out.reserve(page.items.iter().map(Bytes::len).sum::<usize>() * 5 / 4);
+) -> Result<(), Error> {
+    let mut items = ItemWriter::new(memory);
+    items.write(page.items.iter().map(Bytes::len).sum(), out, |_| Ok(()));
     output::object(out, |o| {
         o.number("Count", page.count);
         o.number("ScannedCount", page.scanned);
         if !count_only {
             o.array("Items", &page.items, |encoded, out| {
-                output::item(encoded, out)
+                items.item(encoded, None, out)
             });
         }
         let key = page.last.as_ref().and_then(|row| target.write_key(row));
@@ -205,4 +213,5 @@ pub fn answer(
             }
         }
     });
+    items.finish()
 }

@@ -177,7 +177,15 @@ async fn answer<D: Database>(
     }
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::answer(&page, target, name, count_only, (report, consistency), out);
+    pages::answer(
+        context.memory,
+        &page,
+        target,
+        name,
+        count_only,
+        (report, consistency),
+        out,
+    )?;
     Ok(Looked {
         items: page.scanned,
         bytes: page.looked_at(),

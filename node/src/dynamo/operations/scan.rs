@@ -172,8 +172,15 @@ pub async fn run<D: Database>(
     let page = pages::walk(context, target, wish).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::answer(&page, target, name, count_only, (report, consistency), out);
-    Ok(())
+    pages::answer(
+        context.memory,
+        &page,
+        target,
+        name,
+        count_only,
+        (report, consistency),
+        out,
+    )
 }
 
 /// Of all expressions that are too large, the service tells the size of a scan's filter alone.

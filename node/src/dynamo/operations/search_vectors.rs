@@ -31,8 +31,10 @@ use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
 use crate::dynamo::input::{self, Names, Structure, Text, Values, of_generated};
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::Layer;
 use crate::dynamo::{output, values};
+use crate::frontend::Reservation;
 
 /// Results that a search may ask for.
 const TOP_MAX: i32 = 100;
@@ -120,7 +122,7 @@ pub async fn run<D: Database>(
     database.settle_indexes(table.id.0, context.deadline).await;
     let (nearest, bytes) = nearest(context, index, schema, range, &search).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    answer(nearest, bytes, schema, &search, report, out)
+    answer(context.memory, nearest, bytes, schema, &search, report, out)
 }
 
 /// Reads a body, and checks it against its table. What is missing or null comes first, in the words of the service's deserializer, which
@@ -430,7 +432,7 @@ async fn nearest<D: Database>(
         return Ok((Vec::new(), 0));
     };
     let mut best = Best::new(search.top);
-    let mut bytes = 0;
+    let (mut bytes, mut reserved) = (0, 0);
     let mut start = pages::start_of(range.start);
     let end = pages::end_of(range.end);
     // An empty end is none.
@@ -444,10 +446,7 @@ async fn nearest<D: Database>(
             consistency: Consistency::Eventual.into(),
             ..Default::default()
         };
-        let page = context
-            .database
-            .page(&context.caller, page, context.deadline)
-            .await?;
+        let page = context.page(page).await?;
         bytes += page.bytes;
         for entry in &page.items {
             let value = item::get(entry, &schema.attribute).map_err(unreadable)?;
@@ -458,8 +457,16 @@ async fn nearest<D: Database>(
             let score = schema.distance.score(&search.vector, other);
             best.offer(schema.distance.rank(score), score, entry)?;
         }
+        // The candidates, and later their copies without the vectors.
+        context
+            .memory
+            .try_grow(2 * best.bytes.saturating_sub(reserved))?;
+        reserved = reserved.max(best.bytes);
         let Some(last) = page.last else { break };
         start = pages::after(&last);
+        drop(page.items);
+        // A local read does not suspend. This lets the server notice that the client has left.
+        tokio::task::yield_now().await;
     }
     Ok((best.into_sorted(), bytes))
 }
@@ -470,6 +477,7 @@ fn unreadable(error: kv_model::encoding::Error) -> Error {
 }
 
 fn answer(
+    memory: &Reservation,
     nearest: Vec<Candidate>,
     bytes: u64,
     schema: &VectorSchema,
@@ -482,10 +490,11 @@ fn answer(
         let shown = shown(&candidate.item, schema, search.wanted.as_ref())?;
         results.push((shown, candidate.score));
     }
+    let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
         o.array("SearchResults", &results, |(item, score), out| {
             output::object(out, |o| {
-                o.value("Item", |out| output::item(item, out));
+                o.value("Item", |out| items.item(item, None, out));
                 o.float("Score", f64::from(*score));
             });
         });
@@ -497,7 +506,7 @@ fn answer(
             });
         }
     });
-    Ok(())
+    items.finish()
 }
 
 /// What a result shows of an entry: without the vector, unless it is asked for.

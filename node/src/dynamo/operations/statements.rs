@@ -1,12 +1,13 @@
 //! `ExecuteStatement` and `BatchExecuteStatement`: PartiQL, done by the operations that it is planned into.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kv_core::api::Consistency;
 use kv_model::json::write_value;
+use kv_model::value::{AttributeValue, ITEM_SIZE_MAX, Item};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -17,16 +18,20 @@ use super::target::Target;
 use super::{Context, delete_item, get_item, put_item, query, read, scan, update_item};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::Error;
+use crate::dynamo::error::{Error, write_message};
 use crate::dynamo::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
 use crate::dynamo::keys::of_key;
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 use crate::dynamo::partiql::plan::{self, Keys, Reading, Wish};
 use crate::dynamo::partiql::{self, Path, Select, Statement, Step, limits};
 use crate::dynamo::values::{self, Layer};
+use crate::frontend::Reservation;
 
 /// A page of what a list of partition keys names ends with so many items, between two of its keys (the service's reference of PartiQL's `IN`).
 const LISTED_PAGE: usize = 10;
+/// A batch shows no further items of failed conditions after this many bytes of JSON.
+const FAILED_ITEMS_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -260,7 +265,11 @@ async fn execute_select<D: Database>(
         }
         let page = answer(&inner)?;
         for item in &page.items {
-            items.push(projected(select.paths.as_deref(), item)?);
+            let mut json = Vec::new();
+            projected(context.memory, select.paths.as_deref(), item, &mut json)?;
+            // This copy, and the one in the response.
+            context.memory.try_grow(2 * json.len())?;
+            items.push(json);
         }
         capacity.add(page.consumed_capacity)?;
         if let Some(key) = page.last_evaluated_key {
@@ -281,7 +290,7 @@ async fn execute_select<D: Database>(
     }
     output::object(out, |o| {
         o.array("Items", &items, |item, out| {
-            out.extend_from_slice(item.as_bytes());
+            out.extend_from_slice(item);
         });
         if let Some(token) = &next {
             o.string("NextToken", token);
@@ -427,34 +436,46 @@ fn answer(inner: &[u8]) -> Result<Answer<'_>, Error> {
 }
 
 /// What a `SELECT` shows of an item. What lies inside of an attribute is shown under its own name.
-fn projected(paths: Option<&[Path]>, item: &RawValue) -> Result<String, Error> {
+fn projected(
+    memory: &Reservation,
+    paths: Option<&[Path]>,
+    item: &RawValue,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let is_whole = |path: &Path| path.0.len() == 1;
-    let paths = match paths {
-        Some(paths) if !paths.iter().all(is_whole) => paths,
-        _ => return Ok(item.get().to_owned()),
+    let Some(paths) = paths.filter(|paths| !paths.iter().all(is_whole)) else {
+        raw(item, out);
+        return Ok(());
     };
-    let item: serde_json::Value = serde_json::from_str(item.get()).map_err(internal)?;
-    let mut shown = serde_json::Map::new();
-    for path in paths {
-        if let Some((name, value)) = pick(&item, path) {
-            shown.insert(name, value.clone());
+    let item = values::parse_item(item, Layer::Older)?;
+    let shown: BTreeMap<_, _> = paths.iter().filter_map(|path| pick(&item, path)).collect();
+    // Paths may overlap, so the result can be many times as large as the item.
+    let mut writer = ItemWriter::new(memory);
+    output::object(out, |o| {
+        for (name, value) in &shown {
+            o.value_of(name, |out| {
+                writer.write(0, out, |out| {
+                    write_value(value, out);
+                    Ok(())
+                });
+            });
         }
-    }
-    Ok(serde_json::Value::Object(shown).to_string())
+    });
+    writer.finish()
 }
 
-fn pick<'i>(item: &'i serde_json::Value, path: &Path) -> Option<(String, &'i serde_json::Value)> {
-    let mut at = item;
-    for (depth, step) in path.0.iter().enumerate() {
-        match step {
-            Step::Name(next) => {
-                let members = if depth == 0 { at } else { at.get("M")? };
-                at = members.get(next)?;
-            }
-            Step::Index(index) => at = at.get("L")?.get(usize::try_from(*index).ok()?)?,
-        }
-    }
-    Some((path.shown(), at))
+fn pick<'i>(item: &'i Item, path: &Path) -> Option<(String, &'i AttributeValue)> {
+    let (Step::Name(head), steps) = path.0.split_first()? else {
+        return None;
+    };
+    let value = steps
+        .iter()
+        .try_fold(item.get(head)?, |value, step| match (value, step) {
+            (AttributeValue::M(members), Step::Name(name)) => members.get(name),
+            (AttributeValue::L(list), Step::Index(index)) => list.get(*index as usize),
+            _ => None,
+        })?;
+    Some((path.shown(), value))
 }
 
 pub async fn batch<D: Database>(
@@ -473,6 +494,15 @@ pub async fn batch<D: Database>(
         ));
     }
     check_distinct(context, &statements).await?;
+    // The items of failed conditions are kept until all statements have ended.
+    let returning = request
+        .statements
+        .iter()
+        .filter(|one| one.wish().on_failure == Some("ALL_OLD"));
+    context
+        .memory
+        .grow(returning.count() * ITEM_SIZE_MAX)
+        .await?;
     let capacity = request.return_consumed_capacity.as_deref();
     let mut tables = Vec::new();
     let mut tasks = JoinSet::new();
@@ -488,6 +518,7 @@ pub async fn batch<D: Database>(
         let (database, caller) = (Arc::clone(context.database), context.caller.clone());
         let (operation, is_root) = (context.operation, context.is_root);
         let (region, deadline) = (context.region.to_owned(), context.deadline);
+        let memory = context.memory.clone();
         tasks.spawn(async move {
             let context = Context {
                 database: &database,
@@ -498,6 +529,7 @@ pub async fn batch<D: Database>(
                 // Only `DescribeEndpoints` shows it.
                 endpoint: None,
                 deadline,
+                memory: &memory,
             };
             let wish = Wish {
                 consistent,
@@ -639,6 +671,16 @@ async fn batch_one<D: Database>(
     }
     let answer = answer(&inner)?;
     let item = answer.item.or(answer.attributes);
+    // The item's copy here and the one in the response. A write has happened by now.
+    let reserved = context
+        .memory
+        .try_grow(2 * item.map_or(0, |item| item.get().len()));
+    reserved.map_err(|error| match answer.item {
+        Some(_) => Error::from(error),
+        None => Error::Internal(format!(
+            "The statement was executed, but its item cannot be returned: {error}"
+        )),
+    })?;
     Ok(Done {
         item: item.map(|item| item.get().to_owned()),
         capacity: answer.consumed_capacity.map(ToOwned::to_owned),
@@ -646,6 +688,7 @@ async fn batch_one<D: Database>(
 }
 
 fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8>) {
+    let has_room = out.len() < FAILED_ITEMS_BYTES_MAX;
     output::object(out, |o| {
         match outcome {
             Ok(done) => {
@@ -655,8 +698,10 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
             }
             Err(Refusal { error, .. }) => o.object("Error", |o| {
                 o.string("Code", code(error));
-                o.string("Message", &error.to_string());
-                if let Error::ConditionalCheckFailed { item: Some(item) } = error {
+                write_message(o, "Message", &error.to_string());
+                if let Error::ConditionalCheckFailed { item: Some(item) } = error
+                    && has_room
+                {
                     o.value("Item", |out| output::item(item, out));
                 }
             }),

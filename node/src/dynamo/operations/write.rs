@@ -151,6 +151,7 @@ pub(super) async fn send<D: Database>(
     table: &Table,
     write: Write,
 ) -> Result<Written, Error> {
+    write.check_size()?;
     let (database, caller) = (context.database, &context.caller);
     let written = database.write(caller, write, context.deadline).await;
     written.map_err(|error| match error {

@@ -15,6 +15,9 @@ const ROWS_LOOKED_AT: usize = 8192;
 const CACHE_LEAST: usize = 32 << 20;
 /// Of a limit that is the node's own, as a container's, the cache gets one part in so many.
 const PARTS_OF_LIMIT: u64 = 4;
+/// The smallest budgets for clients, logs and write buffers add up to this. On a small node, the
+/// cache gets only half of the rest.
+const LIMIT_RESERVED: u64 = 448 << 20;
 /// Of a machine that the node shares with others.
 const PARTS_OF_MACHINE: u64 = 16;
 /// Hot rows take one part in so many of the cache's size beside it, and no more than can be dropped at once without requests noticing.
@@ -74,7 +77,7 @@ impl RocksConfig {
 
 fn cache_bytes(memory: Memory) -> usize {
     let share = match memory.limit {
-        Some(limit) => limit / PARTS_OF_LIMIT,
+        Some(limit) => (limit / PARTS_OF_LIMIT).min(limit.saturating_sub(LIMIT_RESERVED) / 2),
         None => memory.machine / PARTS_OF_MACHINE,
     };
     usize::try_from(share).map_or(CACHE_LEAST, |share| share.max(CACHE_LEAST))

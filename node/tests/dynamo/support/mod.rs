@@ -1,5 +1,6 @@
 //! A server on a free port, a client for it, and a table to play with.
 
+pub mod hostile;
 pub mod memory;
 
 use std::sync::Arc;

@@ -12,5 +12,5 @@ pub fn json_of(item: &kv_proto::kv::Item) -> Vec<u8> {
 
 /// The message of an item.
 pub fn message_of(item: kv_model::Item) -> kv_proto::kv::Item {
-    values::item(item)
+    prost::Message::decode(values::serialize(&item)).expect("a valid message")
 }

@@ -129,17 +129,22 @@ impl<'a> Container<'a> {
         self.reader.finish()
     }
 
+    /// Returns an empty vector for the elements. The count is untrusted, so it reserves little.
+    pub(super) fn vector<T>(&self) -> Vec<T> {
+        Vec::with_capacity(self.remaining.min(64))
+    }
+
     /// Reads all elements.
     pub(super) fn collect<T>(
         mut self,
         mut read: impl FnMut(&mut Reader<'a>) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
-        // The count is foreign: each element takes a byte at least, and of memory no more.
-        let mut elements = Vec::with_capacity(self.remaining.min(64));
+        let mut elements = self.vector();
         while self.next() {
             elements.push(read(&mut self.reader)?);
         }
         self.finish()?;
+        elements.shrink_to_fit();
         Ok(elements)
     }
 

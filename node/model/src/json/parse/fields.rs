@@ -93,7 +93,7 @@ impl Tag {
             },
             Self::M => map
                 .next_value_seed(MapSeed { problems, level })?
-                .map(AttributeValue::M),
+                .map(AttributeValue::map),
             Self::L => map
                 .next_value_seed(ValueListSeed { problems, level })?
                 .map(AttributeValue::L),

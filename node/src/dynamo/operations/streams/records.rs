@@ -14,6 +14,7 @@ use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{GET_RECORDS, Int, Text};
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 
 /// Records in an answer, and bytes of log looked at.
@@ -119,13 +120,17 @@ pub async fn run<D: Database>(
         made_ms: now_ms,
         ..iterator
     };
+    let mut records = ItemWriter::new(context.memory);
     output::object(out, |o| {
         o.array("Records", &changes, |(at, change), out| {
-            record::write(group, at, change, &found, context.region, out);
+            records.write(change.encoded_len(), out, |out| {
+                record::write(group, at, change, &found, context.region, out);
+                Ok(())
+            });
         });
         if !is_over {
             o.string("NextShardIterator", &next.encode());
         }
     });
-    Ok(())
+    records.finish()
 }

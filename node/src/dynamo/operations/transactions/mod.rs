@@ -15,20 +15,21 @@ use kv_core::api::{self, Got};
 use kv_core::shard::io::{TransactError, Transacted};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
-use kv_model::value::item_size;
+use kv_model::value::{ITEM_SIZE_MAX, item_size};
 use serde::Deserialize;
 
 use self::items::{
     PreparedRead, ReadItem, WriteItem, Wrong, is_empty_value, prepare_read, prepare_write,
 };
 pub use self::statements::execute;
-use super::get_item::{size, write as write_item};
+use super::get_item::size;
 use super::write::{Collection, write_collections};
 use super::{Context, Operation, read};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::{Error, Reason};
 use crate::dynamo::input::{TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS, Text};
+use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::throttle::Throttle;
 
@@ -107,10 +108,16 @@ async fn write_all<D: Database>(
             "Transaction payload size cannot exceed 4MB. Payload Size: {bytes}"
         )));
     }
-    let writes = all.iter().map(|(item, _)| item.write.clone()).collect();
-    let done = context
-        .database
-        .transact(&context.caller, token, writes, context.deadline)
+    let writes: Vec<_> = all.iter().map(|(item, _)| item.write.clone()).collect();
+    writes.iter().try_for_each(api::Write::check_size)?;
+    let returned = writes
+        .iter()
+        .filter(|write| write.return_on_failure)
+        .count();
+    let (database, caller) = (context.database.clone(), context.caller.clone());
+    let deadline = context.deadline;
+    let transaction = async move { database.transact(&caller, token, writes, deadline).await };
+    let done = coordinate(context, returned, transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
     let written = match done {
@@ -155,6 +162,26 @@ async fn write_all<D: Database>(
         }
     });
     Ok(())
+}
+
+/// Runs a transaction whose coordinator may collect up to `items` stored items.
+///
+/// The coordinator continues when the client leaves, so a task keeps the memory reserved until the
+/// transaction has ended.
+async fn coordinate<D: Database>(
+    context: &Context<'_, D>,
+    items: usize,
+    transaction: impl Future<Output = Result<Transacted, TransactError>> + Send + 'static,
+) -> Result<Transacted, TransactError> {
+    let memory = context.memory.clone();
+    let reserved = memory.grow(items * ITEM_SIZE_MAX).await;
+    reserved.map_err(|error| api::Error::Throttled(error.to_string()))?;
+    let task = tokio::spawn(async move {
+        let _memory = memory;
+        transaction.await
+    });
+    task.await
+        .map_err(|error| api::Error::OutcomeUnknown(error.to_string()))?
 }
 
 /// What a transaction used of a table.
@@ -269,9 +296,10 @@ async fn get_all<D: Database>(
     let all = all_right(prepared, context.operation)?;
     check_distinct(all.iter().map(|(item, _)| &item.get.row[..]))?;
     let gets = all.iter().map(|(item, _)| item.get.clone()).collect();
-    let done = context
-        .database
-        .transact_read(&context.caller, gets, context.deadline)
+    let (database, caller) = (context.database.clone(), context.caller.clone());
+    let deadline = context.deadline;
+    let transaction = async move { database.transact_read(&caller, gets, deadline).await };
+    let done = coordinate(context, all.len(), transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
     let Transacted::Read(found) = done else {
@@ -284,27 +312,27 @@ async fn get_all<D: Database>(
         let sum = used_of(&mut used, table, &item.table_name);
         sum.units += capacity::read_units(size, true) * FACTOR;
     }
-    let mut failed = Ok(());
+    let mut items = ItemWriter::new(context.memory);
     output::object(out, |o| {
         report_all(o, report, "ReadCapacityUnits", &used);
         o.array(
             "Responses",
             all.iter().zip(&found),
             |((item, _), got), out| {
+                let start = out.len();
                 output::object(out, |o| {
-                    let Some(encoded) = &got.item else { return };
-                    let mut json = Vec::new();
-                    let written = write_item(encoded, item.wanted.as_ref(), &mut json);
-                    match written {
-                        Ok(()) if json == b"{}" && !context.operation.is_of_statements() => {}
-                        Ok(()) => o.value("Item", |out| out.extend_from_slice(&json)),
-                        Err(error) => failed = Err(error),
+                    if let Some(encoded) = &got.item {
+                        o.value("Item", |out| items.item(encoded, item.wanted.as_ref(), out));
                     }
                 });
+                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_of_statements() {
+                    out.truncate(start);
+                    out.extend_from_slice(b"{}");
+                }
             },
         );
     });
-    failed
+    items.finish()
 }
 
 /// Refuses to answer with more than a transaction may hold: what is asked for of each item, with the name of its member. Sum and words are

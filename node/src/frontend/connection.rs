@@ -13,18 +13,20 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::dynamo::Backlog;
+use super::Client;
+use super::pool::PROGRESS_BYTES;
 
 /// What HTTP/2 begins with (RFC 9113, section 3.4). No request of HTTP/1 does.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Who takes less than this from one look to the next reads no answer: a few pings are as much.
 const TAKEN_BYTES_MIN: usize = 1024;
-/// So many looks a client may work on what it has before it wants more, as one that scans a table does, while its answer is in nobody's way.
+/// An HTTP/2 client may process a response for this many timeouts before it accepts more, as one
+/// that scans a table does. It is evicted earlier if others need the memory.
 const LOOKS_AT_WORK: u32 = 30;
 
 /// How long a client is waited for.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct Timeouts {
     /// Until it begins to speak.
     pub opening: Duration,
     /// While it reads nothing of what waits for it; up to twice as long.
@@ -51,7 +53,9 @@ struct Silence {
 /// something waits.
 #[derive(Debug)]
 struct Reader {
-    backlog: Arc<Backlog>,
+    client: Arc<Client>,
+    /// Bytes that were written since progress was last reported to `client`.
+    bytes_unreported: usize,
     timeout: Duration,
     /// Since the last look.
     bytes_taken: usize,
@@ -62,27 +66,23 @@ struct Reader {
 }
 
 impl<S> Connection<S> {
-    /// `backlog` is told of the answers that are for this client.
-    pub fn new(stream: S, patience: Patience, backlog: Arc<Backlog>) -> Self {
+    pub fn new(stream: S, timeouts: Timeouts, client: Arc<Client>) -> Self {
         let silence = Silence {
             bytes_heard: 0,
-            over: Box::pin(tokio::time::sleep(patience.opening)),
+            over: Box::pin(tokio::time::sleep(timeouts.opening)),
         };
         Connection {
             stream,
             silence: Some(silence),
             reader: Reader {
-                backlog,
-                timeout: patience.unread,
+                client,
+                bytes_unreported: 0,
+                timeout: timeouts.unread,
                 bytes_taken: 0,
                 looks: 0,
                 look: None,
             },
         }
-    }
-
-    pub fn backlog(&self) -> &Arc<Backlog> {
-        &self.reader.backlog
     }
 }
 
@@ -98,16 +98,12 @@ impl Silence {
 impl Reader {
     /// The server waits for the client's next words. Over HTTP/2 answers may be waiting, too, for the client to want them.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.backlog.is_empty() {
+        if !self.client.has_unsent_responses() {
             // It has read all that there was, however little.
             self.bytes_taken = TAKEN_BYTES_MIN;
             return Poll::Pending;
         }
-        let looks = match self.backlog.is_in_the_way() {
-            true => 1,
-            false => LOOKS_AT_WORK,
-        };
-        self.poll_over(looks, context)
+        self.poll_over(LOOKS_AT_WORK, context)
     }
 
     /// Something waits for the client: ready once it has read nothing for so many looks.
@@ -136,7 +132,14 @@ impl Reader {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         match &written {
-            Poll::Ready(Ok(bytes)) => self.bytes_taken = self.bytes_taken.saturating_add(*bytes),
+            Poll::Ready(Ok(bytes)) => {
+                self.bytes_taken = self.bytes_taken.saturating_add(*bytes);
+                self.bytes_unreported += bytes;
+                if self.bytes_unreported >= PROGRESS_BYTES {
+                    self.bytes_unreported = 0;
+                    self.client.note_progress();
+                }
+            }
             Poll::Ready(Err(_)) => {}
             Poll::Pending => return self.poll_over(1, context).map(|()| Err(timed_out())),
         }
@@ -210,9 +213,8 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::dynamo::Room;
 
-    const PATIENCE: Patience = Patience {
+    const TIMEOUTS: Timeouts = Timeouts {
         opening: Duration::from_secs(20),
         unread: Duration::from_secs(60),
     };
@@ -221,8 +223,8 @@ mod tests {
     /// A client and its connection here, between which `bytes` find room.
     fn connected(bytes: usize) -> (DuplexStream, Connection<DuplexStream>) {
         let (client, server) = duplex(bytes);
-        let backlog = Backlog::new(Arc::new(Room::new(1 << 20)));
-        let connection = Connection::new(server, PATIENCE, Arc::new(backlog));
+        let state = Client::new(Arc::default()).expect("there is memory");
+        let connection = Connection::new(server, TIMEOUTS, Arc::new(state));
         (client, connection)
     }
 
@@ -274,7 +276,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn whoever_reads_is_waited_for_however_long_it_takes() {
-        sent(PATIENCE.unread - Duration::from_secs(1))
+        sent(TIMEOUTS.unread - Duration::from_secs(1))
             .await
             .expect("it reads");
         let ended = sent(LONG).await.expect_err("it does not read");
@@ -289,14 +291,14 @@ mod tests {
         connection.read_buf(&mut heard).await.expect("heard");
         // What is read at once is nothing to wait for, however often there is some.
         for _ in 0..3 {
-            let answer = connection.backlog().clone().hold("answer");
-            let soon = timeout(PATIENCE.unread / 2, connection.read_buf(&mut heard)).await;
+            let answer = connection.reader.client.hold("answer".into());
+            let soon = timeout(TIMEOUTS.unread / 2, connection.read_buf(&mut heard)).await;
             assert!(soon.is_err(), "{soon:?}");
             drop(answer);
             let later = timeout(LONG, connection.read_buf(&mut heard)).await;
             assert!(later.is_err(), "{later:?}");
         }
-        let _answer = connection.backlog().clone().hold("answer");
+        let _answer = connection.reader.client.hold("answer".into());
         let ended = timeout(LONG, connection.read_buf(&mut heard)).await;
         let ended = ended.expect("it ends").expect_err("nothing was said");
         assert_eq!(ended.kind(), io::ErrorKind::TimedOut);

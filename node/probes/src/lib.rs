@@ -1,0 +1,216 @@
+//! Serves `/metrics`, `/healthz` and `/readyz` over HTTP/1.1, without authentication.
+//!
+//! `/healthz` reports only that the process responds, because a failed dependency must not get it
+//! restarted. `/readyz` returns 200, or 503 with the reason.
+//!
+//! Kubernetes kills a pod whose probes time out, so a new connection never waits for old ones. When
+//! too many connections are open, the oldest is closed.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt;
+use std::future::ready;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const CONNECTIONS_MAX: usize = 128;
+/// The most connections that may hold a page of metrics, which can be several MiB.
+const SCRAPES_MAX: usize = 16;
+/// The read buffer of a connection, and therefore the largest header, in bytes.
+const READ_BUFFER_BYTES: usize = 16 << 10;
+/// Each connection carries one request, and ends after this time at the latest.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause after `accept` has failed, for example for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The content of the pages. The functions are called for each request and must not block.
+pub struct Pages {
+    /// Returns the metrics in the OpenMetrics text format.
+    pub metrics: Box<dyn Fn() -> Result<String, fmt::Error> + Send + Sync>,
+    /// Returns why the process is not ready, if it is not.
+    pub readiness: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
+}
+
+/// The newest open connections of one kind.
+#[derive(Default)]
+struct Newest(Mutex<VecDeque<Weak<CancellationToken>>>);
+
+impl Newest {
+    /// Adds a connection, and closes the oldest if there are more than `count_max`.
+    fn push(&self, close: &Arc<CancellationToken>, count_max: usize) {
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|close| close.strong_count() > 0);
+        open.push_back(Arc::downgrade(close));
+        if open.len() > count_max
+            && let Some(oldest) = open.pop_front().and_then(|close| close.upgrade())
+        {
+            oldest.cancel();
+        }
+    }
+}
+
+struct Server {
+    pages: Pages,
+    scrapes: Newest,
+}
+
+/// Serves `pages` on `listener` until the future is dropped.
+pub async fn serve(listener: TcpListener, pages: Pages) {
+    let scrapes = Newest::default();
+    let server = Arc::new(Server { pages, scrapes });
+    let connections = Newest::default();
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let close = Arc::default();
+                connections.push(&close, CONNECTIONS_MAX);
+                tokio::spawn(server.clone().connection(stream, close));
+                // A connection should get to send its request before newer ones replace it.
+                tokio::task::yield_now().await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection for metrics or probes");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+impl Server {
+    async fn connection(self: Arc<Self>, stream: TcpStream, close: Arc<CancellationToken>) {
+        let service =
+            service_fn(|request| ready(Ok::<_, Infallible>(self.respond(&request, &close))));
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .max_buf_size(READ_BUFFER_BYTES)
+            .serve_connection(TokioIo::new(stream), service);
+        let connection = close.run_until_cancelled(timeout(CONNECTION_TIMEOUT, connection));
+        if let Some(Ok(Err(error))) = connection.await {
+            tracing::debug!(%error, "a connection for metrics or probes failed");
+        }
+    }
+
+    fn respond<B>(
+        &self,
+        request: &Request<B>,
+        close: &Arc<CancellationToken>,
+    ) -> Response<Full<Bytes>> {
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.");
+            let allowed = HeaderValue::from_static("GET, HEAD");
+            response.headers_mut().insert(ALLOW, allowed);
+            return response;
+        }
+        match request.uri().path() {
+            "/metrics" => {
+                self.scrapes.push(close, SCRAPES_MAX);
+                match (self.pages.metrics)() {
+                    Ok(text) => page(StatusCode::OK, OPEN_METRICS, text),
+                    Err(fmt::Error) => plain(
+                        StatusCode::INTERNAL_SERVER_ERROR,
+                        "The metrics cannot be encoded.",
+                    ),
+                }
+            }
+            "/healthz" => plain(StatusCode::OK, "ok"),
+            "/readyz" => match (self.pages.readiness)() {
+                Ok(()) => plain(StatusCode::OK, "ok"),
+                Err(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
+            },
+            _ => plain(
+                StatusCode::NOT_FOUND,
+                "This port serves /metrics, /healthz and /readyz.",
+            ),
+        }
+    }
+}
+
+fn plain(status: StatusCode, line: &str) -> Response<Full<Bytes>> {
+    page(status, "text/plain; charset=utf-8", format!("{line}\n"))
+}
+
+fn page(status: StatusCode, content_type: &'static str, text: String) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(text.into()));
+    *response.status_mut() = status;
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    async fn start(is_ready: Arc<AtomicBool>) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let pages = Pages {
+            metrics: Box::new(|| Ok("# EOF\n".into())),
+            readiness: Box::new(move || match is_ready.load(Ordering::Relaxed) {
+                true => Ok(()),
+                false => Err("not joined".into()),
+            }),
+        };
+        tokio::spawn(serve(listener, pages));
+        address
+    }
+
+    async fn response(address: SocketAddr, request: &str) -> String {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let request = format!("{request} HTTP/1.1\r\nhost: x\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn each_path_has_its_status_and_content_type() {
+        let is_ready = Arc::<AtomicBool>::default();
+        let address = start(is_ready.clone()).await;
+        for (request, status, part) in [
+            ("GET /metrics", 200, OPEN_METRICS),
+            ("GET /healthz", 200, "text/plain"),
+            ("GET /readyz", 503, "not joined\n"),
+            ("GET /other", 404, "/metrics"),
+            ("POST /metrics", 405, "allow: GET, HEAD"),
+        ] {
+            let text = response(address, request).await;
+            let has_status = text.starts_with(&format!("HTTP/1.1 {status}"));
+            assert!(has_status && text.contains(part), "{request}: {text}");
+        }
+        is_ready.store(true, Ordering::Relaxed);
+        assert!(response(address, "GET /readyz").await.ends_with("ok\n"));
+    }
+
+    #[tokio::test]
+    async fn idle_connections_do_not_delay_a_probe() {
+        let address = start(Arc::default()).await;
+        let mut idle = Vec::new();
+        for _ in 0..2 * CONNECTIONS_MAX {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        let closed = async {
+            assert!(response(address, "GET /healthz").await.ends_with("ok\n"));
+            assert_eq!(idle[0].read(&mut [0]).await.unwrap(), 0);
+        };
+        timeout(CONNECTION_TIMEOUT / 2, closed).await.unwrap();
+    }
+}

@@ -1,0 +1,257 @@
+//! The memory that a request needs: an estimate for its decoded body, and charges for its response.
+//!
+//! The estimate is made from the JSON text before anything is decoded. The `operation` fuzz target
+//! checks it against the allocator.
+
+use kv_model::encoding::item;
+use kv_model::json::write_item;
+use memchr::memchr2;
+
+use super::error::Error;
+use super::expressions::Wanted;
+use super::operations::Operation;
+use super::output;
+use crate::frontend::{Reservation, budget};
+
+/// The request's future, its headers and a small response, in bytes.
+const REQUEST_BYTES: usize = 24 << 10;
+/// The part of a response that [`REQUEST_BYTES`] covers.
+const RESPONSE_BYTES_FREE: usize = 8 << 10;
+/// The largest response, in bytes. JSON can be 60 times as large as the items that it shows.
+const RESPONSE_BYTES_MAX: usize = 40 << 20;
+/// A byte exists in the body, decoded, encoded, and in the message to the leader.
+const COPIES: usize = 5;
+/// A statement's parameters are also copied into the body of the operation that executes it.
+const STATEMENT_COPIES: usize = 12;
+/// An object becomes an `AttributeValue`, or a map with room for four members.
+const OBJECT_BYTES: usize = 64;
+/// An array becomes a vector with room for four elements.
+const ARRAY_BYTES: usize = 192;
+/// A further element or member, in a vector that is half empty or in a B-tree.
+const ELEMENT_BYTES: usize = 160;
+/// A placeholder or a legacy condition. It is parsed, printed as an expression and parsed again.
+const ENTRY_BYTES: usize = 1024;
+/// A token of an expression or a statement, in each of its trees.
+const TOKEN_BYTES: usize = 512;
+/// Values that are nested more deeply are skipped without being decoded.
+const DEPTH_MAX: u32 = 128;
+/// Longer expressions and statements are rejected before they are parsed.
+const EXPRESSION_BYTES_MAX: usize = 32 << 10;
+
+/// What the name of a member says about the cost of its value.
+#[derive(Clone, Copy, PartialEq)]
+enum Member {
+    Plain,
+    /// Each element or member of the value costs [`ENTRY_BYTES`].
+    Entries,
+    Expression,
+    /// The name has an escape sequence, so it may be any of the others.
+    Unknown,
+}
+
+impl Member {
+    fn of(name: &[u8], is_escaped: bool) -> Member {
+        match name {
+            _ if is_escaped => Member::Unknown,
+            b"ExpressionAttributeNames"
+            | b"ExpressionAttributeValues"
+            | b"AttributesToGet"
+            | b"AttributeUpdates"
+            | b"AttributeValueList"
+            | b"Expected"
+            | b"KeyConditions"
+            | b"QueryFilter"
+            | b"ScanFilter"
+            | b"Keys"
+            | b"RequestItems"
+            | b"Statements"
+            | b"TransactItems"
+            | b"TransactStatements" => Member::Entries,
+            _ if name == b"Statement" || name.ends_with(b"Expression") => Member::Expression,
+            _ => Member::Plain,
+        }
+    }
+}
+
+/// Returns an upper bound of the memory that an operation keeps for `body`, in bytes. The body need
+/// not be valid JSON.
+pub fn estimate(operation: Operation, body: &[u8]) -> usize {
+    let copies = match operation.is_of_statements() {
+        true => STATEMENT_COPIES,
+        false => COPIES,
+    };
+    let mut bytes = REQUEST_BYTES + copies * body.len();
+    // Bit n is set if the open container at depth n holds entries. The parameters that do are never
+    // nested deeply.
+    let (mut entries, mut depth) = (0_u64, 0_u32);
+    let bit = |depth| 1_u64.checked_shl(depth).unwrap_or(0);
+    let (mut member, mut string) = (Member::Plain, (&body[..0], false));
+    let mut rest = body;
+    while let [byte, tail @ ..] = rest {
+        rest = tail;
+        match byte {
+            b'"' => {
+                let (text, is_escaped) = string_at(rest);
+                rest = rest.get(text.len() + 1..).unwrap_or_default();
+                string = (text, is_escaped);
+                if matches!(member, Member::Expression | Member::Unknown) {
+                    let text = text.iter().take(EXPRESSION_BYTES_MAX);
+                    let tokens = 1 + text.filter(|byte| !byte.is_ascii_alphanumeric()).count();
+                    bytes += tokens * TOKEN_BYTES;
+                }
+                member = Member::Plain;
+            }
+            b':' => member = Member::of(string.0, string.1),
+            b'{' | b'[' if depth >= DEPTH_MAX => depth += 1,
+            b',' if depth > DEPTH_MAX => {}
+            b'{' | b'[' => {
+                depth += 1;
+                entries &= !bit(depth);
+                if matches!(member, Member::Entries | Member::Unknown) {
+                    entries |= bit(depth);
+                    bytes += ENTRY_BYTES;
+                }
+                bytes += if *byte == b'{' {
+                    OBJECT_BYTES
+                } else {
+                    ARRAY_BYTES
+                };
+                member = Member::Plain;
+            }
+            b'}' | b']' => depth = depth.saturating_sub(1),
+            b',' => {
+                let is_entry = entries & bit(depth) != 0;
+                bytes += if is_entry { ENTRY_BYTES } else { ELEMENT_BYTES };
+                member = Member::Plain;
+            }
+            _ => {}
+        }
+    }
+    bytes
+}
+
+/// Returns the text up to the closing quote of a string, and whether it has an escape sequence.
+fn string_at(text: &[u8]) -> (&[u8], bool) {
+    let mut at = 0;
+    while let Some(next) = text.get(at..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
+        if text[at + next] == b'"' {
+            return (&text[..at + next], at > 0);
+        }
+        at += next + 2;
+    }
+    (text, at > 0)
+}
+
+impl From<budget::Error> for Error {
+    fn from(error: budget::Error) -> Self {
+        match error {
+            budget::Error::Exhausted => Error::throttled(),
+            budget::Error::TooLarge { .. } => Error::Validation(error.to_string()),
+        }
+    }
+}
+
+/// Writes items into a response and reserves memory as the response grows. After an error, it
+/// writes nothing more; [`ItemWriter::finish`] returns the error.
+pub struct ItemWriter<'r> {
+    memory: &'r Reservation,
+    result: Result<(), Error>,
+}
+
+impl<'r> ItemWriter<'r> {
+    pub fn new(memory: &'r Reservation) -> Self {
+        ItemWriter {
+            memory,
+            result: Ok(()),
+        }
+    }
+
+    /// Appends the JSON of an encoded item, or of the part that is wanted.
+    pub fn item(&mut self, encoded: &[u8], wanted: Option<&Wanted>, out: &mut Vec<u8>) {
+        self.write(encoded.len(), out, |out| {
+            let Some(wanted) = wanted else {
+                output::item(encoded, out);
+                return Ok(());
+            };
+            let whole = item::decode(encoded).map_err(|e| Error::Internal(e.to_string()))?;
+            write_item(&wanted.projection.apply(&whole), out);
+            Ok(())
+        });
+    }
+
+    /// Calls `write`, which appends JSON for about `bytes` of stored data.
+    ///
+    /// The usual growth is reserved beforehand. An item whose JSON is much larger is charged right
+    /// afterwards, so each thread exceeds the budget by at most one item.
+    pub fn write(
+        &mut self,
+        bytes: usize,
+        out: &mut Vec<u8>,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
+    ) {
+        if self.result.is_ok() {
+            self.result = self.try_write(bytes, out, write);
+        }
+    }
+
+    fn try_write(
+        &self,
+        bytes: usize,
+        out: &mut Vec<u8>,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let charge = |before: usize, after: usize| {
+            let more = after.saturating_sub(before.max(RESPONSE_BYTES_FREE));
+            self.memory.try_grow(more)
+        };
+        let needed = out.len() + bytes + bytes / 2 + 512;
+        if needed > out.capacity() {
+            let capacity = needed.max(out.capacity() + out.capacity() / 2);
+            charge(out.capacity(), capacity)?;
+            out.reserve_exact(capacity - out.len());
+        }
+        let capacity = out.capacity();
+        write(out)?;
+        if out.len() > RESPONSE_BYTES_MAX {
+            return Err(Error::validation(
+                "The response would exceed 40 MiB of JSON. Read fewer items or attributes per \
+                 request.",
+            ));
+        }
+        Ok(charge(capacity, out.capacity())?)
+    }
+
+    /// # Errors
+    /// The first error: there was no memory, or an item could not be decoded.
+    pub fn finish(self) -> Result<(), Error> {
+        self.result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn structure_bytes(body: &str) -> usize {
+        estimate(Operation::Scan, body.as_bytes()) - REQUEST_BYTES - COPIES * body.len()
+    }
+
+    #[test]
+    fn punctuation_in_strings_costs_nothing() {
+        assert_eq!(structure_bytes(r#"{"a":"[{,\",\\"}"#), OBJECT_BYTES);
+        assert_eq!(structure_bytes(r#"{"a":"[{,\"#), OBJECT_BYTES);
+    }
+
+    #[test]
+    fn an_escaped_name_does_not_lower_the_estimate() {
+        for (name, value) in [
+            ("AttributesToGet", r#"["a","b"]"#),
+            ("Statement", r#""a,b""#),
+        ] {
+            let escaped = name.replacen('t', "\\u0074", 1);
+            let [plain, escaped, other] = [name, &escaped, "x"]
+                .map(|name| structure_bytes(&format!(r#"{{"{name}" : {value}}}"#)));
+            assert!(plain == escaped && plain > other, "{name}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Memory that is reserved before it is allocated, and refused when there is none left.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{sleep, timeout};
+
+/// The most that one request may reserve, in bytes. Together with the memory that a leader needs
+/// to evaluate it, a request stays below 256 MiB.
+pub const REQUEST_BYTES_MAX: usize = 160 << 20;
+/// Larger reservations leave an eighth of the budget to those up to this size.
+const SMALL_BYTES: usize = 256 << 10;
+/// How long a large reservation waits for memory.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+const WAITERS_MAX: usize = 256;
+/// The first waiter polls, so that releasing memory costs a request only one atomic operation.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Why memory cannot be reserved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// Other requests use the memory. A retry may succeed.
+    #[error("the memory for requests is in use")]
+    Exhausted,
+    /// The reservation would fail on an idle node too.
+    #[error(
+        "The request needs about {} MiB of memory, but this node allows {} MiB per request. \
+         Send or read fewer items or attribute values per request.",
+        .needed.div_ceil(1 << 20), .allowed >> 20
+    )]
+    TooLarge { needed: usize, allowed: usize },
+}
+
+#[derive(Debug)]
+pub(super) struct Budget {
+    /// The sum of all reservations, in bytes.
+    pub used: Gauge,
+    bytes_max: usize,
+    waiters: Semaphore,
+    /// Held by the first waiter. The lock is fair, so waiters are served in order.
+    queue: Mutex<()>,
+}
+
+impl Budget {
+    pub fn new(bytes_max: usize) -> Budget {
+        Budget {
+            used: Gauge::default(),
+            bytes_max,
+            waiters: Semaphore::new(WAITERS_MAX),
+            queue: Mutex::new(()),
+        }
+    }
+
+    /// How much may be in use after a reservation has grown to `bytes`.
+    fn limit_for(&self, bytes: usize) -> usize {
+        match bytes > SMALL_BYTES {
+            true => self.bytes_max - self.bytes_max / 8,
+            false => self.bytes_max,
+        }
+    }
+}
+
+/// The memory of one request. It is released when this value is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    budget: Arc<Budget>,
+    bytes: AtomicUsize,
+}
+
+impl Reservation {
+    pub(super) fn new(budget: Arc<Budget>) -> Reservation {
+        Reservation {
+            budget,
+            bytes: AtomicUsize::new(0),
+        }
+    }
+
+    /// The reserved memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reserves `bytes` more.
+    ///
+    /// # Errors
+    /// [`Error`]. The reservation stays as it was.
+    pub fn try_grow(&self, bytes: usize) -> Result<(), Error> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        let needed = self.bytes().saturating_add(bytes);
+        let limit = self.budget.limit_for(needed);
+        let allowed = limit.min(REQUEST_BYTES_MAX);
+        if needed > allowed {
+            return Err(Error::TooLarge { needed, allowed });
+        }
+        let grown = |used: i64| Some(used + bytes as i64).filter(|used| *used <= limit as i64);
+        let used = self.budget.used.inner();
+        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown)
+            .map_err(|_| Error::Exhausted)?;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reserves `bytes` more. A large reservation waits up to two seconds for its turn.
+    ///
+    /// # Errors
+    /// [`Error`]. The reservation stays as it was.
+    pub async fn grow(&self, bytes: usize) -> Result<(), Error> {
+        if bytes <= SMALL_BYTES {
+            return self.try_grow(bytes);
+        }
+        let budget = &self.budget;
+        let _waiter = budget.waiters.try_acquire().map_err(|_| Error::Exhausted)?;
+        let waiting = async {
+            let _first = budget.queue.lock().await;
+            loop {
+                match self.try_grow(bytes) {
+                    Err(Error::Exhausted) => sleep(POLL_INTERVAL).await,
+                    result => return result,
+                }
+            }
+        };
+        // Boxed, because every request's future would otherwise have room for the timers.
+        let waited = Box::pin(timeout(WAIT_MAX, waiting)).await;
+        waited.unwrap_or(Err(Error::Exhausted))
+    }
+
+    /// Releases all but `bytes`.
+    pub fn shrink_to(&self, bytes: usize) {
+        let before = self.bytes.fetch_min(bytes, Ordering::Relaxed);
+        self.budget.used.dec_by(before.saturating_sub(bytes) as i64);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn reservations<const N: usize>(bytes_max: usize) -> [Reservation; N] {
+        let budget = Arc::new(Budget::new(bytes_max));
+        std::array::from_fn(|_| Reservation::new(budget.clone()))
+    }
+
+    #[test]
+    fn large_reservations_leave_memory_to_small_ones() {
+        let [large, other, small] = reservations(2 * MIB);
+        let allowed = 2 * MIB - SMALL_BYTES;
+        let needed = allowed + 1;
+        assert_eq!(
+            large.try_grow(needed),
+            Err(Error::TooLarge { needed, allowed })
+        );
+        assert_eq!(large.try_grow(allowed), Ok(()));
+        assert_eq!(other.try_grow(SMALL_BYTES + 1), Err(Error::Exhausted));
+        assert_eq!(small.try_grow(SMALL_BYTES), Ok(()));
+        assert_eq!(other.try_grow(1), Err(Error::Exhausted));
+        drop((large, small));
+        assert_eq!(other.budget.used.get(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_reservations_wait_in_order_for_a_limited_time() {
+        let [running, first, second] = reservations(8 * MIB);
+        running.try_grow(6 * MIB).unwrap();
+        let finish = async {
+            sleep(WAIT_MAX / 2).await;
+            running.shrink_to(0);
+        };
+        // The second would fit at once, but must not overtake the first.
+        let (first, second, ()) = tokio::join!(first.grow(7 * MIB), second.grow(MIB), finish);
+        assert_eq!((first, second), (Ok(()), Err(Error::Exhausted)));
+    }
+}

@@ -1,0 +1,125 @@
+//! Accepts connections and serves HTTP on them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, Version};
+use hyper::body::{Body, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::server::graceful::GracefulShutdown;
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::client::STREAMS_MAX;
+use super::connection::Connection;
+use super::{Client, Limits, Timeouts};
+
+/// The pause after `accept` has failed, for example for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The read buffer of an HTTP/1 connection, and therefore the largest header, in bytes.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+/// Evicted connections close a moment later. This many may be open beyond the limit.
+const CLOSING_MAX: usize = 16;
+
+/// The socket of an API, and how its connections are treated.
+#[derive(Debug)]
+pub struct Listener {
+    pub socket: TcpListener,
+    pub limits: Arc<Limits>,
+    pub timeouts: Timeouts,
+    /// The interval of HTTP/2 pings, and how long their acknowledgement may take.
+    pub ping_interval: Duration,
+    /// How long open requests may continue after shutdown has begun.
+    pub drain_timeout: Duration,
+    pub open_connections: Gauge,
+}
+
+impl Listener {
+    /// Passes each request to `handle` until `shutdown`, and then finishes open requests. The
+    /// future of a request is dropped when its client leaves.
+    pub async fn serve<H, F, B>(self, shutdown: CancellationToken, handle: H)
+    where
+        H: Fn(Arc<Client>, Request<Incoming>) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: std::error::Error + Send + Sync,
+    {
+        let builder = self.builder();
+        let graceful = GracefulShutdown::new();
+        let slots = Arc::new(Semaphore::new(
+            2 * self.limits.sizes.connections + CLOSING_MAX,
+        ));
+        loop {
+            let accepting = async {
+                let slot = slots.clone().acquire_owned().await;
+                (slot, self.socket.accept().await)
+            };
+            let Some((slot, accepted)) = shutdown.run_until_cancelled(accepting).await else {
+                break;
+            };
+            let stream = match accepted {
+                Ok((stream, _)) => stream,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            // Responses are small and written at once.
+            let (Ok(()), Ok(client)) = (stream.set_nodelay(true), Client::new(self.limits.clone()))
+            else {
+                continue;
+            };
+            let (client, handle) = (Arc::new(client), handle.clone());
+            let evicted = client.evicted.clone();
+            let stream = TokioIo::new(Connection::new(stream, self.timeouts, client.clone()));
+            let service = service_fn(move |request: Request<Incoming>| {
+                if request.version() == Version::HTTP_2 {
+                    client.open_stream();
+                }
+                handle(client.clone(), request)
+            });
+            let connection = graceful.watch(builder.serve_connection(stream, service).into_owned());
+            let open = self.open_connections.clone();
+            open.inc();
+            tokio::spawn(async move {
+                match evicted.run_until_cancelled(connection).await {
+                    Some(Ok(())) => {}
+                    Some(Err(error)) => tracing::debug!(%error, "connection failed"),
+                    None => tracing::debug!("connection closed to free memory"),
+                }
+                open.dec();
+                drop(slot);
+            });
+            // A connection should get to send its first request before newer ones evict it.
+            tokio::task::yield_now().await;
+        }
+        drop(self.socket);
+        let drained = tokio::time::timeout(self.drain_timeout, graceful.shutdown());
+        if drained.await.is_err() {
+            tracing::warn!("requests were still open at the end of the drain timeout");
+        }
+    }
+
+    fn builder(&self) -> auto::Builder<TokioExecutor> {
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder
+            .http1()
+            .timer(TokioTimer::new())
+            .max_buf_size(READ_BUFFER_BYTES)
+            .header_read_timeout(self.timeouts.opening);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(STREAMS_MAX as u32)
+            .keep_alive_interval(self.ping_interval)
+            .keep_alive_timeout(self.ping_interval);
+        builder
+    }
+}

@@ -1,0 +1,197 @@
+//! Authenticates a call and reserves its memory before tonic decodes it, and charges its response
+//! until it has been sent.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use http_body_util::Full;
+use hyper::body::{Frame, Incoming};
+use kv_proto::kv::server::kv_server::KvServer;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tower::Service as _;
+
+use super::auth::{Authority, check_digest};
+use super::service::{OnlyReads, Service};
+use super::status::Refusal;
+use super::{MESSAGE_BYTES_MAX, memory};
+use crate::database::Database;
+use crate::dynamo::Error;
+use crate::frontend::{Charge, Client, Limits, body};
+
+/// The path of a call of the `Kv` service, without its method.
+const KV_PATH: &str = "/ringkv.kv.v1.Kv/";
+/// A gRPC message starts with a compression flag and a big-endian 32-bit length.
+const PREFIX_BYTES: usize = 5;
+/// The buffers and the task of a call of the health or the reflection service, in bytes.
+const PUBLIC_CALL_BYTES: usize = 48 << 10;
+
+pub(super) struct Router<D> {
+    pub kv: KvServer<Service<D>>,
+    /// The services that need no authentication.
+    pub public: Routes,
+    pub authority: Authority,
+    pub limits: Arc<Limits>,
+    pub message_timeout: Duration,
+}
+
+impl<D: Database> Router<D> {
+    pub async fn handle(
+        self: Arc<Self>,
+        client: Arc<Client>,
+        request: Request<Incoming>,
+    ) -> Response<ChargedBody> {
+        let mut call = None;
+        let response = match request.uri().path().starts_with(KV_PATH) {
+            true => self.call_kv(&client, request).await,
+            false => {
+                self.call_public(call.insert(client.response_charge()), request)
+                    .await
+            }
+        };
+        let response = response.unwrap_or_else(|error| self.authority.reject(error).into_http());
+        let may_throttle = response.extensions().get::<OnlyReads>().is_some();
+        response.map(|body| ChargedBody {
+            body,
+            client,
+            may_throttle,
+            _call: call,
+        })
+    }
+
+    async fn call_public(
+        &self,
+        charge: &mut Charge,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Error> {
+        charge
+            .try_grow(PUBLIC_CALL_BYTES)
+            .map_err(|_| Error::throttled())?;
+        let Ok(response) = self.public.clone().call(request).await;
+        Ok(response)
+    }
+
+    async fn call_kv(
+        &self,
+        client: &Client,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Error> {
+        let (mut parts, body) = request.into_parts();
+        let method = &parts.uri.path()[KV_PATH.len()..];
+        let (principal, digest) = self.authority.authenticate(&parts.headers, method)?;
+        if digest.is_some() {
+            client.authenticate(parts.version);
+        }
+        let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
+        let read = body::read(client, &parts, body, bytes_max, self.message_timeout).await;
+        // Without keys, a complete message is all that a client needs to show.
+        if matches!(read, Ok(_) | Err(body::Error::Discarded { .. })) {
+            client.authenticate(parts.version);
+        }
+        let body = match read {
+            Ok(body) => body,
+            Err(body::Error::Discarded { .. } | body::Error::Evicted) => {
+                return Err(Error::throttled());
+            }
+            Err(body::Error::TooLarge) => {
+                let message = format!("A message must not exceed {MESSAGE_BYTES_MAX} bytes.");
+                return Ok(Status::out_of_range(message).into_http());
+            }
+            Err(body::Error::Lost) => {
+                let message = "The message did not arrive in time.";
+                return Ok(Status::deadline_exceeded(message).into_http());
+            }
+        };
+        let message = only_message(&body.bytes)?;
+        digest
+            .iter()
+            .try_for_each(|digest| check_digest(message, digest))?;
+        let memory = self.limits.reserve();
+        memory.grow(memory::estimate(method, message)?).await?;
+        drop(body.charge);
+        parts.extensions.insert(principal);
+        parts.extensions.insert(memory);
+        let request = Request::from_parts(parts, Full::new(body.bytes));
+        let Ok(response) = self.kv.clone().call(request).await;
+        Ok(response)
+    }
+}
+
+/// Returns the one message of a request body, without its prefix.
+fn only_message(body: &[u8]) -> Result<&[u8], Error> {
+    match body.split_first_chunk::<PREFIX_BYTES>() {
+        Some(([0, length @ ..], message))
+            if u32::from_be_bytes(*length) as usize == message.len() =>
+        {
+            Ok(message)
+        }
+        _ => Err(Error::validation(
+            "A call must carry exactly one uncompressed message.",
+        )),
+    }
+}
+
+/// A response body whose frames are charged to its client.
+pub(super) struct ChargedBody {
+    body: Body,
+    client: Arc<Client>,
+    /// The call has changed nothing, so it may end with a throttling error if memory is short.
+    may_throttle: bool,
+    _call: Option<Charge>,
+}
+
+impl hyper::body::Body for ChargedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        Poll::Ready(frame.map(|frame| match frame?.into_data() {
+            Ok(data) if self.may_throttle => {
+                self.client.try_hold(data).map(Frame::data).or_else(|_| {
+                    self.body = Body::empty();
+                    let mut trailers = HeaderMap::new();
+                    Refusal::Api(Error::throttled())
+                        .status("", false)
+                        .add_header(&mut trailers)?;
+                    Ok(Frame::trailers(trailers))
+                })
+            }
+            Ok(data) => Ok(Frame::data(self.client.hold(data))),
+            Err(trailers) => Ok(trailers),
+        }))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_is_exactly_one_uncompressed_message() {
+        assert_eq!(only_message(b"\0\0\0\0\x03abc"), Ok(&b"abc"[..]));
+        assert_eq!(only_message(b"\0\0\0\0\0"), Ok(&b""[..]));
+        for body in [
+            &b""[..],
+            // A shorter length would make the decoder see only a part of the signed message.
+            b"\0\0\0\0\x02abc",
+            b"\0\0\0\0\x04abc",
+            b"\x01\0\0\0\x03abc",
+            b"\0\0\0\0\x03abc\0\0\0\0\x01x",
+        ] {
+            assert!(only_message(body).is_err(), "{body:?}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Requests that expand to much more memory or CPU time than their size. Each call is checked
+//! against its reservation.
+
+use kv_node::dynamo::Operation;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use crate::support::hostile::{self, Node, joined};
+
+const KEY: &str = r#""TableName":"hash","Key":{"a":{"S":"0"}}"#;
+
+fn list(count: usize, element: &str) -> String {
+    format!(r#"{{"L":[{}]}}"#, joined(count, |_| element.into()))
+}
+
+#[test]
+fn generated_requests_stay_within_their_reservations() {
+    let cases = std::env::var("RINGKV_CASES").map_or(300, |text| text.parse().expect("a number"));
+    let fails = |seed: &u64| {
+        let mut bytes = [0; 64];
+        ChaCha8Rng::seed_from_u64(*seed).fill(&mut bytes);
+        std::panic::catch_unwind(|| hostile::run(&bytes, 128 << 10)).is_err()
+    };
+    let failed: Vec<u64> = (0..cases).filter(fails).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
+#[test]
+fn an_update_that_copies_a_large_value_is_rejected_before_it_makes_the_copies() {
+    let mut node = Node::start();
+    assert_eq!(
+        node.store(0, &list(55_000, r#"{"M":{"a":{"NULL":true}}}"#)),
+        200
+    );
+    let copies = joined(520, |at| format!("a{at}=v"));
+    let appends = joined(150, |at| format!("a{at}=list_append(v,v)"));
+    for actions in [copies, appends] {
+        let body = format!(r#"{{{KEY},"UpdateExpression":"SET {actions}"}}"#);
+        let (_, text) = node.call(Operation::UpdateItem, &body);
+        assert!(text.contains("Item size to update has exceeded"), "{text}");
+    }
+    let rename = format!(r#"{{{KEY},"UpdateExpression":"SET w=v REMOVE v"}}"#);
+    assert_eq!(node.call(Operation::UpdateItem, &rename).0, 200);
+}
+
+#[test]
+fn long_names_are_shared_and_their_repetition_is_limited() {
+    let node = Node::start();
+    let transaction = |uses: usize| {
+        let paths = joined(uses, |at| format!("a{at}.#n"));
+        let names = format!(r##"{{"#n":"{}"}}"##, "n".repeat(65_000));
+        let gets = joined(100, |key| {
+            format!(
+                r#"{{"Get":{{"TableName":"hash","Key":{{"a":{{"S":"{key}"}}}},
+                "ProjectionExpression":"{paths}","ExpressionAttributeNames":{names}}}}}"#
+            )
+        });
+        node.call(
+            Operation::TransactGetItems,
+            &format!(r#"{{"TransactItems":[{gets}]}}"#),
+        )
+    };
+    assert_eq!(transaction(30).0, 200);
+    let (_, text) = transaction(400);
+    assert!(text.contains("exceeds 2 MB"), "{text}");
+}
+
+#[test]
+fn a_request_with_too_many_values_is_rejected_before_it_is_decoded() {
+    let values = joined(500_000, |at| format!(r#"{{"N":"{at}"}}"#));
+    let body = format!(
+        r#"{{"TableName":"hash","ScanFilter":{{"v":{{"ComparisonOperator":"IN","AttributeValueList":[{values}]}}}}}}"#
+    );
+    let (status, text) = Node::start().call(Operation::Scan, &body);
+    assert!(status == 400 && text.contains("MiB per request"), "{text}");
+}
+
+#[test]
+fn placeholders_are_limited_to_2_mb() {
+    let value = "x".repeat(2 << 20);
+    let values = format!(r#""ExpressionAttributeValues":{{":v":{{"S":"{value}"}}}}"#);
+    for (operation, members) in [
+        (
+            Operation::DeleteItem,
+            format!(r#"{KEY},"ConditionExpression":"v=:v""#),
+        ),
+        (
+            Operation::Scan,
+            r#""TableName":"hash","FilterExpression":"v=:v""#.into(),
+        ),
+    ] {
+        let (_, text) = Node::start().call(operation, &format!("{{{members},{values}}}"));
+        assert!(text.contains("must not exceed 2 MB"), "{text}");
+    }
+}
+
+#[test]
+fn a_batch_whose_json_is_much_larger_than_its_items_leaves_keys_unprocessed() {
+    let mut node = Node::start();
+    let value = list(20_000, r#"{"N":"1E125"}"#);
+    (0..12).for_each(|key| assert_eq!(node.store(key, &value), 200));
+    let keys = joined(12, |key| format!(r#"{{"a":{{"S":"{key}"}}}}"#));
+    let body = format!(r#"{{"RequestItems":{{"hash":{{"Keys":[{keys}]}}}}}}"#);
+    let (status, text) = node.call(Operation::BatchGetItem, &body);
+    assert_eq!(status, 200, "{text}");
+    let (items, unprocessed) = text.split_once("UnprocessedKeys").expect("a batch");
+    let count = |text: &str| text.matches(r#""a":"#).count();
+    assert_eq!((count(items), count(unprocessed)), (9, 3));
+}
