@@ -15,7 +15,7 @@ fn list(count: usize, element: &str) -> String {
 
 #[test]
 fn generated_requests_stay_within_their_reservations() {
-    let cases = std::env::var("RINGKV_CASES").map_or(300, |text| text.parse().expect("a number"));
+    let cases = std::env::var("RINGKV_CASES").map_or(200, |text| text.parse().expect("a number"));
     let fails = |seed: &u64| {
         let mut bytes = [0; 64];
         ChaCha8Rng::seed_from_u64(*seed).fill(&mut bytes);

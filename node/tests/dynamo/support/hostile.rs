@@ -21,6 +21,8 @@ const SCRATCH_FACTOR: usize = 32;
 const SCRATCH_BYTES: usize = 256 << 10;
 /// An update may copy the values of its request until they fill an item.
 const UPDATE_BYTES: usize = 20 << 20;
+/// To show an invalid value in an error, its start is parsed into a tree.
+const TREE_BYTES: usize = 3 << 19;
 /// An error may repeat so much of a request. JSON escapes make a byte up to six.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
@@ -89,8 +91,9 @@ impl Node {
         let (status, text) = (response.0, String::from_utf8(response.1).expect("UTF-8"));
         // The counter sees both buffers while a response is reallocated.
         let reserved = memory.bytes() + text.len();
-        let copies = usize::from(body.contains("\"SET ")) * UPDATE_BYTES;
-        let allowed = reserved + copies + SCRATCH_BYTES + SCRATCH_FACTOR * self.largest_item;
+        let copies = usize::from(body.contains("SET ")) * UPDATE_BYTES;
+        let tree = usize::from(text.contains("failed to satisfy")) * TREE_BYTES;
+        let allowed = reserved + copies + tree + SCRATCH_BYTES + SCRATCH_FACTOR * self.largest_item;
         let peak = allocated.bytes_max as usize;
         let request = format!("{operation:?} of {} bytes: {body:.600}", body.len());
         assert!(
