@@ -19,7 +19,7 @@ fn path() -> impl Strategy<Value = Path> {
         Just("ü.[0] #:".to_owned())
     ];
     let step = prop_oneof![
-        name.clone().prop_map(Step::Field),
+        name.clone().prop_map(|name| Step::Field(name.into())),
         (0..3u32).prop_map(Step::Index),
         Just(Step::Index(u32::MAX - 1)),
     ];
