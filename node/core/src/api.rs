@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use kv_model::encoding::item;
-use kv_model::expression::MAX_SUBSTITUTION_BYTES;
+use kv_model::expression::{MAX_SUBSTITUTION_BYTES, TooExpensive};
 use prost::Message;
 
 /// Text of an expression with the placeholders that it uses.
@@ -144,15 +144,28 @@ pub struct Write {
 }
 
 impl Write {
-    /// Applies [`Expression::check_size`] to the condition and the update.
+    /// The longest expression of a write, in bytes. Only legacy parameters can reach this, with
+    /// about 20,000 attributes or values. A leader parses the text between its heartbeats.
+    const TEXT_BYTES_MAX: usize = 256 << 10;
+
+    /// Rejects a condition or an update that is too large.
     ///
     /// # Errors
     /// [`Error::Validation`].
     pub fn check_size(&self) -> Result<(), Error> {
-        if let Some(Action::Update(update)) = &self.action {
-            update.check_size()?;
+        let update = match &self.action {
+            Some(Action::Update(update)) => Some(update),
+            _ => None,
+        };
+        for expression in update.into_iter().chain(&self.condition) {
+            expression.check_size()?;
+            if expression.text.len() > Self::TEXT_BYTES_MAX {
+                return Err(Error::Validation(
+                    "AttributeUpdates or Expected has too many attributes or values".into(),
+                ));
+            }
         }
-        self.condition.iter().try_for_each(Expression::check_size)
+        Ok(())
     }
 }
 
@@ -534,4 +547,10 @@ pub enum Error {
     /// The deadline passed after the write was proposed: it may or may not happen.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
+}
+
+impl From<TooExpensive> for Error {
+    fn from(error: TooExpensive) -> Self {
+        Error::Validation(error.to_string())
+    }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
-use kv_model::expression::{Condition, Kind, Projection, parse_condition, parse_projection};
+use kv_model::expression::{Condition, Kind, Projection, Work, parse_condition, parse_projection};
 use kv_model::index::IndexSchema;
 use kv_model::value::AttributeValue;
 
@@ -17,9 +17,11 @@ use crate::store::{self, KeyRange, Keyspace, Reader};
 
 /// A fetched item costs a step for each started 4 KiB.
 const FETCH_STEP_BYTES: u64 = 4096;
-/// A page ends once its items, multiplied by the bytes of its expressions, exceed this. Evaluating
-/// so much takes some tens of milliseconds. Between two pages, the caller checks its deadline.
-const EVALUATED_BYTES_MAX: u64 = 32 << 20;
+/// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
+/// the caller checks its deadline.
+const WORK_UNITS_MAX: usize = 8 << 20;
+/// For each item, this many bytes of the page's expressions count as one unit of work.
+const EXPRESSION_BYTES_PER_UNIT: usize = 4;
 
 impl Page {
     /// The length of the filter and the projection with their placeholders, in bytes.
@@ -102,7 +104,7 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error
         },
     )?;
     match failed {
-        Some(error) => Err(error.into()),
+        Some(error) => Err(error),
         None => Ok(pager.paged),
     }
 }
@@ -112,8 +114,9 @@ struct Pager<'p> {
     page: &'p Page,
     filter: Option<Condition>,
     projection: Option<Projection>,
-    /// The most items that may be evaluated.
-    scanned_max: u64,
+    /// The work so far, and the least work for each item.
+    units: usize,
+    units_per_item: usize,
     paged: Paged,
 }
 
@@ -138,7 +141,8 @@ impl<'p> Pager<'p> {
             page,
             filter,
             projection,
-            scanned_max: EVALUATED_BYTES_MAX / page.expression_bytes().max(1) as u64,
+            units: 0,
+            units_per_item: page.expression_bytes() / EXPRESSION_BYTES_PER_UNIT,
             paged: Paged::default(),
         })
     }
@@ -149,7 +153,7 @@ impl<'p> Pager<'p> {
         reader: &(impl Reader + ?Sized),
         key: &[u8],
         value: &[u8],
-    ) -> Result<bool, store::Error> {
+    ) -> Result<bool, Error> {
         let row = RowKey::parse(key).map_err(|error| corrupt(key, &error))?;
         if u32::from(row.index) != self.page.index {
             return Ok(true);
@@ -171,7 +175,7 @@ impl<'p> Pager<'p> {
             self.take(key, encoded)?;
         }
         let limited = self.page.limit > 0 && self.paged.scanned >= u64::from(self.page.limit);
-        let is_expensive = self.paged.scanned >= self.scanned_max;
+        let is_expensive = self.units >= WORK_UNITS_MAX;
         if limited || is_expensive || self.paged.looked_at() >= self.page.max_bytes {
             self.paged.last = Some(Bytes::copy_from_slice(key));
             return Ok(false);
@@ -180,7 +184,7 @@ impl<'p> Pager<'p> {
     }
 
     /// Filters, projects and keeps an item.
-    fn take(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), store::Error> {
+    fn take(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
         let projects = self.projection.is_some() && !self.page.count_only;
         if self.filter.is_none() && !projects {
             self.paged.count += 1;
@@ -190,9 +194,13 @@ impl<'p> Pager<'p> {
             return Ok(());
         }
         let whole = item::decode(encoded).map_err(|error| corrupt(key, &error))?;
-        if let Some(filter) = &self.filter
-            && !filter.matches(Some(&whole))
-        {
+        let work = Work::for_item(encoded.len());
+        let matches = match &self.filter {
+            Some(filter) => filter.matches_within(Some(&whole), &work),
+            None => Ok(true),
+        };
+        self.units += self.units_per_item + work.units();
+        if !matches.map_err(api::Error::from)? {
             return Ok(());
         }
         self.paged.count += 1;

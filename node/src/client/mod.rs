@@ -259,11 +259,13 @@ impl Client {
             let _memory =
                 memory.ok_or_else(|| Error::Throttled("too many pages are being read".into()))?;
             let local = block_in_place(|| {
-                self.read_here(route, strong, |store| match read::page(store, &page) {
-                    Ok(paged) => Some(paged),
-                    Err(read::Error::Store(error)) => self.unreadable(error),
-                    // The shard finds the words.
-                    Err(read::Error::Request(_)) => None,
+                self.read_here(route, strong, |store| {
+                    match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
+                        Ok(paged) => Some(paged),
+                        Err(read::Error::Store(error)) => self.unreadable(error),
+                        // The shard finds the words.
+                        Err(read::Error::Request(_)) => None,
+                    }
                 })
             });
             if let Some(paged) = local {

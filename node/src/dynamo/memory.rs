@@ -22,7 +22,7 @@ const RESPONSE_BYTES_MAX: usize = 40 << 20;
 /// A byte exists in the body, decoded, encoded, and in the message to the leader.
 const COPIES: usize = 5;
 /// A statement's parameters are also copied into the body of the operation that executes it.
-const STATEMENT_COPIES: usize = 12;
+const STATEMENT_COPIES: usize = 10;
 /// An object becomes an `AttributeValue`, or a map with room for four members.
 const OBJECT_BYTES: usize = 64;
 /// An array becomes a vector with room for four elements.

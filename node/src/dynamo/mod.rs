@@ -113,8 +113,8 @@ impl Default for Config {
     }
 }
 
-/// Runs an operation for another front end: the same checks on the same body, without HTTP. The
-/// memory that it needs is added to `memory`.
+/// Runs an operation for another front end: the same checks on the same body, without HTTP. It
+/// resizes `memory` to what it needs.
 ///
 /// # Errors
 /// What the client is answered instead.
@@ -144,7 +144,7 @@ pub(crate) async fn run<D: Database>(
 }
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
-/// HTTP would. The memory that it needs is added to `memory`.
+/// HTTP would. It resizes `memory` to what it needs.
 pub async fn answer<D: Database>(
     database: &Arc<D>,
     operation: Operation,

@@ -112,6 +112,8 @@ async fn read_rest(
         }
         whole.extend_from_slice(&std::mem::take(&mut data));
         let Some(more) = next(&mut body).await? else {
+            // The body may now wait for a reservation. Evicting it would free nothing.
+            charge.lease.note_progress();
             return Ok(Body {
                 bytes: whole.into(),
                 charge: Some(charge),

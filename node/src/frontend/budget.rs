@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 /// The most that one request may reserve, in bytes. Together with the memory that a leader needs
 /// to evaluate it, a request stays below 256 MiB.
@@ -14,10 +14,11 @@ pub const REQUEST_BYTES_MAX: usize = 160 << 20;
 /// Larger reservations leave an eighth of the budget to those up to this size.
 const SMALL_BYTES: usize = 256 << 10;
 /// How long a large reservation waits for memory.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 const WAITERS_MAX: usize = 256;
-/// The first waiter polls, so that releasing memory costs a request only one atomic operation.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Waiters poll, so that releasing memory costs a request only one atomic operation. They do not
+/// queue, because one that never fits would hold up all others.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why memory cannot be reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,8 +41,6 @@ pub(super) struct Budget {
     pub used: Gauge,
     bytes_max: usize,
     waiters: Semaphore,
-    /// Held by the first waiter. The lock is fair, so waiters are served in order.
-    queue: Mutex<()>,
 }
 
 impl Budget {
@@ -50,7 +49,6 @@ impl Budget {
             used: Gauge::default(),
             bytes_max,
             waiters: Semaphore::new(WAITERS_MAX),
-            queue: Mutex::new(()),
         }
     }
 
@@ -105,28 +103,38 @@ impl Reservation {
         Ok(())
     }
 
-    /// Reserves `bytes` more. A large reservation waits up to two seconds for its turn.
+    /// Reserves `bytes` more. A large reservation waits for up to a second.
     ///
     /// # Errors
     /// [`Error`]. The reservation stays as it was.
     pub async fn grow(&self, bytes: usize) -> Result<(), Error> {
-        if bytes <= SMALL_BYTES {
-            return self.try_grow(bytes);
-        }
-        let budget = &self.budget;
-        let _waiter = budget.waiters.try_acquire().map_err(|_| Error::Exhausted)?;
-        let waiting = async {
-            let _first = budget.queue.lock().await;
-            loop {
-                match self.try_grow(bytes) {
-                    Err(Error::Exhausted) => sleep(POLL_INTERVAL).await,
-                    result => return result,
-                }
+        let mut result = self.try_grow(bytes);
+        if result == Err(Error::Exhausted)
+            && bytes > SMALL_BYTES
+            && let Ok(_waiter) = self.budget.waiters.try_acquire()
+        {
+            let deadline = Instant::now() + WAIT_MAX;
+            while result == Err(Error::Exhausted) && Instant::now() < deadline {
+                // Boxed, because every request's future would otherwise have room for the timer.
+                Box::pin(sleep(POLL_INTERVAL)).await;
+                result = self.try_grow(bytes);
             }
-        };
-        // Boxed, because every request's future would otherwise have room for the timers.
-        let waited = Box::pin(timeout(WAIT_MAX, waiting)).await;
-        waited.unwrap_or(Err(Error::Exhausted))
+        }
+        result
+    }
+
+    /// Grows or shrinks the reservation to `bytes`. It keeps what it has while it waits for more.
+    ///
+    /// # Errors
+    /// As [`Reservation::grow`].
+    pub async fn resize(&self, bytes: usize) -> Result<(), Error> {
+        match bytes.checked_sub(self.bytes()) {
+            Some(more) => self.grow(more).await,
+            None => {
+                self.shrink_to(bytes);
+                Ok(())
+            }
+        }
     }
 
     /// Releases all but `bytes`.
@@ -144,6 +152,8 @@ impl Drop for Reservation {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -171,15 +181,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_reservations_wait_in_order_for_a_limited_time() {
-        let [running, first, second] = reservations(8 * MIB);
+    async fn large_reservations_wait_for_a_limited_time_and_hold_up_nobody() {
+        let [running, never, later, now] = reservations(8 * MIB);
         running.try_grow(6 * MIB).unwrap();
         let finish = async {
+            assert_eq!(now.grow(MIB).now_or_never(), Some(Ok(())));
             sleep(WAIT_MAX / 2).await;
             running.shrink_to(0);
         };
-        // The second would fit at once, but must not overtake the first.
-        let (first, second, ()) = tokio::join!(first.grow(7 * MIB), second.grow(MIB), finish);
-        assert_eq!((first, second), (Ok(()), Err(Error::Exhausted)));
+        let (never, later, ()) = tokio::join!(never.grow(7 * MIB), later.grow(6 * MIB), finish);
+        assert_eq!((never, later), (Err(Error::Exhausted), Ok(())));
     }
 }

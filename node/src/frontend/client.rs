@@ -36,6 +36,8 @@ pub struct Client {
     /// From 1 to 2. Connections that were opened together should not expire together.
     age_factor: f64,
     is_authenticated: AtomicBool,
+    /// Whether the connection's memory is [`Memory::Reserved`].
+    is_protected: AtomicBool,
     unsent_bytes: AtomicUsize,
     state: Mutex<State>,
 }
@@ -69,6 +71,7 @@ impl Client {
             opened: Instant::now(),
             age_factor: 1.0 + f64::from(random) / f64::from(u32::MAX),
             is_authenticated: AtomicBool::new(false),
+            is_protected: AtomicBool::new(false),
             unsent_bytes: AtomicUsize::new(0),
             state: Mutex::new(State {
                 memory: Memory::Evictable { charge, streams: 0 },
@@ -88,11 +91,13 @@ impl Client {
     }
 
     /// Records a valid signature, which protects the connection from unauthenticated traffic. If
-    /// there is no memory for another protected connection, it stays evictable.
+    /// there is no memory for another protected connection, it stays evictable, and tries again with
+    /// its next request.
     pub fn authenticate(&self, version: Version) {
-        if self.is_authenticated() || self.is_authenticated.swap(true, Ordering::Relaxed) {
+        if self.is_protected.load(Ordering::Relaxed) {
             return;
         }
+        self.is_authenticated.store(true, Ordering::Relaxed);
         let bytes = match version {
             Version::HTTP_2 => HTTP2_BYTES,
             _ => HTTP1_BYTES,
@@ -100,6 +105,7 @@ impl Client {
         let share = self.limits.sizes.connections_bytes / self.limits.sizes.connections;
         let reservation = Reservation::new(self.limits.connections.clone());
         if reservation.try_grow(bytes.max(share)).is_ok() {
+            self.is_protected.store(true, Ordering::Relaxed);
             self.state.lock().memory = Memory::Reserved {
                 _reservation: reservation,
             };

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use kv_proto::kv::server::kv_server::KvServer;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -29,7 +31,9 @@ const KV_PATH: &str = "/ringkv.kv.v1.Kv/";
 /// A gRPC message starts with a compression flag and a big-endian 32-bit length.
 const PREFIX_BYTES: usize = 5;
 /// The buffers and the task of a call of the health or the reflection service, in bytes.
-const PUBLIC_CALL_BYTES: usize = 48 << 10;
+const PUBLIC_CALL_BYTES: usize = 80 << 10;
+/// The most that a client may send in such a call, in bytes. Each frame counts 64 bytes more.
+const PUBLIC_BODY_BYTES_MAX: usize = 32 << 10;
 
 pub(super) struct Router<D> {
     pub kv: KvServer<Service<D>>,
@@ -72,13 +76,13 @@ impl<D: Database> Router<D> {
         charge
             .try_grow(PUBLIC_CALL_BYTES)
             .map_err(|_| Error::throttled())?;
-        let Ok(response) = self.public.clone().call(request).await;
+        let Ok(response) = self.public.clone().call(request.map(buffered)).await;
         Ok(response)
     }
 
     async fn call_kv(
         &self,
-        client: &Client,
+        client: &Arc<Client>,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         let (mut parts, body) = request.into_parts();
@@ -116,10 +120,36 @@ impl<D: Database> Router<D> {
         drop(body.charge);
         parts.extensions.insert(principal);
         parts.extensions.insert(memory);
+        parts.extensions.insert(client.clone());
         let request = Request::from_parts(parts, Full::new(body.bytes));
         let Ok(response) = self.kv.clone().call(request).await;
         Ok(response)
     }
+}
+
+/// Reads a streaming body as it arrives, whether or not the service wants it yet. Unread frames
+/// would keep the connection's read buffers alive, which are many times as large.
+fn buffered(mut body: Incoming) -> Body {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let mut bytes = 0;
+        loop {
+            let frame = tokio::select! {
+                frame = body.frame() => frame,
+                () = sender.closed() => return,
+            };
+            let Some(Ok(Ok(data))) = frame.map(|frame| frame.map(Frame::into_data)) else {
+                return;
+            };
+            bytes += data.len() + 64;
+            if bytes > PUBLIC_BODY_BYTES_MAX {
+                let _ = sender.send(Err(Status::resource_exhausted("The call is too long.")));
+                return;
+            }
+            let _ = sender.send(Ok(Frame::data(Bytes::copy_from_slice(&data))));
+        }
+    });
+    Body::new(StreamBody::new(UnboundedReceiverStream::new(receiver)))
 }
 
 /// Returns the one message of a request body, without its prefix.

@@ -22,7 +22,7 @@ use super::status::{REQUEST_ID, Refusal};
 use super::{Config, reply, request};
 use crate::database::Database;
 use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
-use crate::frontend::Reservation;
+use crate::frontend::{Charge, Client, Reservation};
 use crate::telemetry::trace;
 
 /// An extension of the response to a call that changes nothing.
@@ -165,8 +165,6 @@ impl<D: Database> Call<D> {
         body: Result<Vec<u8>, Refusal>,
         reply: impl FnOnce(&[u8]) -> Result<A, Refusal>,
     ) -> Result<Response<A>, Status> {
-        self.memory
-            .shrink_to(body.as_ref().map_or(0, Vec::capacity));
         let answer = async { reply(&self.run(&body?).await?) }.await;
         match answer {
             Ok(answer) => Ok(self.respond(answer)),
@@ -179,6 +177,8 @@ impl<D: Database> Call<D> {
 struct Rest<D> {
     call: Call<D>,
     request: ScanRequest,
+    /// The client decides how long the request is kept, so its memory is evictable.
+    _charge: Charge,
 }
 
 impl<D: Database> Rest<D> {
@@ -197,13 +197,12 @@ impl<D: Database> Rest<D> {
     async fn page(mut self) -> Result<(Page, Option<Self>), Status> {
         // What was read goes out before more is, and a client that has left is missed.
         tokio::task::yield_now().await;
-        let request_bytes = self.call.memory.bytes();
         let page = async {
             let body = request::scan(&self.request)?;
             reply::page(&self.call.run(&body).await?)
         };
         let page = page.await.map_err(|refusal| self.call.refuse(refusal))?;
-        self.call.memory.shrink_to(request_bytes);
+        self.call.memory.shrink_to(0);
         let scanned = u32::try_from(page.scanned).unwrap_or(u32::MAX);
         let limit = &mut self.request.limit;
         let is_enough = *limit > 0 && scanned >= *limit;
@@ -280,8 +279,18 @@ impl<D: Database> Kv for Service<D> {
     ) -> Result<Response<Self::ScanStream>, Status> {
         let call = self.begin(Operation::Scan, &request)?;
         let (metadata, (), extensions) = call.respond(()).into_parts();
+        let client = request.extensions().get::<Arc<Client>>();
+        let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
+        let mut charge = client.response_charge();
+        let charged = charge.try_grow(call.memory.bytes());
+        charged.map_err(|_| call.refuse(Error::throttled().into()))?;
         let request = request.into_inner();
-        let pages = Rest { call, request }.pages();
+        let pages = Rest {
+            call,
+            request,
+            _charge: charge,
+        }
+        .pages();
         Ok(Response::from_parts(metadata, pages, extensions))
     }
 

@@ -8,6 +8,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use kv_core::api::{Answer, Operation, Page};
 use kv_core::partition::ReadResult;
 use kv_core::read;
 use kv_core::store::{KeyRange, Keyspace, Reader, Result, Store, Visitor};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
@@ -63,40 +65,90 @@ impl Reader for Prompt<'_> {
 }
 
 /// Limits the memory of the pages that are being read. Each page has a thread, and may decode a
-/// large expression and a large item.
-#[derive(Clone, Debug)]
+/// large expression and large items.
+#[derive(Debug)]
 pub struct PageMemory {
     /// One permit per MiB.
     permits: Arc<Semaphore>,
     total_mib: usize,
+    /// A thread holds one of these while it decodes a large item, which can take 20 MB.
+    decoders: Vec<Mutex<()>>,
+    next_decoder: AtomicUsize,
 }
 
 impl PageMemory {
-    /// The items of a page.
-    const ITEMS_MIB: usize = 2;
-    /// The largest decoded item: 400,000 empty strings in a list.
-    const DECODED_ITEM_MIB: usize = 20;
+    /// The items of a page, and one decoded item of at most [`Self::SMALL_ROW_BYTES`].
+    const PAGE_MIB: usize = 3;
+    const SMALL_ROW_BYTES: usize = 16 << 10;
     /// A parsed expression is at most this many times as large as its encoding.
     const EXPRESSION_FACTOR: usize = 64;
 
     /// Returns the limit for a process that may use `memory` bytes.
     pub fn new(memory: u64) -> PageMemory {
-        let total_mib = ((memory / 8) >> 20).clamp(64, 4096) as usize;
+        let total_mib = ((memory / 16) >> 20).clamp(48, 4096) as usize;
+        let decoders = (memory >> 29).clamp(1, 64);
         PageMemory {
             permits: Arc::new(Semaphore::new(total_mib)),
             total_mib,
+            decoders: (0..decoders).map(|_| Mutex::new(())).collect(),
+            next_decoder: AtomicUsize::new(0),
         }
     }
 
     /// Waits for the memory to read `page`. Returns `None` at the deadline.
     pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        let decoded_mib = match page.expression_bytes() {
-            0 => 0,
-            bytes => Self::DECODED_ITEM_MIB + ((bytes * Self::EXPRESSION_FACTOR) >> 20),
-        };
-        let mib = (Self::ITEMS_MIB + decoded_mib).min(self.total_mib);
+        let expression_mib = (page.expression_bytes() * Self::EXPRESSION_FACTOR) >> 20;
+        let mib = (Self::PAGE_MIB + expression_mib).min(self.total_mib);
         let permit = self.permits.clone().acquire_many_owned(mib as u32);
         timeout_at(deadline.into(), permit).await.ok()?.ok()
+    }
+
+    /// Returns the reader for `page`. It may block, so use it only on a thread of its own.
+    pub fn reader<'a>(&'a self, store: &'a dyn Reader, page: &Page) -> PageReader<'a> {
+        let decoder = (page.filter.is_some() || page.projection.is_some()).then(|| {
+            let next = self.next_decoder.fetch_add(1, Ordering::Relaxed);
+            &self.decoders[next % self.decoders.len()]
+        });
+        PageReader {
+            store,
+            decoder,
+            decoding: Cell::new(None),
+        }
+    }
+}
+
+/// A reader that holds a decoder's lock from reading a large row until that row has been visited.
+pub struct PageReader<'a> {
+    store: &'a dyn Reader,
+    decoder: Option<&'a Mutex<()>>,
+    decoding: Cell<Option<MutexGuard<'a, ()>>>,
+}
+
+impl PageReader<'_> {
+    fn before_decoding(&self, row: &[u8]) {
+        if row.len() > PageMemory::SMALL_ROW_BYTES {
+            let held = self.decoding.take();
+            self.decoding
+                .set(held.or_else(|| self.decoder.map(Mutex::lock)));
+        }
+    }
+}
+
+impl Reader for PageReader<'_> {
+    /// A page fetches the item behind the entry of a local index while it visits that entry.
+    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+        let row = self.store.get(keyspace, key)?;
+        self.before_decoding(row.as_deref().unwrap_or_default());
+        Ok(row)
+    }
+
+    fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
+        self.store.scan(range, reverse, &mut |key, row| {
+            self.before_decoding(row);
+            let goes_on = visit(key, row);
+            self.decoding.set(None);
+            goes_on
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use kv_core::meta::wire::Outcome;
 use kv_core::partition::ReadResult;
 use kv_core::shard::io::{Transact, TransactRead};
 use kv_core::shard::{Fatal, Input, MetaError, Output, Request, Shard};
-use kv_core::store::{self, KeyRange, Keyspace, Snapshot, Store};
+use kv_core::store::{self, KeyRange, Keyspace, Reader, Snapshot, Store};
 use kv_core::time::TICK_US;
 use tokio::sync::oneshot;
 use tokio::task::{block_in_place, yield_now};
@@ -435,11 +435,11 @@ impl ShardTask {
             _ => None,
         };
         let run = move || {
-            let found = match is_once {
-                true => store
-                    .snapshot()
-                    .and_then(|snapshot| reads::answer(&*snapshot, &operation, raw)),
-                false => reads::answer(&*store, &operation, raw),
+            let answer = |reader: &dyn Reader| reads::answer(reader, &operation, raw);
+            let found = match &operation {
+                Operation::Page(page) => answer(&mailboxes.page_memory.reader(&*store, page)),
+                _ if is_once => store.snapshot().and_then(|snapshot| answer(&*snapshot)),
+                _ => answer(&*store),
             };
             let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
             mailboxes.tell(shard, Input::Read { id, group, result });

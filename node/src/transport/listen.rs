@@ -1,5 +1,6 @@
 //! Accepting connections: TCP and TLS with the certificates that are in force at that moment.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -11,6 +12,7 @@ use kv_proto::identity::Identity;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -23,6 +25,9 @@ use super::tls::{IdentityError, identity_of};
 
 /// A client that hasn't finished its handshake by then is dropped.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most handshakes at a time. Anyone can begin one and make it buffer 64 KiB, so a new one
+/// replaces the oldest.
+const HANDSHAKES_MAX: usize = 128;
 /// After an `accept` that failed, as for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Connections whose handshake is done and that the server hasn't picked up.
@@ -52,6 +57,7 @@ pub(super) fn accept(
     let (ready, connections) = mpsc::channel(READY_MAX);
     tokio::spawn(async move {
         let slots = Arc::new(Semaphore::new(limit));
+        let mut handshakes = VecDeque::<AbortHandle>::new();
         loop {
             let accepted = tokio::select! {
                 () = shared.stop.cancelled() => return,
@@ -65,11 +71,16 @@ pub(super) fn accept(
                     continue;
                 }
             };
-            let Ok(slot) = slots.clone().try_acquire_owned() else {
-                tracing::warn!(%address, limit, "too many connections; one was dropped");
-                continue;
-            };
-            tokio::spawn(handshake(tcp, address, slot, shared.clone(), ready.clone()));
+            handshakes.retain(|task| !task.is_finished());
+            if handshakes.len() >= HANDSHAKES_MAX.min(limit)
+                && let Some(oldest) = handshakes.pop_front()
+            {
+                oldest.abort();
+            }
+            let task = handshake(tcp, address, slots.clone(), shared.clone(), ready.clone());
+            handshakes.push_back(tokio::spawn(task).abort_handle());
+            // A peer should get to finish its handshake before newer connections replace it.
+            tokio::task::yield_now().await;
         }
     });
     ReceiverStream::new(connections)
@@ -78,7 +89,7 @@ pub(super) fn accept(
 async fn handshake(
     tcp: TcpStream,
     address: SocketAddr,
-    slot: OwnedSemaphorePermit,
+    slots: Arc<Semaphore>,
     shared: Arc<Shared>,
     ready: mpsc::Sender<io::Result<Accepted>>,
 ) {
@@ -89,6 +100,9 @@ async fn handshake(
     };
     match timeout(HANDSHAKE_TIMEOUT, greet).await {
         Ok(Ok(stream)) => {
+            let Ok(slot) = slots.try_acquire_owned() else {
+                return tracing::warn!(%address, "too many connections; one was dropped");
+            };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let caller = Caller {
                 identity: identity_of(chain.first()).map(Arc::new),

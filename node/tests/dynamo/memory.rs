@@ -107,3 +107,48 @@ fn a_batch_whose_json_is_much_larger_than_its_items_leaves_keys_unprocessed() {
     let count = |text: &str| text.matches(r#""a":"#).count();
     assert_eq!((count(items), count(unprocessed)), (9, 3));
 }
+
+#[test]
+fn a_condition_that_compares_large_attributes_too_often_is_rejected() {
+    let mut node = Node::start();
+    assert_eq!(node.store(0, &list(100_000, r#"{"NULL":true}"#)), 200);
+    let test = r#""v":{"ComparisonOperator":"NOT_CONTAINS","AttributeValueList":[{"S":"x"}]}"#;
+    for (count, is_rejected) in [(3, false), (5000, true)] {
+        let tests = joined(count, |_| test.into());
+        for (operation, members) in [
+            (Operation::Scan, r#""TableName":"hash","ScanFilter""#.into()),
+            (Operation::UpdateItem, format!(r#"{KEY},"Expected""#)),
+        ] {
+            let (status, text) = node.call(operation, &format!("{{{members}:{{{tests}}}}}"));
+            let is_too_expensive = text.contains("too many times");
+            assert_eq!(
+                (status != 200, is_too_expensive),
+                (is_rejected, is_rejected),
+                "{text:.200}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_largest_batches_fit_on_the_smallest_node() {
+    let node = Node::with_memory(512 << 20);
+    let value = format!(r#"{{"B":"{}"}}"#, "AAAA".repeat(136_000));
+    let puts = joined(25, |key| {
+        format!(r#"{{"PutRequest":{{"Item":{{"a":{{"S":"{key}"}},"v":{value}}}}}}}"#)
+    });
+    let batch = format!(r#"{{"RequestItems":{{"hash":[{puts}]}}}}"#);
+    assert_eq!(node.call(Operation::BatchWriteItem, &batch).0, 200);
+
+    let value = format!(r#"{{"S":"{}"}}"#, "x".repeat(409_000));
+    let inserts = joined(25, |key| {
+        format!(
+            r#"{{"Statement":"INSERT INTO hash VALUE {{'a':'s{key}','v':?}}","Parameters":[{value}]}}"#
+        )
+    });
+    let (status, text) = node.call(
+        Operation::BatchExecuteStatement,
+        &format!(r#"{{"Statements":[{inserts}]}}"#),
+    );
+    assert!(status == 200 && !text.contains("Error"), "{text}");
+}

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use kv_model::encoding::item;
 use kv_model::expression::{
-    Condition, Kind, Limits, Placeholders, Update, parse_condition, parse_update,
+    Condition, Kind, Limits, Placeholders, Update, Work, parse_condition, parse_update,
 };
 use kv_model::value::{self, AttributeValue, ITEM_SIZE_MAX, Item};
 
@@ -90,8 +90,9 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
     if write.sized_by_statement {
         check_statement(parsed.update.as_ref(), old_item.as_ref())?;
     }
+    let work = Work::for_item(old.map_or(0, <[u8]>::len));
     if let Some(condition) = &parsed.condition
-        && !condition.matches(old_item.as_ref())
+        && !condition.matches_within(old_item.as_ref(), &work)?
     {
         let item = old
             .filter(|_| write.return_on_failure)

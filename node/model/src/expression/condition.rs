@@ -10,6 +10,7 @@ use super::error::{Error, Reason};
 use super::path::Path;
 use super::placeholders::Placeholders;
 use super::resolve::resolve_condition;
+use super::work::{TooExpensive, Work};
 use super::{Kind, Limits, MAX_BYTES, Source, grammar, lexer, print};
 use crate::number::Number;
 use crate::value::{AttributeValue, Item};
@@ -69,8 +70,17 @@ impl Condition {
 
     /// Whether the condition holds for `item`; an item that does not exist has no attributes.
     pub fn matches(&self, item: Option<&Item>) -> bool {
+        self.matches_within(item, &Work::for_item(usize::MAX)) == Ok(true)
+    }
+
+    /// Like [`Condition::matches`], for a condition that a client wrote.
+    ///
+    /// # Errors
+    /// [`TooExpensive`] if the evaluation exceeds `work`.
+    pub fn matches_within(&self, item: Option<&Item>, work: &Work) -> Result<bool, TooExpensive> {
         const NOTHING: &Item = &Item::new();
-        holds(&self.expr, item.unwrap_or(NOTHING))
+        let holds = holds(&self.expr, item.unwrap_or(NOTHING), work);
+        work.check().map(|()| holds)
     }
 
     /// Whether its text would be parsed without an error whatever its placeholders stood for, if only their types were the same. Of updates that is
@@ -131,12 +141,13 @@ impl Evaluated<'_> {
     }
 }
 
-fn evaluate<'v>(operand: &'v Operand, item: &'v Item) -> Option<Evaluated<'v>> {
+fn evaluate<'v>(operand: &'v Operand, item: &'v Item, work: &Work) -> Option<Evaluated<'v>> {
     match operand {
         Operand::Path(path) => path.get(item).map(Evaluated::Borrowed),
         Operand::Value(value) => Some(Evaluated::Borrowed(value)),
+        Operand::Size(_) if work.check().is_err() => None,
         Operand::Size(inner) => {
-            let size = size(evaluate(inner, item)?.get())?;
+            let size = size(evaluate(inner, item, work)?.get(), work)?;
             Some(Evaluated::Size(AttributeValue::N(Number::from(size))))
         }
     }
@@ -144,9 +155,13 @@ fn evaluate<'v>(operand: &'v Operand, item: &'v Item) -> Option<Evaluated<'v>> {
 
 /// UTF-16 code units of a string (so the service and DynamoDB Local 2.6 count), bytes of a binary, elements of a set, list or map; other
 /// types have no size.
-fn size(value: &AttributeValue) -> Option<u64> {
+fn size(value: &AttributeValue, work: &Work) -> Option<u64> {
     let size = match value {
-        AttributeValue::S(text) => text.encode_utf16().count(),
+        // Decoding is about eight times as slow as comparing.
+        AttributeValue::S(text) if !text.is_ascii() => work
+            .spend(8 * text.len())
+            .then(|| text.encode_utf16().count())?,
+        AttributeValue::S(text) => work.spend(text.len()).then_some(text.len())?,
         AttributeValue::B(bytes) => bytes.len(),
         AttributeValue::M(members) => members.len(),
         AttributeValue::L(elements) => elements.len(),
@@ -158,18 +173,19 @@ fn size(value: &AttributeValue) -> Option<u64> {
     u64::try_from(size).ok()
 }
 
-fn holds(expr: &Expr, item: &Item) -> bool {
+fn holds(expr: &Expr, item: &Item, work: &Work) -> bool {
     match expr {
-        Expr::And(terms) => terms.iter().all(|term| holds(term, item)),
-        Expr::Or(terms) => terms.iter().any(|term| holds(term, item)),
-        Expr::Not(inner) => !holds(inner, item),
+        _ if work.check().is_err() => false,
+        Expr::And(terms) => terms.iter().all(|term| holds(term, item, work)),
+        Expr::Or(terms) => terms.iter().any(|term| holds(term, item, work)),
+        Expr::Not(inner) => !holds(inner, item, work),
         Expr::Compare {
             comparator,
             left,
             right,
         } => {
-            match (evaluate(left, item), evaluate(right, item)) {
-                (Some(left), Some(right)) => compare(*comparator, left.get(), right.get()),
+            match (evaluate(left, item, work), evaluate(right, item, work)) {
+                (Some(left), Some(right)) => compare(*comparator, left.get(), right.get(), work),
                 // What is missing differs from everything, also from what else is missing.
                 _ => *comparator == Comparator::NotEqual,
             }
@@ -180,34 +196,41 @@ fn holds(expr: &Expr, item: &Item) -> bool {
             upper,
         } => {
             let values = (
-                evaluate(operand, item),
-                evaluate(lower, item),
-                evaluate(upper, item),
+                evaluate(operand, item, work),
+                evaluate(lower, item, work),
+                evaluate(upper, item, work),
             );
             let (Some(value), Some(lower), Some(upper)) = values else {
                 return false;
             };
-            compare(Comparator::GreaterOrEqual, value.get(), lower.get())
-                && compare(Comparator::LessOrEqual, value.get(), upper.get())
+            compare(Comparator::GreaterOrEqual, value.get(), lower.get(), work)
+                && compare(Comparator::LessOrEqual, value.get(), upper.get(), work)
         }
-        Expr::In { operand, list } => evaluate(operand, item).is_some_and(|value| {
-            let mut elements = list.iter().filter_map(|element| evaluate(element, item));
-            elements.any(|element| element.get() == value.get())
+        Expr::In { operand, list } => evaluate(operand, item, work).is_some_and(|value| {
+            let mut elements = list
+                .iter()
+                .filter_map(|element| evaluate(element, item, work));
+            elements.any(|element| work.equal(element.get(), value.get()))
         }),
         Expr::AttributeExists(path) => path.get(item).is_some(),
         Expr::AttributeNotExists(path) => path.get(item).is_none(),
-        Expr::AttributeType { operand, expected } => {
-            evaluate(operand, item).is_some_and(|value| AttributeType::of(value.get()) == *expected)
-        }
+        Expr::AttributeType { operand, expected } => evaluate(operand, item, work)
+            .is_some_and(|value| AttributeType::of(value.get()) == *expected),
         Expr::BeginsWith { operand, prefix } => {
-            match (evaluate(operand, item), evaluate(prefix, item)) {
-                (Some(value), Some(prefix)) => begins_with(value.get(), prefix.get()),
+            match (evaluate(operand, item, work), evaluate(prefix, item, work)) {
+                (Some(value), Some(prefix)) => {
+                    work.spend(text_bytes(value.get()).min(text_bytes(prefix.get())))
+                        && begins_with(value.get(), prefix.get())
+                }
                 _ => false,
             }
         }
         Expr::Contains { container, element } => {
-            match (evaluate(container, item), evaluate(element, item)) {
-                (Some(container), Some(element)) => contains(container.get(), element.get()),
+            match (
+                evaluate(container, item, work),
+                evaluate(element, item, work),
+            ) {
+                (Some(container), Some(element)) => contains(container.get(), element.get(), work),
                 _ => false,
             }
         }
@@ -225,10 +248,16 @@ pub(super) fn order(left: &AttributeValue, right: &AttributeValue) -> Option<Ord
 }
 
 /// Values of different types are unequal and in no order.
-fn compare(comparator: Comparator, left: &AttributeValue, right: &AttributeValue) -> bool {
+fn compare(
+    comparator: Comparator,
+    left: &AttributeValue,
+    right: &AttributeValue,
+    work: &Work,
+) -> bool {
     match comparator {
-        Comparator::Equal => left == right,
-        Comparator::NotEqual => left != right,
+        Comparator::Equal => work.equal(left, right),
+        Comparator::NotEqual => !work.equal(left, right),
+        _ if !work.spend(text_bytes(left).min(text_bytes(right))) => false,
         Comparator::Less => order(left, right).is_some_and(Ordering::is_lt),
         Comparator::LessOrEqual => order(left, right).is_some_and(Ordering::is_le),
         Comparator::Greater => order(left, right).is_some_and(Ordering::is_gt),
@@ -244,11 +273,23 @@ pub(super) fn begins_with(value: &AttributeValue, prefix: &AttributeValue) -> bo
     }
 }
 
+/// The length of a string or a binary. Other values have none.
+fn text_bytes(value: &AttributeValue) -> usize {
+    match value {
+        AttributeValue::S(text) => text.len(),
+        AttributeValue::B(bytes) => bytes.len(),
+        _ => 0,
+    }
+}
+
 /// A substring, a member of a set, or an element of a list.
-fn contains(container: &AttributeValue, element: &AttributeValue) -> bool {
+fn contains(container: &AttributeValue, element: &AttributeValue, work: &Work) -> bool {
     match (container, element) {
-        (AttributeValue::L(list), element) => list.contains(element),
-        (AttributeValue::S(text), AttributeValue::S(part)) => text.contains(part.as_str()),
+        _ if !work.spend(text_bytes(container)) => false,
+        (AttributeValue::L(list), element) => list.iter().any(|other| work.equal(other, element)),
+        (AttributeValue::S(text), AttributeValue::S(part)) => {
+            memmem::find(text.as_bytes(), part.as_bytes()).is_some()
+        }
         (AttributeValue::B(bytes), AttributeValue::B(part)) => memmem::find(bytes, part).is_some(),
         (AttributeValue::Ss(set), AttributeValue::S(member)) => set.binary_search(member).is_ok(),
         (AttributeValue::Ns(set), AttributeValue::N(member)) => set.binary_search(member).is_ok(),

@@ -37,6 +37,7 @@ mod resolve;
 mod syntax;
 mod update;
 mod words;
+mod work;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,6 +52,7 @@ pub use path::{Path, Step, check_scalar_keys};
 pub use placeholders::Placeholders;
 pub use projection::{Projection, parse_projection};
 pub use update::{Action, Update, UpdateOperand, UpdateValue, parse_update};
+pub use work::{TooExpensive, Work};
 
 use crate::value::AttributeValue;
 

@@ -335,13 +335,13 @@ pub struct Context<'c, D> {
 }
 
 impl<D: Database> Context<'_, D> {
-    /// Reserves the memory that `body` needs when it is decoded.
+    /// Sets the reservation to the memory that `body` needs, itself and decoded.
     ///
     /// # Errors
     /// A throttling error, or a validation error if the request is too large for an idle node.
     pub async fn admit(&self, body: &[u8]) -> Result<(), Error> {
         let bytes = memory::estimate(self.operation, body);
-        Ok(self.memory.grow(bytes).await?)
+        Ok(self.memory.resize(bytes).await?)
     }
 
     /// Reads a page, or as much of it as one call may.

@@ -8,7 +8,7 @@ use arbitrary::{Result, Unstructured};
 use kv_core::api::Caller;
 use kv_node::config::default_account;
 use kv_node::dynamo::{Operation, answer};
-use kv_node::frontend::Limits;
+use kv_node::frontend::{Limits, Sizes};
 use tokio::runtime::{Builder, Runtime};
 
 use super::memory::Memory;
@@ -37,13 +37,17 @@ pub struct Node {
 
 impl Node {
     pub fn start() -> Node {
+        Node::with_memory(4 << 30)
+    }
+
+    pub fn with_memory(bytes: u64) -> Node {
         let node = Node {
             runtime: Builder::new_current_thread()
                 .enable_time()
                 .build()
                 .expect("a runtime"),
             database: Arc::default(),
-            limits: Limits::default(),
+            limits: Limits::new(Sizes::new(bytes, 1)),
             largest_item: 0,
         };
         let table = r#"{"TableName":"hash","BillingMode":"PAY_PER_REQUEST",

@@ -37,8 +37,8 @@ const RUNNING_MAX: usize = 4_000;
 const PREPARE_US: u64 = 4_000_000;
 /// Rounds of reads until nothing changes between two of them.
 const READ_ROUNDS: u32 = 8;
-/// Items that reads hold until they end, bytes: more than three of the largest have together.
-const READ_BYTES_MAX: usize = 128 << 20;
+/// The items that all running reads may hold, in bytes. One read of 100 items of 400 KB fits.
+const READ_BYTES_MAX: usize = 48 << 20;
 /// Pause before what was throttled is sent again, µs.
 const AGAIN_US: u64 = 50_000;
 /// A record is asked about for so long, µs.

@@ -164,7 +164,7 @@ async fn write_all<D: Database>(
     Ok(())
 }
 
-/// Runs a transaction whose coordinator may collect up to `items` stored items.
+/// Runs a transaction whose coordinator may collect the items of `items` failed conditions.
 ///
 /// The coordinator continues when the client leaves, so a task keeps the memory reserved until the
 /// transaction has ended.
@@ -299,12 +299,17 @@ async fn get_all<D: Database>(
     let (database, caller) = (context.database.clone(), context.caller.clone());
     let deadline = context.deadline;
     let transaction = async move { database.transact_read(&caller, gets, deadline).await };
-    let done = coordinate(context, all.len(), transaction)
+    let done = coordinate(context, 0, transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
     let Transacted::Read(found) = done else {
         return Err(Error::Internal("a write among reads".into()));
     };
+    // Until now, the coordinator's own limit has covered the items.
+    let items = found.iter().filter_map(|got| got.item.as_ref());
+    context
+        .memory
+        .try_grow(items.map(|item| item.len()).sum())?;
     check_shown(&all, &found)?;
     let mut used = Vec::new();
     for ((item, table), got) in all.iter().zip(&found) {
