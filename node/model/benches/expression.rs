@@ -1,4 +1,4 @@
-//! How long expressions take to parse, to check and to apply.
+//! Benchmarks for parsing, evaluating and applying expressions.
 //!
 //! `cargo bench -p kv-model --bench expression`
 
@@ -62,7 +62,7 @@ fn item() -> Item {
     ])
 }
 
-/// Both expressions of an `UpdateItem`, with their placeholders.
+/// Parses both expressions of an `UpdateItem` request, including their placeholders.
 #[divan::bench]
 fn parse_update_item(bencher: Bencher) {
     bencher
@@ -102,10 +102,10 @@ fn apply_update(bencher: Bencher) {
     let mut placeholders = Placeholders::new(Some(names), Some(values)).expect("valid");
     let update = parse_update(UPDATE, &mut placeholders).expect("valid");
     let (item, key) = (item(), Item::from([("id".to_owned(), string("order-17"))]));
-    bencher.bench_local(|| update.apply(Some(black_box(&item)), &key).expect("fits"));
+    bencher.bench_local(|| update.apply(Some(black_box(&item)), &key).expect("valid"));
 }
 
-/// The largest text of all: many assignments that clash with none.
+/// Parses an update near the size limit, with 500 assignments to distinct paths.
 #[divan::bench]
 fn parse_largest_update(bencher: Bencher) {
     let paths: Vec<String> = (0..500).map(|i| format!("n{i:03}=:v")).collect();

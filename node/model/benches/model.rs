@@ -1,4 +1,4 @@
-//! The model's hot paths on an item of 1 KB: what a PutItem reads, what a GetItem writes.
+//! Benchmarks for the hot paths of `PutItem` and `GetItem` on a 1 KB item.
 
 use divan::Bencher;
 use divan::counter::BytesCount;
@@ -10,7 +10,7 @@ fn main() {
     divan::main();
 }
 
-/// Ten attributes of several types, 1 KB in all.
+/// Returns an item with ten attributes of several types and a total size of 1 KB.
 fn item_1kb() -> Item {
     let mut item = Item::from([
         (

@@ -1,9 +1,14 @@
-//! Bytes on disk and on the wire: keys, items, records.
+//! Binary formats used on disk and between nodes.
 //!
-//! Every format carries a version from its first byte (keys: from their table's schema), and
-//! decoders take foreign bytes: a mistake is an [`Error`], never a panic, and nothing is allocated
-//! that the bytes at hand do not account for. Encodings are canonical: equal values have equal
-//! bytes, and a decoder refuses every other spelling.
+//! - [`item`]: items.
+//! - [`key`]: order-preserving keys and key ranges.
+//! - [`record`]: the header of a stored row version.
+//! - `reader`: the bounds-checked cursor that the decoders share.
+//!
+//! Items and records start with a format version byte. The format of a key is determined by its
+//! table's schema. Decoders accept untrusted input: they return an [`Error`] instead of panicking,
+//! and their allocations are bounded by the size of the input. Encodings are canonical: equal
+//! values have equal bytes, and decoders reject any other representation.
 
 pub mod item;
 pub mod key;
@@ -12,12 +17,12 @@ pub mod record;
 
 use crate::number;
 
-/// Bytes that are no valid encoding.
+/// The reason why bytes are not a valid encoding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("the encoding ends early")]
+    #[error("the encoding is truncated")]
     Truncated,
-    #[error("the encoding goes on after its end")]
+    #[error("the encoding has trailing bytes")]
     Trailing,
     #[error("unknown format version {0}")]
     Format(u8),
@@ -25,7 +30,7 @@ pub enum Error {
     Flags(u8),
     #[error("unknown type tag {0:#04x}")]
     Tag(u8),
-    #[error("a length does not fit")]
+    #[error("a length is invalid")]
     Length,
     #[error("a string is not UTF-8")]
     Utf8(#[from] std::str::Utf8Error),

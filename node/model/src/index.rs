@@ -1,14 +1,17 @@
-//! Secondary indexes: which entry an item has in an index, and where.
+//! Secondary indexes: the row key and the payload of an item's index entry.
 //!
 //! ```text
-//!   local   table | token | partition key | id | index range, table range       in the item's own partition
-//!   global  index | token | index hash    | 0  | index range, table hash, table range       a keyspace of its own
+//! local   table | token | partition key | id | index range, table range
+//! global  index | token | index hash    | 0  | index range, table hash, table range
 //! ```
-//! A vector index is a global one: its hash is that of its search schema, else the table's, and its entries hold the vector too
-//! ([`crate::vector`]).
+//! A local index stores its entries in the item's partition. A global index has its own keyspace.
 //!
-//! An entry's payload is the encoded item of the projected attributes, so that an entry reads like an item. An item that lacks a
-//! key attribute of the index, or has it with another type, has no entry: indexes are sparse.
+//! A vector index is a global index whose entries also contain the vector (see [`crate::vector`]).
+//! Its hash key is that of its search schema if there is one, and otherwise that of the table.
+//!
+//! The payload of an entry is an encoded item with the projected attributes, so entries are read
+//! like items. Indexes are sparse: an item has no entry if one of the index's key attributes is
+//! missing or has the wrong type.
 
 use bytes::Bytes;
 
@@ -17,16 +20,16 @@ use crate::encoding::item;
 use crate::encoding::key::{self, ITEM_INDEX, Part, RowKey, row_key};
 use crate::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX, TableSchema};
 use crate::value::{AttributeValue, ITEM_SIZE_MAX, Item, item_size};
-use crate::vector::{self, VectorSchema, Wrong};
+use crate::vector::{self, InvalidVector, VectorSchema};
 
-/// Local indexes of a table.
+/// The maximum number of local secondary indexes per table.
 pub const LOCAL_MAX: usize = 5;
-/// Global indexes of a table.
+/// The maximum number of global secondary indexes per table.
 pub const GLOBAL_MAX: usize = 20;
-/// Non-key attributes that the indexes of a table project, all together.
+/// The maximum number of projected non-key attributes, summed over all indexes of a table.
 pub const PROJECTED_MAX: usize = 100;
 
-/// What an entry holds besides the keys of index and table.
+/// The attributes that an entry contains in addition to the index and table keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Projection {
     KeysOnly,
@@ -34,12 +37,12 @@ pub enum Projection {
     All,
 }
 
-/// Where the entries of an index are.
+/// Where the entries of an index are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Beside the items, under this index number.
+    /// Next to the items, under this index number.
     Local(u8),
-    /// In a keyspace of this id.
+    /// In the keyspace with this ID.
     Global(u64),
 }
 
@@ -48,12 +51,12 @@ pub enum Place {
 pub struct IndexSchema {
     pub name: String,
     pub place: Place,
-    /// One attribute, of a global index up to four.
+    /// The hash key: one attribute, or up to four for a global index.
     pub hash: Vec<KeyAttribute>,
-    /// None or one attribute, of a global index up to four.
+    /// The range key: at most one attribute, or up to four for a global index.
     pub range: Vec<KeyAttribute>,
     pub projection: Projection,
-    /// Of a vector index.
+    /// Present if this is a vector index.
     pub vector: Option<VectorSchema>,
 }
 
@@ -61,11 +64,11 @@ pub struct IndexSchema {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub row: Vec<u8>,
-    /// Encoded item of the projected attributes.
+    /// The projected attributes, as an encoded item.
     pub item: Bytes,
 }
 
-/// Why an item can't be stored in a table with this index: the service's words.
+/// The reason why an item is invalid for an index. Displays as DynamoDB's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
@@ -86,7 +89,7 @@ pub enum Error {
         index: String,
         attribute: String,
     },
-    // Recorded from the service (wellcomecollection/platform issue 2285).
+    // Recorded from DynamoDB (wellcomecollection/platform issue 2285).
     #[error(
         "One or more parameter values were invalid: Size limit exceeded for Index Key {attribute} Actual Size: {size} bytes Max Size: {max} bytes IndexName: {index}"
     )]
@@ -96,10 +99,10 @@ pub enum Error {
         max: usize,
         index: String,
     },
-    /// Of an item that its entries in local indexes make too large.
+    /// The item and its local index entries together exceed the item size limit.
     #[error("Item size has exceeded the maximum allowed size")]
     ItemTooLarge,
-    // Without a colon, and now and then without a full stop: the service's.
+    // The missing colons and periods in the following messages match DynamoDB.
     #[error(
         "One or more parameter values were invalid. Attribute '{attribute}' type mismatch. Expected: {}, Actual: {actual}. IndexName: {index}",
         .expected.name()
@@ -141,20 +144,20 @@ pub enum Error {
         value: crate::Number,
         index: String,
     },
-    #[error("an encoded item can't be read: {0}")]
+    #[error("cannot decode the item: {0}")]
     Encoding(#[from] EncodingError),
 }
 
 impl Error {
-    /// The words for an item that comes of an update, where they differ.
-    pub fn in_update(&self) -> String {
+    /// Returns the error message for an item that results from an update.
+    pub fn update_message(&self) -> String {
         match self {
             Error::Type { .. } => "The update expression attempted to update the secondary index key to unsupported type".into(),
             Error::Empty { kind, .. } => format!(
                 "One or more parameter values are not valid. The update expression attempted to update a secondary index key \
                  to a value that is not supported. The AttributeValue for a key attribute cannot contain an empty {kind} value."
             ),
-            // As the service's reference lists it among the reasons of a cancelled transaction.
+            // DynamoDB's API reference lists this among the cancellation reasons of a transaction.
             Error::TooLong { .. } => "The update expression attempted to update the secondary index key beyond allowed size limits".into(),
             Error::ItemTooLarge => "Item size to update has exceeded the maximum allowed size".into(),
             other => other.to_string(),
@@ -162,25 +165,26 @@ impl Error {
     }
 }
 
-/// Why the first index that can't take an item can't: the service looks at them in the order of their names (paritysuite/dynamodb-conformance,
-/// `error-messages/indexKeyValues`, 2026).
-pub fn first_refusal<'i>(
+/// Validates an encoded item against all indexes and returns the first error. DynamoDB checks
+/// indexes in name order (paritysuite/dynamodb-conformance, `error-messages/indexKeyValues`, 2026).
+pub fn first_violation<'i>(
     table: &TableSchema,
     indexes: impl IntoIterator<Item = &'i IndexSchema> + Clone,
     encoded: &[u8],
 ) -> Option<Error> {
-    let refusals = indexes
+    let violations = indexes
         .clone()
         .into_iter()
         .filter_map(|index| Some((index.name.as_str(), index.check(encoded).err()?)));
-    let first = refusals.min_by_key(|(name, _)| *name);
+    let first = violations.min_by_key(|(name, _)| *name);
     match first {
         Some((_, reason)) => Some(reason),
         None => check_with_entries(table, indexes, encoded).err(),
     }
 }
 
-/// An item's entries in local indexes count for its size (developer guide, "Item size considerations" of local secondary indexes).
+/// Checks the combined size of an item and its local index entries (developer guide, "Item size
+/// considerations" for local secondary indexes).
 fn check_with_entries<'i>(
     table: &TableSchema,
     indexes: impl IntoIterator<Item = &'i IndexSchema>,
@@ -194,7 +198,7 @@ fn check_with_entries<'i>(
         return Ok(());
     }
     let mut size = item::size(encoded)?;
-    // Most are far from the limit whatever their entries hold.
+    // Most items stay below the limit even if every index projects all attributes.
     if size * (LOCAL_MAX + 1) <= ITEM_SIZE_MAX {
         return Ok(());
     }
@@ -212,12 +216,12 @@ impl IndexSchema {
         matches!(self.place, Place::Local(_))
     }
 
-    /// The index's key attributes, hash before range.
+    /// Returns the index's key attributes, hash key first.
     pub fn keys(&self) -> impl Iterator<Item = &KeyAttribute> {
         self.hash.iter().chain(&self.range)
     }
 
-    /// Names of the key attributes of index and table, each once: what an entry is named by.
+    /// Returns the distinct names of the index and table key attributes, which identify an entry.
     pub fn key_names<'a>(&'a self, table: &'a TableSchema) -> Vec<&'a str> {
         let table = std::iter::once(&table.hash).chain(&table.range);
         let mut names: Vec<&str> = Vec::new();
@@ -229,8 +233,9 @@ impl IndexSchema {
         names
     }
 
-    /// Names of what every entry holds if its item has it: the key attributes, and those that a search looks at.
-    fn kept_names<'a>(&'a self, table: &'a TableSchema) -> Vec<&'a str> {
+    /// Returns the names of the attributes that are projected regardless of the projection type:
+    /// the keys and, for a vector index, the search attributes and the vector.
+    fn required_names<'a>(&'a self, table: &'a TableSchema) -> Vec<&'a str> {
         let mut names = self.key_names(table);
         if let Some(vector) = &self.vector {
             let searched = vector.search.iter().map(|element| &*element.key.name);
@@ -239,37 +244,37 @@ impl IndexSchema {
         names
     }
 
-    /// Whether entries hold this top-level attribute.
+    /// Returns whether the index projects this top-level attribute.
     pub fn projects(&self, table: &TableSchema, attribute: &str) -> bool {
         match &self.projection {
             Projection::All => true,
-            Projection::KeysOnly => self.kept_names(table).contains(&attribute),
-            Projection::Include(more) => {
-                more.iter().any(|name| name == attribute)
-                    || self.kept_names(table).contains(&attribute)
+            Projection::KeysOnly => self.required_names(table).contains(&attribute),
+            Projection::Include(included) => {
+                included.iter().any(|name| name == attribute)
+                    || self.required_names(table).contains(&attribute)
             }
         }
     }
 
-    /// Refuses an item whose key attributes of this index have another type, no or too much content, and of a vector index one whose
-    /// vector is none.
+    /// Validates the attributes of an encoded item that this index uses.
     ///
     /// # Errors
-    /// [`Error`].
+    /// Fails if a key attribute has the wrong type, is empty or is too long, or if the vector or a
+    /// search attribute is invalid.
     pub fn check(&self, encoded: &[u8]) -> Result<(), Error> {
         if let Some(vector) = &self.vector
             && let Some(value) = item::get(encoded, &vector.attribute)?
         {
             let read = vector.read(&value);
-            read.map_err(|wrong| self.no_vector(vector, wrong))?;
+            read.map_err(|invalid| self.vector_error(vector, invalid))?;
         }
         self.check_keys(encoded)
     }
 
-    /// As [`check`](Self::check), all but the vector.
+    /// Like [`check`](Self::check), but does not validate the vector.
     fn check_keys(&self, encoded: &[u8]) -> Result<(), Error> {
         for element in self.vector.iter().flat_map(|vector| &vector.search) {
-            self.check_searched(&element.key, encoded)?;
+            self.check_search_attribute(&element.key, encoded)?;
         }
         for (keys, max) in [
             (&self.hash, HASH_KEY_LEN_MAX),
@@ -279,7 +284,8 @@ impl IndexSchema {
             for key in keys {
                 if let Some(value) = item::get(encoded, &key.name)? {
                     let part_len = self.check_value(key, &value)?;
-                    // Each hash attribute has the whole length to itself.
+                    // The limit applies to each hash attribute, but to the sum of the range
+                    // attributes.
                     len = if std::ptr::eq(keys, &self.range) {
                         len + part_len
                     } else {
@@ -299,8 +305,8 @@ impl IndexSchema {
         Ok(())
     }
 
-    /// Refuses another type in an attribute by which a vector index is searched.
-    fn check_searched(&self, key: &KeyAttribute, encoded: &[u8]) -> Result<(), Error> {
+    /// Checks the type of a search attribute of a vector index.
+    fn check_search_attribute(&self, key: &KeyAttribute, encoded: &[u8]) -> Result<(), Error> {
         match item::get(encoded, &key.name)? {
             Some(value) if key.check_kind(&value).is_none() => Err(Error::SearchType {
                 attribute: key.name.clone(),
@@ -312,23 +318,23 @@ impl IndexSchema {
         }
     }
 
-    fn no_vector(&self, vector: &VectorSchema, wrong: Wrong) -> Error {
+    fn vector_error(&self, vector: &VectorSchema, invalid: InvalidVector) -> Error {
         let (attribute, index) = (vector.attribute.clone(), self.name.clone());
-        match wrong {
-            Wrong::Type => Error::VectorType { attribute, index },
-            Wrong::Size(actual) => Error::VectorSize {
+        match invalid {
+            InvalidVector::Type => Error::VectorType { attribute, index },
+            InvalidVector::Size(actual) => Error::VectorSize {
                 attribute,
                 expected: vector.dimensions,
                 actual,
                 index,
             },
-            Wrong::Element(at, actual) => Error::VectorElement {
+            InvalidVector::Element(at, actual) => Error::VectorElement {
                 attribute,
                 at,
                 actual,
                 index,
             },
-            Wrong::Range(at, value) => Error::VectorRange {
+            InvalidVector::Range(at, value) => Error::VectorRange {
                 attribute,
                 at,
                 value,
@@ -337,7 +343,8 @@ impl IndexSchema {
         }
     }
 
-    /// Refuses a value that a key attribute of this index can't have, however long it may be; gives its length.
+    /// Checks that a key value has the right type and is not empty. Returns its length in bytes (0
+    /// for a number), without checking it against the limit.
     ///
     /// # Errors
     /// [`Error::Type`], [`Error::Empty`].
@@ -362,7 +369,7 @@ impl IndexSchema {
         }
     }
 
-    /// Refuses an empty text or binary for a key attribute: no entry has one.
+    /// Rejects an empty string or binary as a key value.
     ///
     /// # Errors
     /// [`Error::Empty`].
@@ -373,11 +380,11 @@ impl IndexSchema {
         }
     }
 
-    /// The entry of the encoded item of the row `base`; none if the index leaves it out, as it does with what [`check`](Self::check)
-    /// refuses.
+    /// Returns the index entry for the encoded item in row `base`. Returns `None` if the item lacks
+    /// a key attribute or the vector, or if [`check`](Self::check) rejects it.
     ///
     /// # Errors
-    /// Bytes that are no item.
+    /// Fails if `encoded` is not a valid item.
     pub fn entry(
         &self,
         table: &TableSchema,
@@ -396,7 +403,7 @@ impl IndexSchema {
                 None => return Ok(None),
             },
         };
-        // What was written before the index was there may be too long for it.
+        // An item that was written before the index was created may have an oversized key.
         if self.check_keys(encoded).is_err() {
             return Ok(None);
         }
@@ -406,26 +413,28 @@ impl IndexSchema {
         let item = match vector {
             None => self.project(table, encoded)?,
             Some((vector, value)) => match vector.read(&value) {
-                Ok(floats) => self.project_with(table, encoded, vector, &floats)?,
+                Ok(floats) => self.project_with_vector(table, encoded, vector, &floats)?,
                 Err(_) => return Ok(None),
             },
         };
         Ok(Some(Entry { row, item }))
     }
 
-    /// Bytes of an item's entry by the service's rules; 0 if it has none.
+    /// Returns the size of an item's entry in bytes by DynamoDB's rules, or 0 if it has no entry.
     fn entry_size(&self, table: &TableSchema, encoded: &[u8]) -> Result<usize, EncodingError> {
         for key in self.keys() {
             if item::get(encoded, &key.name)?.is_none() {
                 return Ok(0);
             }
         }
-        let more: &[String] = match &self.projection {
+        let included: &[String] = match &self.projection {
             Projection::All => return item::size(encoded),
             Projection::KeysOnly => &[],
             Projection::Include(names) => names,
         };
-        Ok(item_size(&self.part(table, encoded, more)?))
+        Ok(item_size(
+            &self.select_attributes(table, encoded, included)?,
+        ))
     }
 
     fn row(
@@ -445,7 +454,7 @@ impl IndexSchema {
                 row_key(base.table, base.token, base.partition_key, id, &sort)
             }
             Place::Global(keyspace) => {
-                sort.extend_from_slice(key::without_end(base.partition_key));
+                sort.extend_from_slice(key::strip_terminator(base.partition_key));
                 sort.extend_from_slice(base.sort_key);
                 let hash: Option<Vec<Part<'_>>> = hash.iter().map(Part::new).collect();
                 let partition = key::partition_key(&hash?);
@@ -461,24 +470,26 @@ impl IndexSchema {
     }
 
     fn project(&self, table: &TableSchema, encoded: &Bytes) -> Result<Bytes, EncodingError> {
-        let more: &[String] = match &self.projection {
+        let included: &[String] = match &self.projection {
             Projection::All => return Ok(encoded.clone()),
             Projection::KeysOnly => &[],
             Projection::Include(names) => names,
         };
-        Ok(item::encode(&self.part(table, encoded, more)?))
+        Ok(item::encode(
+            &self.select_attributes(table, encoded, included)?,
+        ))
     }
 
-    /// What every entry holds of an item, and the attributes that are projected besides.
-    fn part(
+    /// Decodes the attributes that every entry contains, plus those in `included`.
+    fn select_attributes(
         &self,
         table: &TableSchema,
         encoded: &[u8],
-        more: &[String],
+        included: &[String],
     ) -> Result<Item, EncodingError> {
-        let names = self.kept_names(table).into_iter();
+        let names = self.required_names(table).into_iter();
         let mut part = Item::new();
-        for name in names.chain(more.iter().map(String::as_str)) {
+        for name in names.chain(included.iter().map(String::as_str)) {
             if let Some(value) = item::get(encoded, name)? {
                 part.insert(name.to_owned(), value);
             }
@@ -486,8 +497,8 @@ impl IndexSchema {
         Ok(part)
     }
 
-    /// The projected attributes, with the vector as entries have it.
-    fn project_with(
+    /// Encodes the projected attributes, with the vector in its packed binary form.
+    fn project_with_vector(
         &self,
         table: &TableSchema,
         encoded: &Bytes,
@@ -496,17 +507,18 @@ impl IndexSchema {
     ) -> Result<Bytes, EncodingError> {
         let mut part = match &self.projection {
             Projection::All => item::decode(encoded)?,
-            Projection::KeysOnly => self.part(table, encoded, &[])?,
-            Projection::Include(more) => self.part(table, encoded, more)?,
+            Projection::KeysOnly => self.select_attributes(table, encoded, &[])?,
+            Projection::Include(included) => self.select_attributes(table, encoded, included)?,
         };
         part.insert(vector.attribute.clone(), vector::store(floats));
         Ok(item::encode(&part))
     }
 
-    /// The row that an `ExclusiveStartKey` of this index names: the key attributes of index and table and no others.
+    /// Converts an `ExclusiveStartKey` to a row key of this index. `key` must contain exactly the
+    /// index and table key attributes.
     ///
     /// # Errors
-    /// [`schema::Error`] as for a table's key.
+    /// Returns a [`schema::Error`] if `key` does not match the key schemas.
     pub fn row_of_key(
         &self,
         table_id: u64,
@@ -536,10 +548,10 @@ impl IndexSchema {
             .ok_or(schema::Error::Mismatch)
     }
 
-    /// The key attributes of index and table that an entry's row holds, for `LastEvaluatedKey`.
+    /// Decodes the index and table key attributes from an entry's row key, for `LastEvaluatedKey`.
     ///
     /// # Errors
-    /// Bytes that are no row of this index.
+    /// Fails if `row` is not a valid row key.
     pub fn key_of_row(&self, table: &TableSchema, row: &[u8]) -> Result<Item, EncodingError> {
         let row = RowKey::parse(row)?;
         let hash = key::decode_tuple(row.partition_key)?;
@@ -562,10 +574,10 @@ impl IndexSchema {
         Ok(key)
     }
 
-    /// The row of the item that an entry of a local index was made of.
+    /// Returns the row key of the item that a local index entry belongs to.
     ///
     /// # Errors
-    /// Bytes that are no row of this index.
+    /// Fails if `entry` is not a valid row key of a local index.
     pub fn base_row(entry: &[u8]) -> Result<Vec<u8>, EncodingError> {
         let row = RowKey::parse(entry)?;
         let rest = key::skip_part(row.sort_key)?;
@@ -579,7 +591,8 @@ impl IndexSchema {
     }
 }
 
-/// The values of key attributes in an encoded item; none if one is missing or of another type, or empty.
+/// Returns the values of `keys` in an encoded item, or `None` if one is missing, is empty or has
+/// the wrong type.
 fn values(
     keys: &[KeyAttribute],
     encoded: &[u8],

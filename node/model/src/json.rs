@@ -1,10 +1,10 @@
-//! `AttributeValue` and items as the service's JSON, both ways.
+//! Reads and writes attribute values and items as DynamoDB JSON.
 //!
-//! Reading goes from the tokens straight into [`AttributeValue`], no tree in between. The service
-//! reads a whole request before it validates any of it, and then reports the first thing wrong; so
-//! a [`Checked`] reads on past a mistake, and in the end holds the first mismatch of types
-//! (`SerializationException`), or else the first invalid value (`ValidationException`).
-//! Nesting is bounded while reading: what lies below the last level is skipped without recursion.
+//! The parser builds an [`AttributeValue`] directly from tokens, without an intermediate tree.
+//! DynamoDB deserializes a whole request before it validates any of it. [`Checked`] therefore keeps
+//! reading after an error. It reports the first type mismatch (`SerializationException`) if there
+//! is one, and otherwise the first invalid value (`ValidationException`). Values that exceed the
+//! nesting limit are skipped without recursion.
 
 mod parse;
 mod write;
@@ -16,24 +16,24 @@ use crate::value::{self, AttributeValue, Item};
 pub(crate) use write::{write_base64, write_utf8};
 pub use write::{write_item, write_value};
 
-/// A part of a request: a value, or what the service would answer.
+/// A value in a request, or the error that DynamoDB would return for it.
 ///
-/// Deserializing one fails only where the text is not JSON at all.
+/// Deserialization itself fails only if the input is not valid JSON.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checked<T>(pub Result<T, Error>);
 
-/// Why JSON is no value.
+/// The reason why a JSON value is not a valid attribute value or item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Answered as a `SerializationException`.
+    /// Returned to the client as a `SerializationException`.
     #[error(transparent)]
     Serialization(#[from] TypeError),
-    /// Answered as a `ValidationException`.
+    /// Returned to the client as a `ValidationException`.
     #[error(transparent)]
     Validation(#[from] value::Error),
 }
 
-/// A token of another type than the service expects, in its words.
+/// A JSON token of an unexpected type. Displays as DynamoDB's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TypeError {
     #[error("{0} cannot be converted to String")]
@@ -52,7 +52,7 @@ pub enum TypeError {
     Base64Last,
     #[error("Start of structure or map found where not expected")]
     Map,
-    /// A list where the Java type stands.
+    /// A list was found where the named Java type was expected.
     #[error("Unrecognized collection type {0}")]
     List(&'static str),
     #[error("Unexpected field type")]
@@ -61,7 +61,7 @@ pub enum TypeError {
     Value,
 }
 
-/// A JSON token as the service's messages name it.
+/// The type of a scalar JSON token. Displays as in DynamoDB's error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scalar {
     True,
@@ -102,10 +102,10 @@ impl<T: Default> Default for Checked<T> {
 }
 
 impl<T> Checked<T> {
-    /// The value, or what to answer.
+    /// Returns the value.
     ///
     /// # Errors
-    /// The first mistake as the service reports it.
+    /// Returns the error that DynamoDB would report for the input.
     pub fn into_result(self) -> Result<T, Error> {
         self.0
     }

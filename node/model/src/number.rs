@@ -1,10 +1,10 @@
 //! Decimal numbers with up to 38 significant digits.
 //!
-//! A [`Number`] is always in range and normalized: the mantissa has no trailing zero and at most
-//! 38 digits, zero has one form. So equality, hashing and every encoding go by value: `1`, `1.0`
-//! and `10e-1` are the same number. Magnitudes reach from `1E-130` to
-//! `9.9999999999999999999999999999999999999E+125`, as the Amazon DynamoDB developer guide gives
-//! them under "Supported data types".
+//! A [`Number`] is always in range and normalized: the mantissa has at most 38 digits and no
+//! trailing zeros, and zero has a single representation. Equality, hashing and all encodings
+//! therefore depend only on the value: `1`, `1.0` and `10e-1` are the same number. Magnitudes range
+//! from `1E-130` to `9.9999999999999999999999999999999999999E+125` (DynamoDB developer guide,
+//! "Supported data types").
 
 mod arithmetic;
 mod format;
@@ -17,13 +17,13 @@ pub(crate) use format::PlainDigits;
 pub use ordered::DecodeError;
 pub(crate) use ordered::OrderedDigits;
 
-/// Significant digits that a number may have.
+/// The maximum number of significant digits.
 pub const DIGITS_MAX: u32 = 38;
 /// Exponent of the leading digit of the largest magnitude.
 const LEADING_EXPONENT_MAX: i32 = 125;
 /// Exponent of the leading digit of the smallest magnitude.
 const LEADING_EXPONENT_MIN: i32 = -130;
-/// Powers of ten that fit beside a mantissa: `10^0` to `10^38`.
+/// The powers of ten that fit in a `u128`: `10^0` to `10^38`.
 const POW10: [u128; DIGITS_MAX as usize + 1] = {
     let mut table = [1u128; DIGITS_MAX as usize + 1];
     let mut i = 1;
@@ -34,7 +34,8 @@ const POW10: [u128; DIGITS_MAX as usize + 1] = {
     table
 };
 
-/// A DynamoDB number: `mantissa × 10^exponent`, normalized (no trailing zero in the mantissa; zero is `0 × 10^0`).
+/// A DynamoDB number, `mantissa × 10^exponent`. The mantissa has no trailing zeros, and zero is `0
+/// × 10^0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Number {
     negative: bool,
@@ -42,7 +43,7 @@ pub struct Number {
     exponent: i16,
 }
 
-/// Why a text or a result is not a [`Number`]; the texts are the service's own.
+/// The reason why a string or a result is not a [`Number`]. Displays as DynamoDB's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("The parameter cannot be converted to a numeric value")]
@@ -59,7 +60,8 @@ pub enum Error {
         "Number underflow. Attempting to store a number with magnitude smaller than supported range"
     )]
     Underflow,
-    /// Out of range by an exponent that Java's `BigDecimal` with its 32 bits takes for something else.
+    /// The number is out of range, and Java's `BigDecimal` reports a different error for it because
+    /// its exponent has 32 bits.
     #[error("{range}")]
     Exponent {
         range: Box<Error>,
@@ -68,8 +70,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// As `BigDecimal` has it: what the service says of the parameters and literals of PartiQL statements (recorded from it by
-    /// paritysuite/dynamodb-conformance, October 2026).
+    /// Returns the error that `BigDecimal` reports. DynamoDB uses it for the parameters and
+    /// literals of PartiQL statements (recorded by paritysuite/dynamodb-conformance, October 2026).
     pub fn decimal(&self) -> &Error {
         match self {
             Self::Exponent { decimal, .. } => decimal.as_ref(),
@@ -77,7 +79,8 @@ impl Error {
         }
     }
 
-    /// The words of the service's newer validation layer, which differ for an empty text alone.
+    /// Returns the message of DynamoDB's newer validation layer. It differs from `Display` only for
+    /// an empty string.
     pub fn current_wording(&self) -> String {
         match self {
             Self::Empty => format!("{self}: "),
@@ -97,19 +100,19 @@ impl Number {
         self.mantissa == 0
     }
 
-    /// True below zero; zero has no sign.
+    /// Returns whether the number is less than zero. There is no negative zero.
     pub fn is_negative(&self) -> bool {
         self.negative
     }
 
-    /// The nearest 32-bit float; an infinity beyond their range.
+    /// Returns the nearest `f32`, or an infinity if the number is out of its range.
     pub fn nearest_f32(&self) -> f32 {
-        /// Integers that every float of this kind holds exactly, and powers of ten likewise.
+        /// An `f32` represents integers below `EXACT` and powers of ten up to `POWER_MAX` exactly.
         const EXACT: u128 = 1 << 24;
         const POWER_MAX: u16 = 10;
         let power = self.exponent.unsigned_abs();
         let magnitude = if self.mantissa < EXACT && power <= POWER_MAX {
-            // Both are exact, so the one operation rounds once.
+            // Both operands are exact, so the result is rounded only once.
             let (mantissa, power) = (self.mantissa as f32, 10f32.powi(i32::from(power)));
             match self.exponent < 0 {
                 true => mantissa / power,
@@ -117,13 +120,13 @@ impl Number {
             }
         } else {
             let text = format!("{}e{}", self.mantissa, self.exponent);
-            // Digits and an exponent are a float's text.
+            // Digits followed by an exponent always parse as a float.
             text.parse().unwrap_or(f32::INFINITY)
         };
         if self.negative { -magnitude } else { magnitude }
     }
 
-    /// Bytes that the service counts for this number in an item's size, 1 to 21.
+    /// Returns the number's contribution to the item size by DynamoDB's rules: 1 to 21 bytes.
     pub fn size_bytes(&self) -> usize {
         size_bytes(
             self.negative,
@@ -132,9 +135,9 @@ impl Number {
         )
     }
 
-    /// Significant digits; 0 for zero.
+    /// Returns the number of significant digits, which is 0 for zero.
     fn significant_digits(&self) -> u32 {
-        // That of 128 bits divides, which takes many times as long.
+        // The 128-bit logarithm uses division and is many times slower.
         let log = match u64::try_from(self.mantissa) {
             Ok(short) => short.checked_ilog10(),
             Err(_) => self.mantissa.checked_ilog10(),
@@ -142,12 +145,12 @@ impl Number {
         log.map_or(0, |log| log + 1)
     }
 
-    /// The power of ten of the leading digit: 2 for 123, -2 for 0.012.
+    /// Returns the power of ten of the leading digit: 2 for 123, and -2 for 0.012.
     fn leading_exponent(&self) -> i32 {
         i32::from(self.exponent) + (self.significant_digits() as i32 - 1).max(0)
     }
 
-    /// Normalizes `mantissa × 10^exponent`, whatever its trailing zeros, and checks its range.
+    /// Strips the trailing zeros of `mantissa × 10^exponent`, and checks its range and precision.
     fn normalized(negative: bool, mut mantissa: u128, mut exponent: i32) -> Result<Self, Error> {
         if mantissa == 0 {
             return Ok(Self::ZERO);
@@ -187,24 +190,24 @@ impl Number {
     }
 }
 
-/// The service's size of a number.
+/// Returns the size of a number in bytes, by DynamoDB's rules.
 ///
-/// The developer guide says "approximately one byte per two significant digits, plus one". The exact
-/// rule follows from the base-100 form that the service hashes (dynalite's `numToBuffer`) and agrees
-/// with sizes measured at the 400 KiB limit (paritysuite's `numberByteSize`): an exponent byte, a byte
-/// for each pair of digits with the pairs aligned to the decimal point, 20 at most; a negative number
-/// of fewer pairs has an end byte; zero is one byte.
+/// The developer guide says "approximately one byte per two significant digits, plus one". The
+/// exact rule follows from the base-100 form that DynamoDB hashes (dynalite's `numToBuffer`), and
+/// agrees with sizes measured at the 400 KiB limit (paritysuite's `numberByteSize`). A number has
+/// one exponent byte and one byte for each of up to 20 digit pairs, aligned to the decimal point. A
+/// negative number with fewer than 20 pairs also has a terminator byte. Zero takes one byte.
 fn size_bytes(negative: bool, leading_exponent: i32, significant_digits: u32) -> usize {
     if significant_digits == 0 {
         return 1;
     }
-    // A leading digit in an even place stands alone in its pair.
+    // A leading digit with an even exponent is the only digit of its pair.
     let lone_leading_digit = u32::from(leading_exponent.rem_euclid(2) == 0);
     let pairs = (significant_digits + lone_leading_digit).div_ceil(2) as usize;
     1 + pairs + usize::from(negative && pairs < 20)
 }
 
-/// By value.
+/// Orders numbers by value.
 impl Ord for Number {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.negative, other.negative) {
@@ -222,7 +225,7 @@ impl PartialOrd for Number {
     }
 }
 
-/// Every integer of 64 bits is in range and exact.
+/// Implements `From` for integers of up to 64 bits, which always convert exactly.
 macro_rules! from_integer {
     ($($integer:ty),*) => {$(
         impl From<$integer> for Number {

@@ -1,11 +1,11 @@
-//! A table's key schema, and keys taken from items and from requests.
+//! The key schema of a table, and the extraction of keys from items and requests.
 
 use crate::encoding::key::{self, Part};
 use crate::value::{AttributeValue, Item};
 
-/// The longest hash key attribute in bytes, strings in UTF-8.
+/// The maximum length of a hash key attribute in bytes. Strings are measured in UTF-8.
 pub const HASH_KEY_LEN_MAX: usize = 2048;
-/// The longest range key in bytes, all of its attributes together.
+/// The maximum length of a range key in bytes, summed over all its attributes.
 pub const RANGE_KEY_LEN_MAX: usize = 1024;
 
 /// The type of a key attribute.
@@ -17,7 +17,7 @@ pub enum KeyKind {
 }
 
 impl KeyKind {
-    /// As `AttributeDefinitions` and messages name it.
+    /// Returns the name used in `AttributeDefinitions` and in error messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::S => "S",
@@ -41,19 +41,19 @@ pub struct TableSchema {
     pub range: Option<KeyAttribute>,
 }
 
-/// A primary key, encoded.
+/// An encoded primary key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
-    /// The ring position of the partition key.
+    /// The placement token of the partition key.
     pub token: u128,
-    /// As [`key::partition_key`] encodes it.
+    /// Encoded by [`key::partition_key`].
     pub partition_key: Vec<u8>,
-    /// As [`key::tuple`] encodes it; empty without a range key.
+    /// Encoded by [`key::tuple`]. Empty if the table has no range key.
     pub sort_key: Vec<u8>,
 }
 
 impl Key {
-    /// The key of the item's row.
+    /// Returns the row key of the item in `table`.
     pub fn row(&self, table: u64) -> Vec<u8> {
         key::row_key(
             table,
@@ -65,7 +65,7 @@ impl Key {
     }
 }
 
-/// Why there is no key: the service's `ValidationException`s, word for word.
+/// The reason why a key is invalid. Displays as the message of DynamoDB's `ValidationException`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("One or more parameter values were invalid: Missing the key {name} in the item")]
@@ -87,7 +87,7 @@ pub enum Error {
         "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty binary value. Key: {name}"
     )]
     EmptyBinary { name: String },
-    // The missing space is the service's.
+    // The missing space matches DynamoDB.
     #[error(
         "One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of2048 bytes"
     )]
@@ -101,10 +101,10 @@ pub enum Error {
 }
 
 impl TableSchema {
-    /// The key of an item to be put; other attributes are left alone.
+    /// Extracts and validates the key of an item. Other attributes are ignored.
     ///
     /// # Errors
-    /// All of [`Error`] but [`Error::Mismatch`].
+    /// Returns any [`Error`] except [`Error::Mismatch`].
     pub fn extract_key(&self, item: &Item) -> Result<Key, Error> {
         let part = |attribute: &KeyAttribute| {
             let value = item.get(&attribute.name).ok_or_else(|| Error::Missing {
@@ -121,11 +121,12 @@ impl TableSchema {
         self.key(hash, range)
     }
 
-    /// The key that a request's `Key` parameter names: the key attributes and no others.
+    /// Validates and encodes a request's `Key`, which must contain exactly the key attributes.
     ///
     /// # Errors
-    /// [`Error::Mismatch`] where names, types or their number are not the schema's; [`Error::EmptyString`],
-    /// [`Error::EmptyBinary`], [`Error::HashTooLong`], [`Error::RangeTooLong`].
+    /// Returns [`Error::Mismatch`] if the names, types or number of attributes differ from the
+    /// schema. An invalid length causes [`Error::EmptyString`], [`Error::EmptyBinary`],
+    /// [`Error::HashTooLong`] or [`Error::RangeTooLong`].
     pub fn validate_key(&self, key: &Item) -> Result<Key, Error> {
         if key.len() != 1 + usize::from(self.range.is_some()) {
             return Err(Error::Mismatch);
@@ -155,7 +156,7 @@ impl TableSchema {
 }
 
 impl KeyAttribute {
-    /// The value as a part of a key, if it has the attribute's type.
+    /// Returns the value as a key part if it has the attribute's type.
     pub fn check_kind<'a>(&self, value: &'a AttributeValue) -> Option<Part<'a>> {
         let part = Part::new(value)?;
         let kind = match part {
@@ -166,7 +167,7 @@ impl KeyAttribute {
         (kind == self.kind).then_some(part)
     }
 
-    /// Refuses an empty value in a key condition.
+    /// Rejects an empty value in a key condition.
     ///
     /// # Errors
     /// [`Error::EmptyString`], [`Error::EmptyBinary`].

@@ -1,7 +1,7 @@
 //! The ten types of the DynamoDB data model.
 //!
-//! Shapes follow the service's `AttributeValue`; limits (400 KiB items, 32 levels, 38 digits) are
-//! checked where values enter: [`check_item`], the constructors of sets, [`crate::json`].
+//! The types mirror DynamoDB's `AttributeValue`. The limits (400 KiB per item, 32 nesting levels,
+//! 38 digits) are enforced on input, by [`check_item`], the set constructors and [`crate::json`].
 
 mod limits;
 mod sets;
@@ -16,7 +16,7 @@ use crate::number::{self, Number};
 pub(crate) use limits::{CONTAINER_SIZE, ELEMENT_SIZE};
 pub use limits::{DEPTH_MAX, ITEM_SIZE_MAX, check_item, item_size};
 
-/// Attributes by name. Ordered, so that encodings of equal items are equal bytes.
+/// Attributes by name. The map is ordered, so that equal items have equal encodings.
 pub type Item = BTreeMap<String, AttributeValue>;
 
 /// The members of a nested map, ordered by name. An item can hold 100,000 small maps, so they are
@@ -25,7 +25,8 @@ pub type Map = litemap::LiteMap<String, AttributeValue>;
 
 /// One attribute's value.
 #[derive(Clone, Debug, PartialEq)]
-// Behind a tag of one byte each move of a value is made of odd pieces, which a processor can't forward from store to load. The size is the same.
+// With a one-byte tag, moving a value takes unaligned copies that defeat store-to-load forwarding.
+// An eight-byte tag does not increase the size of the type.
 #[repr(u64)]
 pub enum AttributeValue {
     S(String),
@@ -51,7 +52,7 @@ impl AttributeValue {
         Self::M(Map::from_sorted_store_unchecked(members))
     }
 
-    /// The type as the service's JSON and messages name it.
+    /// Returns the type name used in DynamoDB's JSON and error messages.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::S(_) => "S",
@@ -68,7 +69,7 @@ impl AttributeValue {
     }
 }
 
-/// Why a value is refused: the service's `ValidationException`s, word for word.
+/// The reason why a value is invalid. Displays as the message of DynamoDB's `ValidationException`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -128,25 +129,25 @@ pub enum Error {
 }
 
 impl Error {
-    /// The words of the service's newer validation layer.
+    /// Returns the message of DynamoDB's newer validation layer.
     ///
-    /// The service checks values in two layers, by operation: as captured by
-    /// paritysuite/dynamodb-conformance (`valueLayers`), PutItem, UpdateItem, DeleteItem, GetItem,
-    /// BatchGetItem and Query use this one; BatchWriteItem, Scan and transactions the older one,
-    /// which [`std::fmt::Display`] speaks. They differ for empty numbers and for duplicates.
+    /// DynamoDB has two validation layers, as recorded by paritysuite/dynamodb-conformance
+    /// (`valueLayers`). PutItem, UpdateItem, DeleteItem, GetItem, BatchGetItem and Query use the
+    /// newer one. BatchWriteItem, Scan and transactions use the older one, whose messages
+    /// [`std::fmt::Display`] prints. The layers differ for empty numbers and for duplicates.
     pub fn current_wording(&self) -> String {
         const INVALID: &str = "One or more parameter values were invalid: Input collection";
         match self {
             Self::Number(error) => error.current_wording(),
             Self::DuplicateStrings { sent } => {
-                let members: Vec<_> = sets::up_to_first_repeat_sorted(sent)
+                let members: Vec<_> = sets::duplicate_message_order(sent)
                     .map(|member| format!("\"{member}\""))
                     .collect();
                 format!("{INVALID} [{}] contains duplicates.", members.join(", "))
             }
             Self::DuplicateNumbers => format!("{INVALID} contains duplicates."),
             Self::DuplicateBinaries { sent } => {
-                let listed: Vec<_> = sets::up_to_first_repeat_sorted(sent).cloned().collect();
+                let listed: Vec<_> = sets::duplicate_message_order(sent).cloned().collect();
                 let members: Vec<_> = base64(&listed)
                     .into_iter()
                     .map(|member| format!("\"{member}\""))
@@ -160,7 +161,7 @@ impl Error {
         }
     }
 
-    /// The words for a parameter of a PartiQL statement: [`number::Error::decimal`].
+    /// Returns the message for a parameter of a PartiQL statement. See [`number::Error::decimal`].
     pub fn decimal_wording(&self) -> String {
         match self {
             Self::Number(error) => error.decimal().to_string(),

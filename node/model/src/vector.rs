@@ -1,7 +1,8 @@
-//! Vectors of a vector index: which values are some, how an entry holds one, and how far two are apart.
+//! Vector validation, storage format and distance functions for vector indexes.
 //!
-//! An item has its vector as a list of numbers; an entry of the index has the same as 32-bit floats in a row, little-endian, as a
-//! binary under the attribute's name. So an entry's size is what the service bills: the name and four bytes a dimension.
+//! An item stores its vector as a list of numbers. An index entry stores it under the same name as
+//! a binary of packed little-endian 32-bit floats. Its size in the entry therefore equals the size
+//! that DynamoDB bills: the name plus four bytes per dimension.
 
 use bytes::Bytes;
 
@@ -9,55 +10,56 @@ use crate::number::Number;
 use crate::schema::KeyAttribute;
 use crate::value::AttributeValue;
 
-/// Dimensions of a vector.
+/// The maximum number of dimensions of a vector.
 pub const DIMENSIONS_MAX: u32 = 4096;
-/// Vector indexes of a table.
+/// The maximum number of vector indexes per table.
 pub const VECTORS_MAX: usize = 5;
-/// Bytes of a dimension in an entry, and as the service bills a write.
+/// The bytes per dimension, both in an index entry and in DynamoDB's billing of writes.
 pub const DIMENSION_BYTES: u64 = 4;
 
-/// How near two vectors are.
+/// A distance function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distance {
-    /// 0 (the same direction) to 2 (the opposite one).
+    /// Ranges from 0 (same direction) to 2 (opposite direction).
     Cosine,
     Euclidean,
-    /// The higher, the nearer.
+    /// A higher score means more similar vectors.
     DotProduct,
 }
 
-/// An attribute by which searches of an index are narrowed.
+/// An attribute by which searches of a vector index can be filtered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchElement {
     pub key: KeyAttribute,
-    /// Every search names its value; otherwise a search may.
+    /// Whether this is the hash attribute, for which every search must specify a value.
     pub hash: bool,
 }
 
-/// What is searched in a vector index.
+/// The schema of a vector index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VectorSchema {
     pub attribute: String,
     pub dimensions: u32,
     pub distance: Distance,
-    /// In the order in which they were defined.
+    /// The search attributes, in definition order.
     pub search: Vec<SearchElement>,
 }
 
-/// Why a value is no vector of an index.
+/// The reason why a value is not a valid vector for an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wrong {
-    /// It is no list.
+pub enum InvalidVector {
+    /// The value is not a list.
     Type,
+    /// The list has this length, which differs from the number of dimensions.
     Size(usize),
-    /// An element is no number, but of this type.
+    /// The element at this position is not a number, but has the named type.
     Element(usize, &'static str),
-    /// An element is beyond what 32-bit floats reach.
+    /// The element at this position is out of range for an `f32`.
     Range(usize, Number),
 }
 
 impl Distance {
-    /// As requests name it.
+    /// Returns the name used in requests.
     pub fn name(self) -> &'static str {
         match self {
             Distance::Cosine => "COSINE",
@@ -71,31 +73,36 @@ impl Distance {
         all.into_iter().find(|distance| distance.name() == name)
     }
 
-    /// How far `other` is from `query`; both of as many dimensions. A vector without a length has no direction: its cosine is 0.
+    /// Returns the score of `other` for `query`. Both must have the same number of dimensions. A
+    /// zero vector has no direction, so its cosine similarity is defined as 0.
     pub fn score(self, query: &[f32], other: impl Iterator<Item = f32>) -> f32 {
-        let (mut dot, mut square, mut query_square, mut apart) = (0.0, 0.0, 0.0, 0.0);
+        let (mut dot, mut square, mut query_square, mut squared_distance) = (0.0, 0.0, 0.0, 0.0);
         for (a, b) in query.iter().zip(other) {
             let (a, b) = (f64::from(*a), f64::from(b));
             dot += a * b;
             query_square += a * a;
             square += b * b;
-            apart += (a - b) * (a - b);
+            squared_distance += (a - b) * (a - b);
         }
         let score = match self {
             Distance::DotProduct => dot,
-            Distance::Euclidean => f64::sqrt(apart),
-            // The root of the product, for it gives exactly 1 for a vector and itself.
+            Distance::Euclidean => f64::sqrt(squared_distance),
+            // Taking the root of the product gives exactly 1 for two identical vectors.
             Distance::Cosine => {
-                let lengths = f64::sqrt(square * query_square);
-                let cosine = if lengths > 0.0 { dot / lengths } else { 0.0 };
+                let norm_product = f64::sqrt(square * query_square);
+                let cosine = if norm_product > 0.0 {
+                    dot / norm_product
+                } else {
+                    0.0
+                };
                 (1.0 - cosine).clamp(0.0, 2.0)
             }
         };
-        // Finite, and no negative zero.
+        // Clamp to a finite value. Adding 0.0 turns negative zero into positive zero.
         score.clamp(f64::from(f32::MIN), f64::from(f32::MAX)) as f32 + 0.0
     }
 
-    /// A score as a number that is the smaller, the nearer.
+    /// Converts a score to a sort key that is smaller for more similar vectors.
     pub fn rank(self, score: f32) -> f32 {
         match self {
             Distance::DotProduct => -score,
@@ -105,33 +112,36 @@ impl Distance {
 }
 
 impl VectorSchema {
-    /// The attribute whose value every search names.
+    /// Returns the hash attribute, for which every search must specify a value.
     pub fn hash(&self) -> Option<&KeyAttribute> {
         let mut hashes = self.search.iter().filter(|element| element.hash);
         hashes.next().map(|element| &element.key)
     }
 
-    /// The vector that a value is.
+    /// Converts a list of numbers to a vector.
     ///
     /// # Errors
-    /// [`Wrong`].
-    pub fn read(&self, value: &AttributeValue) -> Result<Vec<f32>, Wrong> {
+    /// Returns [`InvalidVector`] if `value` is not a valid vector for this index.
+    pub fn read(&self, value: &AttributeValue) -> Result<Vec<f32>, InvalidVector> {
         let AttributeValue::L(list) = value else {
-            return Err(Wrong::Type);
+            return Err(InvalidVector::Type);
         };
         if list.len() != self.dimensions as usize {
-            return Err(Wrong::Size(list.len()));
+            return Err(InvalidVector::Size(list.len()));
         }
         let elements = list.iter().enumerate();
         elements
             .map(|(at, element)| match element {
-                AttributeValue::N(number) => component(number).ok_or(Wrong::Range(at, *number)),
-                other => Err(Wrong::Element(at, other.type_name())),
+                AttributeValue::N(number) => {
+                    component(number).ok_or(InvalidVector::Range(at, *number))
+                }
+                other => Err(InvalidVector::Element(at, other.type_name())),
             })
             .collect()
     }
 
-    /// The vector in an entry's value; none if it is none of this index.
+    /// Returns the components of a packed vector from an index entry, or `None` if `value` has the
+    /// wrong type or length.
     pub fn stored<'v>(
         &self,
         value: &'v AttributeValue,
@@ -152,23 +162,26 @@ fn floats(bytes: &Bytes) -> impl Iterator<Item = f32> {
     floats.iter().map(|four| f32::from_le_bytes(*four))
 }
 
-/// A vector as an entry has it.
+/// Packs a vector into the binary value that an index entry stores.
 pub fn store(vector: &[f32]) -> AttributeValue {
-    let bytes: Vec<u8> = vector.iter().flat_map(|one| one.to_le_bytes()).collect();
+    let bytes: Vec<u8> = vector
+        .iter()
+        .flat_map(|float| float.to_le_bytes())
+        .collect();
     AttributeValue::B(bytes.into())
 }
 
-/// A stored vector as a list of numbers: the shortest decimals that name its floats.
+/// Converts a vector to a list of numbers, using the shortest decimal that identifies each float.
 pub fn list(vector: impl Iterator<Item = f32>) -> AttributeValue {
-    // Every finite float is in the range of numbers, and has at most nine digits.
-    let numbers = vector.map(|one| one.to_string().parse().unwrap_or(Number::ZERO));
+    // Every finite `f32` is within the range of `Number` and needs at most nine digits.
+    let numbers = vector.map(|float| float.to_string().parse().unwrap_or(Number::ZERO));
     AttributeValue::L(numbers.map(AttributeValue::N).collect())
 }
 
-/// A number as the nearest 32-bit float; none beyond their range.
+/// Converts a number to the nearest `f32`, or returns `None` if it is out of range.
 pub fn component(number: &Number) -> Option<f32> {
-    let near = number.nearest_f32();
-    near.is_finite().then_some(near)
+    let nearest = number.nearest_f32();
+    nearest.is_finite().then_some(nearest)
 }
 
 #[cfg(test)]
@@ -191,16 +204,19 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_numbers_of_the_right_length_are_vectors() {
+    fn reads_and_validates_vectors() {
         let schema = schema(3);
         assert_eq!(
             schema.read(&numbers(&["1", "-0.5", "3e2"])),
             Ok(vec![1.0, -0.5, 300.0])
         );
-        assert_eq!(schema.read(&numbers(&["1", "2"])), Err(Wrong::Size(2)));
+        assert_eq!(
+            schema.read(&numbers(&["1", "2"])),
+            Err(InvalidVector::Size(2))
+        );
         assert_eq!(
             schema.read(&AttributeValue::S("v".into())),
-            Err(Wrong::Type)
+            Err(InvalidVector::Type)
         );
         let AttributeValue::L(mut list) = numbers(&["1", "2", "3"]) else {
             unreachable!()
@@ -208,12 +224,12 @@ mod tests {
         list[1] = AttributeValue::Bool(true);
         assert_eq!(
             schema.read(&AttributeValue::L(list)),
-            Err(Wrong::Element(1, "BOOL"))
+            Err(InvalidVector::Element(1, "BOOL"))
         );
-        let far: Number = "4e38".parse().unwrap();
+        let too_large: Number = "4e38".parse().unwrap();
         assert_eq!(
             schema.read(&numbers(&["1", "2", "4e38"])),
-            Err(Wrong::Range(2, far))
+            Err(InvalidVector::Range(2, too_large))
         );
         assert_eq!(
             schema.read(&numbers(&["3.4028235e38", "1", "0"])).unwrap()[0],
@@ -222,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn distances_are_those_of_the_definition() {
+    fn distances_match_their_definitions() {
         let score =
             |distance: Distance, b: [f32; 3]| distance.score(&[1.0, 0.0, 0.0], b.into_iter());
         for (b, cosine, euclidean, dot) in [
@@ -240,16 +256,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_vector_is_at_no_distance_of_itself(v in prop::collection::vec(-1e30f32..1e30, 1..40)) {
+        fn distance_to_self_is_zero(v in prop::collection::vec(-1e30f32..1e30, 1..40)) {
             prop_assert_eq!(Distance::Euclidean.score(&v, v.iter().copied()), 0.0);
-            if v.iter().any(|one| one.abs() > 1e-20) {
+            if v.iter().any(|float| float.abs() > 1e-20) {
                 prop_assert_eq!(Distance::Cosine.score(&v, v.iter().copied()), 0.0);
             }
         }
 
-        /// What an entry holds comes back as decimals that name the same floats.
+        /// A packed vector converts to decimals that parse to the same floats.
         #[test]
-        fn stored_vectors_read_back(v in prop::collection::vec(any::<f32>().prop_filter("finite", |f| f.is_finite()), 1..40)) {
+        fn stored_vectors_round_trip(v in prop::collection::vec(any::<f32>().prop_filter("finite", |f| f.is_finite()), 1..40)) {
             let schema = schema(v.len() as u32);
             let stored = store(&v);
             let back = list(schema.stored(&stored).expect("a vector"));
@@ -259,7 +275,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_come_to_the_nearest_float(m in any::<i64>(), e in -60i32..40) {
+        fn numbers_round_to_the_nearest_float(m in any::<i64>(), e in -60i32..40) {
             let text = format!("{m}e{e}");
             let number: Number = text.parse().unwrap();
             prop_assert_eq!(number.nearest_f32(), text.parse::<f32>().unwrap());

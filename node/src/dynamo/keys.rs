@@ -85,7 +85,7 @@ pub fn is_key(table: &Table, name: &str) -> bool {
 /// [`Error::Validation`].
 pub fn check_indexes(table: &Table, encoded: &[u8]) -> Result<(), Error> {
     let indexes = table.indexes.iter().map(|index| &index.schema);
-    match index::first_refusal(&table.schema, indexes, encoded) {
+    match index::first_violation(&table.schema, indexes, encoded) {
         Some(reason) => Err(Error::Validation(reason.to_string())),
         None => Ok(()),
     }
@@ -157,7 +157,7 @@ fn check_given(index: &IndexSchema, key: &KeyAttribute, action: &Action) -> Resu
         && let UpdateValue::Operand(UpdateOperand::Value(value)) = value
         && let Err(error) = index.check_value(key, value)
     {
-        return Err(Error::Validation(error.in_update()));
+        return Err(Error::Validation(error.update_message()));
     }
     Ok(())
 }

@@ -79,7 +79,7 @@ pub fn filter(
     let tests = tests.0.iter().map(|(name, test)| {
         let values = listed(test.attribute_value_list.as_deref(), layer)?;
         check_name(name)?;
-        Ok(legacy::test(name, operator_of(test)?, values)?)
+        Ok(legacy::comparison(name, operator_of(test)?, values)?)
     });
     let tests: Vec<Expr> = tests.collect::<Result<_, Error>>()?;
     Ok(legacy::join(tests, any))
@@ -95,14 +95,14 @@ pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Err
     let mut unfit = Vec::new();
     for (name, test) in &tests.0 {
         let values = listed(test.attribute_value_list.as_deref(), Layer::Current)?;
-        match legacy::key_test(operator_of(test)?, values) {
+        match legacy::key_condition(operator_of(test)?, values) {
             Ok(test) => clauses.push((name.to_string(), test)),
             // What is wrong with table, index and starting key is told before that.
             Err(LegacyError::NotIndexable) => unfit.push(name.to_string()),
             Err(error) => return Err(error.into()),
         }
     }
-    let clauses = KeyClauses::of_tests(clauses, unfit);
+    let clauses = KeyClauses::from_conditions(clauses, unfit);
     check_key_conditions(&clauses, of_index)?;
     Ok(clauses)
 }
@@ -202,7 +202,7 @@ fn expected_one(name: &str, test: &Test<'_>, layer: Layer) -> Result<Expr, Error
                 "Value or AttributeValueList must be used with ComparisonOperator: {operator}"
             ));
         }
-        return Ok(legacy::test(name, operator_of(test)?, values)?);
+        return Ok(legacy::comparison(name, operator_of(test)?, values)?);
     }
     if listed {
         return refuse("AttributeValueList can only be used with a ComparisonOperator");
@@ -211,8 +211,8 @@ fn expected_one(name: &str, test: &Test<'_>, layer: Layer) -> Result<Expr, Error
         (None, false) => refuse("Value must be provided when Exists is null"),
         (Some(Bool(true)), false) => refuse("Value must be provided when Exists is true"),
         (Some(Bool(false)), true) => refuse("Value cannot be used when Exists is false"),
-        (Some(Bool(false)), false) => Ok(legacy::test(name, Operator::Null, Vec::new())?),
-        (None | Some(Bool(true)), true) => Ok(legacy::test(name, Operator::Equal, values)?),
+        (Some(Bool(false)), false) => Ok(legacy::comparison(name, Operator::Null, Vec::new())?),
+        (None | Some(Bool(true)), true) => Ok(legacy::comparison(name, Operator::Equal, values)?),
     }
 }
 

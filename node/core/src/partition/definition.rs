@@ -69,10 +69,10 @@ impl Definition {
     pub fn check(&self, new: Option<&Bytes>, action: Option<&Action>) -> Result<(), Error> {
         let Some(new) = new else { return Ok(()) };
         let indexes = self.local.iter().chain(&self.global);
-        match index::first_refusal(&self.schema, indexes, new) {
+        match index::first_violation(&self.schema, indexes, new) {
             None => Ok(()),
             Some(reason) => Err(Error::Validation(match action {
-                Some(Action::Update(_)) => reason.in_update(),
+                Some(Action::Update(_)) => reason.update_message(),
                 _ => reason.to_string(),
             })),
         }

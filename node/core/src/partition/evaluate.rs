@@ -140,7 +140,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
 /// Refuses an update whose statement is too large, whatever comes of it and whatever the condition says (paritysuite/dynamodb-conformance,
 /// `limits/itemSizeBySurface`, October 2026).
 fn check_statement(update: Option<&Update>, old: Option<&Item>) -> Result<(), Error> {
-    match update.is_some_and(|update| update.charge(old) > ITEM_SIZE_MAX) {
+    match update.is_some_and(|update| update.statement_size(old) > ITEM_SIZE_MAX) {
         true => Err(Error::Validation(UPDATE_TOO_LARGE.into())),
         false => Ok(()),
     }
@@ -153,7 +153,7 @@ fn apply(
     write: &Write,
     update: Option<&Update>,
 ) -> Result<Mutation, Error> {
-    if old.is_none() && update.is_some_and(Update::only_takes_away) {
+    if old.is_none() && update.is_some_and(Update::is_removal_only) {
         return Ok(Mutation {
             new: None,
             attributes: None,

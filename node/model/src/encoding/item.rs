@@ -1,18 +1,20 @@
-//! The stored form of an item.
+//! The storage encoding of an item.
 //!
 //! ```text
 //! item       01 | count | attribute*             names ascending, without duplicates
 //! attribute  length | name | value
 //! value      tag | payload
 //!   S, B     length | bytes
-//!   N        the ordered form of crate::number, which knows its own end
-//!   BOOL     nothing, a tag for each truth;  NULL nothing
+//!   N        the self-delimiting, order-preserving number encoding
+//!   BOOL     empty, with separate tags for true and false;  NULL  empty
 //!   M        size | count | attribute*           L   size | count | value*
 //!   SS, BS   size | count | (length | bytes)*    NS  size | count | number*     members ascending
 //! ```
-//! Counts and lengths are LEB128 in their shortest form; a size is the four little-endian bytes
-//! of the number of bytes that follow it, so that a reader steps over a map at once.
-//! Invariant: equal items have equal bytes, and what decodes encodes to the same bytes again.
+//! Counts and lengths are LEB128 integers in their shortest form. A size is the number of bytes
+//! that follow it, as a 4-byte little-endian integer, so that a reader can skip a container without
+//! parsing it.
+//!
+//! Invariant: equal items have equal bytes, and decoding followed by encoding reproduces the input.
 
 mod raw;
 mod transcode;
@@ -20,16 +22,16 @@ mod transcode;
 use bytes::Bytes;
 
 use super::Error;
-use super::reader::{Reader, put_counted, put_varint};
+use super::reader::{Reader, put_length_prefixed, put_varint};
 use crate::value::{AttributeValue, Item, Map};
 use raw::{Container, RawValue};
 
 pub use transcode::{size, write_json};
 
-/// The version that [`encode`] writes.
+/// The format version that [`encode`] writes.
 const FORMAT: u8 = 1;
-/// Bytes within which most names stay with their values.
-const SMALL_ATTRIBUTE: usize = 32;
+/// The estimated size of an encoded name and value, used to preallocate the output.
+const TYPICAL_ATTRIBUTE_BYTES: usize = 32;
 
 mod tag {
     pub(super) const S: u8 = 1;
@@ -52,17 +54,18 @@ pub fn encode(item: &Item) -> Bytes {
     out.into()
 }
 
-/// Appends an encoded item, say to a record's header.
+/// Appends an encoded item to `out`, for example after a record header.
 pub fn encode_into(item: &Item, out: &mut Vec<u8>) {
     out.push(FORMAT);
     put_attributes(item.iter(), out);
 }
 
-/// Encodes the item that has these attributes. Their names must ascend, as an [`Item`]'s do: else it can't be decoded.
+/// Encodes an item from its attributes. The names must be in ascending order, as in an [`Item`].
+/// Otherwise the result cannot be decoded.
 pub fn encode_ascending<'a>(
     attributes: impl ExactSizeIterator<Item = (&'a str, &'a AttributeValue)>,
 ) -> Bytes {
-    let mut out = Vec::with_capacity(SMALL_ATTRIBUTE * attributes.len());
+    let mut out = Vec::with_capacity(TYPICAL_ATTRIBUTE_BYTES * attributes.len());
     out.push(FORMAT);
     put_ascending(attributes, &mut out);
     out.into()
@@ -81,7 +84,7 @@ fn put_ascending<'a>(
 ) {
     put_varint(attributes.len(), out);
     for (name, value) in attributes {
-        put_counted(name.as_bytes(), out);
+        put_length_prefixed(name.as_bytes(), out);
         put_value(value, out);
     }
 }
@@ -90,7 +93,7 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
     match value {
         AttributeValue::S(text) => {
             out.push(tag::S);
-            put_counted(text.as_bytes(), out);
+            put_length_prefixed(text.as_bytes(), out);
         }
         AttributeValue::N(number) => {
             out.push(tag::N);
@@ -98,7 +101,7 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
         }
         AttributeValue::B(bytes) => {
             out.push(tag::B);
-            put_counted(bytes, out);
+            put_length_prefixed(bytes, out);
         }
         AttributeValue::Bool(false) => out.push(tag::FALSE),
         AttributeValue::Bool(true) => out.push(tag::TRUE),
@@ -107,7 +110,7 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
         AttributeValue::L(list) => put_list(tag::L, list, out, put_value),
         AttributeValue::Ss(members) => {
             put_list(tag::SS, members, out, |text, out| {
-                put_counted(text.as_bytes(), out);
+                put_length_prefixed(text.as_bytes(), out);
             });
         }
         AttributeValue::Ns(members) => {
@@ -116,7 +119,9 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
             });
         }
         AttributeValue::Bs(members) => {
-            put_list(tag::BS, members, out, |bytes, out| put_counted(bytes, out));
+            put_list(tag::BS, members, out, |bytes, out| {
+                put_length_prefixed(bytes, out)
+            });
         }
     }
 }
@@ -130,13 +135,13 @@ fn put_list<T>(tag: u8, elements: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut
     });
 }
 
-/// Appends a tag, the size of what `body` appends, and that.
+/// Appends a tag, a 4-byte size, and the output of `body`.
 fn put_sized(tag: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     out.push(tag);
     let start = out.len() + 4;
     out.extend_from_slice(&[0; 4]);
     body(out);
-    // A request is at most 16 MiB and an encoding of the same order: 4 GiB is out of reach.
+    // The cast is safe: a request is at most 16 MiB, and its encoding has a similar size.
     let size = (out.len() - start) as u32;
     out[start - 4..start].copy_from_slice(&size.to_le_bytes());
 }
@@ -144,7 +149,7 @@ fn put_sized(tag: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 /// Decodes an item.
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes.
+/// Returns an [`Error`] if `bytes` is not a valid encoding.
 pub fn decode(bytes: &[u8]) -> Result<Item, Error> {
     let mut attributes = attributes(bytes)?;
     let mut item = Item::new();
@@ -156,14 +161,14 @@ pub fn decode(bytes: &[u8]) -> Result<Item, Error> {
     Ok(item)
 }
 
-/// One attribute of an encoded item; the rest is stepped over, not decoded.
+/// Decodes one attribute of an encoded item, skipping the others.
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes as far as they were read.
+/// Returns an [`Error`] if the part of `bytes` that was read is malformed.
 pub fn get(bytes: &[u8], name: &str) -> Result<Option<AttributeValue>, Error> {
     let mut attributes = attributes(bytes)?;
     while attributes.next() {
-        let found = attributes.reader.counted()?;
+        let found = attributes.reader.length_prefixed()?;
         match found.cmp(name.as_bytes()) {
             std::cmp::Ordering::Less => raw::skip(&mut attributes.reader)?,
             std::cmp::Ordering::Equal => {
@@ -175,7 +180,7 @@ pub fn get(bytes: &[u8], name: &str) -> Result<Option<AttributeValue>, Error> {
     Ok(None)
 }
 
-/// The attributes of an encoded item, after its format has been checked.
+/// Checks the format version of an encoded item and returns a cursor over its attributes.
 fn attributes(bytes: &[u8]) -> Result<Container<'_>, Error> {
     let mut reader = Reader::new(bytes);
     match reader.byte()? {
@@ -214,16 +219,16 @@ fn decode_value(reader: &mut Reader<'_>, level: usize) -> Result<AttributeValue,
         RawValue::L(list) => {
             AttributeValue::L(list.collect(|reader| decode_value(reader, level + 1))?)
         }
-        RawValue::Ss(members) => {
-            AttributeValue::Ss(members.collect_ascending(|reader| {
-                Ok(std::str::from_utf8(reader.counted()?)?.to_owned())
-            })?)
-        }
+        RawValue::Ss(members) => AttributeValue::Ss(members.collect_ascending(|reader| {
+            Ok(std::str::from_utf8(reader.length_prefixed()?)?.to_owned())
+        })?),
         RawValue::Ns(members) => AttributeValue::Ns(
             members.collect_ascending(|reader| reader.with(crate::Number::decode_ordered))?,
         ),
-        RawValue::Bs(members) => AttributeValue::Bs(
-            members.collect_ascending(|reader| Ok(Bytes::copy_from_slice(reader.counted()?)))?,
-        ),
+        RawValue::Bs(members) => {
+            AttributeValue::Bs(members.collect_ascending(|reader| {
+                Ok(Bytes::copy_from_slice(reader.length_prefixed()?))
+            })?)
+        }
     })
 }

@@ -1,15 +1,16 @@
-//! Keys whose bytes sort as the service sorts: strings by their UTF-8 bytes, numbers by value,
-//! binaries by unsigned bytes.
+//! Order-preserving key encoding. Encoded keys sort in DynamoDB's order: strings by their UTF-8
+//! bytes, numbers by value, and binaries by unsigned bytes.
 //!
 //! ```text
-//! part     tag | payload          S, B: 00 escaped as 00 FF, ended by 00 01;  N: the ordered form
-//! tuple    part*                  at most four: a GSI's key may have as many, and the table's key behind them
-//! row      table, 8 | token, 16 | partition tuple | 00 | index | sort tuple
+//! part   tag | payload    S, B: 00 is escaped as 00 FF, terminated by 00 01
+//!                         N: the order-preserving number encoding
+//! tuple  part*            up to four parts; in a GSI's sort key, the table's key follows them
+//! row    table (8 bytes) | token (16 bytes) | partition tuple | 00 | index | sort tuple
 //! ```
-//! A part knows its own end and is a prefix of no other, so tuples compare part by part. The token
-//! is the MD5 of the partition tuple. Index 0 is the item itself, others its entries in a local
-//! index. The layout is that of §7 of the design; a table's rows of another layout would be
-//! another table's, so a key carries no version of its own.
+//! Each part is self-delimiting and is never a prefix of another part, so tuples compare part by
+//! part. The token is the MD5 hash of the partition tuple. Index 0 is the item itself, and other
+//! index numbers are its entries in local secondary indexes. Keys have no version byte, because
+//! rows with a different layout would belong to a different table.
 
 mod range;
 mod row;
@@ -27,12 +28,13 @@ pub use range::{
 };
 pub use row::{ITEM_INDEX, RowKey, row_key};
 
-/// Attributes that a partition key may have.
+/// The maximum number of attributes in a partition key.
 pub const PARTS_MAX: usize = 4;
-/// Attributes that a sort key may have: those of a global index's range key, and the table's own key.
+/// The maximum number of attributes in a sort key: the range key of a global secondary index,
+/// followed by the table's primary key.
 pub const SORT_PARTS_MAX: usize = PARTS_MAX + 2;
 
-/// Ends the partition tuple within a row's key; sorts before every part.
+/// Terminates the partition tuple in a row key. Sorts before every part.
 const TUPLE_END: u8 = 0x00;
 const STRING: u8 = 0x10;
 const NUMBER: u8 = 0x20;
@@ -51,7 +53,7 @@ pub enum Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// A key attribute's value; `None` for types that no key has.
+    /// Converts a value to a key part. Returns `None` if its type is not a key type.
     pub fn new(value: &'a AttributeValue) -> Option<Self> {
         match value {
             AttributeValue::S(text) => Some(Self::S(text)),
@@ -63,15 +65,16 @@ impl<'a> Part<'a> {
 
     /// Appends the part's order-preserving encoding.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        self.encode_open(out);
+        self.encode_unterminated(out);
         match self {
             Self::S(_) | Self::B(_) => out.extend_from_slice(&[ZERO, PART_END]),
             Self::N(_) => {}
         }
     }
 
-    /// Appends the encoding without its end: what all longer strings begin with.
-    fn encode_open(&self, out: &mut Vec<u8>) {
+    /// Appends the encoding without its terminator. The result is a prefix of the encoding of every
+    /// string or binary that starts with this one.
+    fn encode_unterminated(&self, out: &mut Vec<u8>) {
         match self {
             Self::S(text) => {
                 out.push(STRING);
@@ -89,7 +92,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Encodes the attributes of a sort key, or any tuple.
+/// Encodes a tuple, such as the attributes of a sort key.
 pub fn tuple(parts: &[Part<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
     for part in parts {
@@ -98,22 +101,22 @@ pub fn tuple(parts: &[Part<'_>]) -> Vec<u8> {
     out
 }
 
-/// Encodes the attributes of a partition key; its end is marked, since sort keys follow it.
+/// Encodes the attributes of a partition key, with a terminator to separate it from the sort key.
 pub fn partition_key(parts: &[Part<'_>]) -> Vec<u8> {
     let mut out = tuple(parts);
     out.push(TUPLE_END);
     out
 }
 
-/// The ring position of an encoded partition key: its MD5 as a big-endian integer.
+/// Returns the placement token of an encoded partition key: its MD5 hash as a big-endian integer.
 pub fn token(partition_key: &[u8]) -> u128 {
     u128::from_be_bytes(Md5::digest(partition_key).into())
 }
 
-/// Decodes a tuple, with or without the end mark of a partition key.
+/// Decodes a tuple, with or without the terminator of a partition key.
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes.
+/// Returns an [`Error`] if `bytes` is not a valid tuple.
 pub fn decode_tuple(bytes: &[u8]) -> Result<Vec<AttributeValue>, Error> {
     let mut reader = Reader::new(bytes);
     let mut parts = Vec::new();
@@ -131,10 +134,10 @@ pub fn decode_tuple(bytes: &[u8]) -> Result<Vec<AttributeValue>, Error> {
     Ok(parts)
 }
 
-/// The rest of an encoded tuple behind its first part.
+/// Returns the bytes of an encoded tuple that follow its first part.
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes.
+/// Returns an [`Error`] if the first part is missing or malformed.
 pub fn skip_part(tuple: &[u8]) -> Result<&[u8], Error> {
     let mut reader = Reader::new(tuple);
     let tag = reader.byte()?;
@@ -142,8 +145,8 @@ pub fn skip_part(tuple: &[u8]) -> Result<&[u8], Error> {
     Ok(reader.rest())
 }
 
-/// The parts of an encoded partition key, as they stand in a sort key.
-pub fn without_end(partition_key: &[u8]) -> &[u8] {
+/// Removes the terminator from an encoded partition key, so that it can be embedded in a sort key.
+pub fn strip_terminator(partition_key: &[u8]) -> &[u8] {
     partition_key
         .strip_suffix(&[TUPLE_END])
         .unwrap_or(partition_key)
@@ -161,7 +164,7 @@ fn decode_part(tag: u8, reader: &mut Reader<'_>) -> Result<AttributeValue, Error
     })
 }
 
-/// Steps over the parts of a partition tuple and its end.
+/// Skips a partition tuple, including its terminator.
 fn skip_partition_tuple(reader: &mut Reader<'_>) -> Result<(), Error> {
     for _ in 0..=PARTS_MAX {
         match reader.byte()? {
@@ -197,7 +200,8 @@ fn unescape(reader: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// Reads up to the next zero byte; true if that zero was escaped, false if it ended the part.
+/// Reads up to the next zero byte. The flag is true if that byte is an escaped zero, and false if
+/// it terminates the part.
 fn chunk<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], bool), Error> {
     let rest = reader.rest();
     let zero = rest.iter().position(|&byte| byte == ZERO);

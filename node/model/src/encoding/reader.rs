@@ -1,8 +1,8 @@
-//! A cursor over foreign bytes, and LEB128 lengths.
+//! A cursor over untrusted bytes, and LEB128 length encoding.
 
 use super::Error;
 
-/// Reads off the front of a slice; never past its end.
+/// A bounds-checked cursor that reads from the front of a slice.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// A LEB128 number of at most five bytes, in its shortest form.
+    /// Reads a LEB128 integer, which must be in its shortest form and at most five bytes long.
     #[inline]
     pub(super) fn varint(&mut self) -> Result<usize, Error> {
         match *self.rest {
@@ -69,14 +69,14 @@ impl<'a> Reader<'a> {
         Err(Error::Length)
     }
 
-    /// Bytes behind their length.
+    /// Reads a length-prefixed byte string.
     #[inline]
-    pub(super) fn counted(&mut self) -> Result<&'a [u8], Error> {
+    pub(super) fn length_prefixed(&mut self) -> Result<&'a [u8], Error> {
         let len = self.varint()?;
         self.take(len)
     }
 
-    /// Hands the rest to a decoder that returns what it left of it.
+    /// Runs a decoder that returns a value and the unconsumed input, and advances past the value.
     pub(super) fn with<T, E>(
         &mut self,
         read: impl FnOnce(&'a [u8]) -> Result<(T, &'a [u8]), E>,
@@ -98,7 +98,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a LEB128 number. Lengths in a value are bounded by the request's size, far below 2^35.
+/// Appends a LEB128 integer. Lengths are bounded by the request size, far below the 2^35 that the
+/// reader accepts.
 #[inline]
 pub(super) fn put_varint(mut value: usize, out: &mut Vec<u8>) {
     while value >= 0x80 {
@@ -108,9 +109,9 @@ pub(super) fn put_varint(mut value: usize, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Appends bytes behind their length.
+/// Appends a length-prefixed byte string.
 #[inline]
-pub(super) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn put_length_prefixed(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(bytes.len(), out);
     out.extend_from_slice(bytes);
 }

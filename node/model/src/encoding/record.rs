@@ -1,29 +1,30 @@
-//! The header in front of every stored version of a row.
+//! The header that precedes every stored version of a row.
 //!
 //! ```text
-//! format (01) | hybrid clock, 8 | origin, 2 | flags | [expiry, 8] | payload
+//! format (01) | HLC timestamp (8 bytes) | origin (2 bytes) | flags | [expiry (8 bytes)] | payload
 //! ```
-//! Integers are big-endian. The payload is an encoded item, or what the flags make of it (an
-//! intent, a list of siblings); a tombstone's payload may be empty.
+//! Integers are big-endian. The payload is an encoded item, unless the flags mark it as an intent
+//! or a list of siblings. The payload of a tombstone may be empty.
 
 use super::Error;
 use super::reader::Reader;
 
-/// The version that [`Record::encode_into`] writes.
+/// The format version that [`Record::encode_into`] writes.
 const FORMAT: u8 = 1;
 
 const TOMBSTONE: u8 = 1 << 0;
 const INTENT: u8 = 1 << 1;
 const SIBLINGS: u8 = 1 << 2;
 const EXPIRY: u8 = 1 << 3;
-const KNOWN: u8 = TOMBSTONE | INTENT | SIBLINGS | EXPIRY;
+const KNOWN_FLAGS: u8 = TOMBSTONE | INTENT | SIBLINGS | EXPIRY;
 
-/// A version of a row, borrowed from its bytes.
+/// A version of a row that borrows from its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// The hybrid logical clock that orders versions; its layout is the clock's own affair.
+    /// The HLC timestamp that orders versions. Its bit layout is opaque to this module.
     pub clock: u64,
-    /// Where it was written: 0 is here, others come from the table's list of regions.
+    /// The region that wrote this version. 0 is the local region, and other values refer to the
+    /// table's list of regions.
     pub origin: u16,
     /// The row was deleted at this version.
     pub tombstone: bool,
@@ -37,10 +38,11 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads a header; the payload is what follows, unchecked.
+    /// Parses a header. The remaining bytes become the payload and are not validated.
     ///
     /// # Errors
-    /// [`Error::Truncated`], [`Error::Format`] and [`Error::Flags`] of a version yet unknown.
+    /// Returns [`Error::Truncated`] if the header is incomplete, and [`Error::Format`] or
+    /// [`Error::Flags`] if it has an unknown version or flag.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(bytes);
         match reader.byte()? {
@@ -50,7 +52,7 @@ impl<'a> Record<'a> {
         let clock = u64::from_be_bytes(reader.array()?);
         let origin = u16::from_be_bytes(reader.array()?);
         let flags = reader.byte()?;
-        if flags & !KNOWN != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return Err(Error::Flags(flags));
         }
         let expiry_s = if flags & EXPIRY != 0 {

@@ -1,8 +1,8 @@
 //! Applying updates to items.
 //!
-//! An update reads the item as it was before: the right sides of all assignments are computed first.
-//! List indexes are those of the old item too, whatever else the update does to the list, so elements
-//! are written in place, then appended in the order of their indexes, and removed last.
+//! An update reads the old item: the right-hand sides of all assignments are evaluated first. List
+//! indexes also refer to the old item, regardless of other changes to the list. Elements are
+//! therefore first overwritten in place, then appended in index order, and finally removed.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,7 @@ use super::update::{Action, UpdateOperand, UpdateValue};
 use crate::number::Number;
 use crate::value::{AttributeValue, CONTAINER_SIZE, ITEM_SIZE_MAX, Item, Map};
 
-/// The new item: `old` with the changes, or a new item with `key` where there was none.
+/// Returns the result of applying `actions` to `old`, or to `key` if the item does not exist.
 pub(super) fn apply(
     actions: &[Action],
     old: Option<&Item>,
@@ -87,7 +87,7 @@ impl Operands<'_> {
                 let AttributeValue::L(mut list) = self.operand(front)? else {
                     return Err(ApplyError::OperandType);
                 };
-                // Two lists become one.
+                // The two lists become one, so the container overhead counts only once.
                 self.bytes -= CONTAINER_SIZE;
                 let AttributeValue::L(back) = self.operand(back)? else {
                     return Err(ApplyError::OperandType);
@@ -110,17 +110,17 @@ impl Operands<'_> {
     }
 }
 
-/// The item while it is updated.
+/// An item that is being updated.
 struct Draft<'u> {
     item: Item,
     is_new: bool,
-    /// Elements past the end of their lists.
+    /// Elements to append, because their indexes are past the end of their lists.
     appended: Vec<(&'u Path, AttributeValue)>,
-    /// Elements that are there.
+    /// Existing list elements to remove.
     removed: Vec<&'u Path>,
 }
 
-/// A place in a document.
+/// A location in an item that can hold a value.
 enum Slot<'i> {
     Attribute(&'i mut Item, &'i str),
     Member(&'i mut Map, &'i str),
@@ -128,7 +128,7 @@ enum Slot<'i> {
 }
 
 impl<'i> Slot<'i> {
-    /// The place at `path`, if what should hold it is there and of the right type.
+    /// Returns the slot at `path`, or `None` if its parent is missing or has the wrong type.
     fn find(item: &'i mut Item, path: &'i Path) -> Option<Self> {
         let Some((last, parents)) = path.inner().split_last() else {
             return Some(Slot::Attribute(item, path.head()));
@@ -167,7 +167,7 @@ impl<'u> Draft<'u> {
     ) -> Result<(), ApplyError> {
         let path = action.path();
         let Some(mut slot) = Slot::find(&mut self.item, path) else {
-            // The service lets a new item pass, where there is nothing to remove.
+            // DynamoDB accepts a `REMOVE` with an invalid path if the item does not exist.
             let harmless = self.is_new && matches!(action, Action::Remove { .. });
             return if harmless {
                 Ok(())
@@ -208,7 +208,8 @@ impl<'u> Draft<'u> {
                 _ => return Err(ApplyError::InvalidPath),
             }
         }
-        // Innermost lists first: what is removed from a list moves only what follows in it.
+        // Process the innermost lists first, because a removal shifts the later elements of its
+        // list.
         self.removed
             .sort_by_key(|path| (Reverse(path.inner().len()), *path));
         for siblings in self.removed.chunk_by(|one, two| parent(one) == parent(two)) {
@@ -236,7 +237,7 @@ impl<'u> Draft<'u> {
     }
 }
 
-/// Where the list is of which `path` is an element.
+/// Returns the path of the list that contains the element at `path`.
 fn parent(path: &Path) -> (&str, &[Step]) {
     let parents = path
         .inner()
@@ -245,7 +246,7 @@ fn parent(path: &Path) -> (&str, &[Step]) {
     (path.head(), parents)
 }
 
-/// Writes `value`, or gives it back if it is to be appended to a list.
+/// Writes `value` to the slot, or returns it if it must be appended to a list.
 fn write(slot: Slot<'_>, value: AttributeValue) -> Option<AttributeValue> {
     match slot {
         Slot::Attribute(item, name) => {
@@ -266,7 +267,8 @@ fn write(slot: Slot<'_>, value: AttributeValue) -> Option<AttributeValue> {
     }
 }
 
-/// Removes a member at once; gives `path` back if it is that of a list's element.
+/// Removes an attribute or map member immediately. For an existing list element, returns `path` so
+/// that the caller can remove it later.
 fn clear<'u>(slot: Slot<'_>, path: &'u Path) -> Option<&'u Path> {
     match slot {
         Slot::Attribute(item, name) => {
@@ -301,7 +303,7 @@ fn union<T: Clone + Ord>(set: &mut Vec<T>, other: &[T]) {
     set.dedup();
 }
 
-/// Takes members out of a set, and says whether none is left.
+/// Removes members from a set. Returns whether the set is now empty.
 fn subtract(value: &mut AttributeValue, operand: &AttributeValue) -> Result<bool, ApplyError> {
     match (value, operand) {
         (AttributeValue::Ss(set), AttributeValue::Ss(other)) => Ok(difference(set, other)),

@@ -1,4 +1,4 @@
-//! Conditions after parsing: placeholders replaced, operands checked.
+//! The validated syntax tree of a condition, with placeholders substituted.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Comparator {
         }
     }
 
-    /// The comparator that says the same with its operands exchanged.
+    /// Returns the equivalent comparator for swapped operands.
     #[must_use]
     pub fn flipped(self) -> Self {
         match self {
@@ -40,7 +40,7 @@ impl Comparator {
         }
     }
 
-    /// Whether it needs operands that have an order.
+    /// Returns whether the comparator requires operands of an ordered type.
     pub fn is_ordering(self) -> bool {
         !matches!(self, Comparator::Equal | Comparator::NotEqual)
     }
@@ -90,7 +90,7 @@ impl AttributeType {
         }
     }
 
-    /// As in JSON: `S`, `BOOL`, `NS`.
+    /// Returns the name used in JSON, such as `S`, `BOOL` or `NS`.
     pub fn name(self) -> &'static str {
         match self {
             AttributeType::S => "S",
@@ -106,8 +106,8 @@ impl AttributeType {
         }
     }
 
-    /// As the service spells it out in some messages.
-    pub fn word(self) -> &'static str {
+    /// Returns the name used in some DynamoDB error messages, such as `STRING` or `NUMBER_SET`.
+    pub fn long_name(self) -> &'static str {
         match self {
             AttributeType::S => "STRING",
             AttributeType::N => "NUMBER",
@@ -126,12 +126,12 @@ impl AttributeType {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Whether `<` and its kin are defined; these are also the types that a key may have.
+    /// Returns whether values of this type are ordered. These are also the valid key types.
     pub fn is_ordered(self) -> bool {
         matches!(self, AttributeType::S | AttributeType::N | AttributeType::B)
     }
 
-    /// Whether `size` is defined.
+    /// Returns whether the `size` function is defined for this type.
     pub fn has_size(self) -> bool {
         !matches!(
             self,
@@ -140,17 +140,17 @@ impl AttributeType {
     }
 }
 
-/// Something with a value, if the item has what it asks for.
+/// An operand of a condition. It has no value if the item lacks the path that it refers to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operand {
     Path(Path),
     Value(Arc<AttributeValue>),
-    /// `size(…)` of a path or a value.
+    /// The `size` function, applied to a path or a value.
     Size(Box<Operand>),
 }
 
-/// A condition on an item. `And` and `Or` hold at least two conditions, none of them of the same kind
-/// as written without parentheses; double negations are gone.
+/// A condition on an item. `And` and `Or` have at least two terms. They contain a term of their own
+/// kind only if it was written in parentheses. Double negations are removed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expr {
     And(Vec<Expr>),
@@ -187,12 +187,14 @@ pub enum Expr {
 }
 
 impl Expr {
-    /// See [`Condition::is_valid_by_types`](super::Condition::is_valid_by_types). Parsing looks into the bounds of `BETWEEN`, for their order, and
-    /// into the name of a type.
-    pub(super) fn is_valid_by_types(&self) -> bool {
+    /// See [`super::Condition::validity_depends_only_on_types`]. The parser inspects values in two
+    /// places: the order of the bounds of `BETWEEN`, and the type name in `attribute_type`.
+    pub(super) fn validity_depends_only_on_types(&self) -> bool {
         match self {
-            Expr::And(terms) | Expr::Or(terms) => terms.iter().all(Expr::is_valid_by_types),
-            Expr::Not(inner) => inner.is_valid_by_types(),
+            Expr::And(terms) | Expr::Or(terms) => {
+                terms.iter().all(Expr::validity_depends_only_on_types)
+            }
+            Expr::Not(inner) => inner.validity_depends_only_on_types(),
             Expr::Between { lower, upper, .. } => {
                 !matches!((lower, upper), (Operand::Value(_), Operand::Value(_)))
             }
@@ -206,7 +208,7 @@ impl Expr {
         }
     }
 
-    /// Calls `visit` with every path of the condition, in the order of the text.
+    /// Calls `visit` for every path in the condition, in source order.
     pub(super) fn visit_paths<'e>(&'e self, visit: &mut impl FnMut(&'e Path)) {
         match self {
             Expr::And(terms) | Expr::Or(terms) => {

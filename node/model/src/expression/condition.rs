@@ -21,10 +21,11 @@ pub struct Condition {
     expr: Expr,
 }
 
-/// Parses a condition: `kind` is [`Kind::Condition`] or [`Kind::Filter`], and names it in errors.
+/// Parses a condition. `kind` must be [`Kind::Condition`] or [`Kind::Filter`], and appears in error
+/// messages.
 ///
 /// # Errors
-/// [`Error::Invalid`].
+/// Returns [`Error::Invalid`] if the expression is invalid.
 pub fn parse_condition(
     kind: Kind,
     text: &str,
@@ -47,7 +48,7 @@ pub(super) fn parse_expr(
     resolve_condition(&syntax, placeholders)
 }
 
-/// Refuses empty and oversized texts.
+/// Rejects empty and oversized expressions.
 pub(super) fn check_size(text: &str, limits: Limits) -> Result<(), Reason> {
     if text.trim_ascii().is_empty() {
         return Err(Reason::Empty);
@@ -59,7 +60,7 @@ pub(super) fn check_size(text: &str, limits: Limits) -> Result<(), Reason> {
 }
 
 impl Condition {
-    /// A condition made from its tree instead of a text.
+    /// Creates a condition from a syntax tree.
     pub fn new(expr: Expr) -> Self {
         Condition { expr }
     }
@@ -68,7 +69,7 @@ impl Condition {
         &self.expr
     }
 
-    /// Whether the condition holds for `item`; an item that does not exist has no attributes.
+    /// Returns whether `item` satisfies the condition. A missing item has no attributes.
     pub fn matches(&self, item: Option<&Item>) -> bool {
         self.matches_within(item, &Work::for_item(usize::MAX)) == Ok(true)
     }
@@ -78,29 +79,29 @@ impl Condition {
     /// # Errors
     /// [`TooExpensive`] if the evaluation exceeds `work`.
     pub fn matches_within(&self, item: Option<&Item>, work: &Work) -> Result<bool, TooExpensive> {
-        const NOTHING: &Item = &Item::new();
-        let holds = holds(&self.expr, item.unwrap_or(NOTHING), work);
+        const EMPTY: &Item = &Item::new();
+        let holds = holds(&self.expr, item.unwrap_or(EMPTY), work);
         work.check().map(|()| holds)
     }
 
-    /// Whether its text would be parsed without an error whatever its placeholders stood for, if only their types were the same. Of updates that is
-    /// always so.
-    pub fn is_valid_by_types(&self) -> bool {
-        self.expr.is_valid_by_types()
+    /// Returns whether the expression would also be valid with any other placeholder values of the
+    /// same types. This is always true for updates.
+    pub fn validity_depends_only_on_types(&self) -> bool {
+        self.expr.validity_depends_only_on_types()
     }
 
-    /// All document paths, in the order of the text.
+    /// Returns all document paths, in source order.
     pub fn paths(&self) -> Vec<&Path> {
         let mut paths = Vec::new();
         self.expr.visit_paths(&mut |path| paths.push(path));
         paths
     }
 
-    /// Refuses a filter on one of the attributes by which a `Query` finds its items.
+    /// Rejects a `Query` filter that refers to one of the key attributes in `keys`.
     ///
     /// # Errors
-    /// [`Error::FilterOnKey`] for the first of `keys` that the condition mentions.
-    pub fn check_spares_keys(&self, keys: &[&str]) -> Result<(), Error> {
+    /// Returns [`Error::FilterOnKey`] for the first of `keys` that the condition refers to.
+    pub fn check_no_key_attributes(&self, keys: &[&str]) -> Result<(), Error> {
         let paths = self.paths();
         match keys
             .iter()
@@ -113,20 +114,20 @@ impl Condition {
         }
     }
 
-    /// The condition as a text with placeholders of its own: parsed, it gives an equal condition.
+    /// Prints the condition with generated placeholders. The result parses to an equal condition.
     pub fn to_source(&self) -> Source {
         print::condition(&self.expr)
     }
 }
 
-/// The text of [`Condition::to_source`].
+/// Prints the text of [`Condition::to_source`].
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_source().text)
     }
 }
 
-/// A value of the item or of the request, or one that was computed.
+/// An evaluated operand: borrowed from the item or the request, or computed by `size`.
 enum Evaluated<'v> {
     Borrowed(&'v AttributeValue),
     Size(AttributeValue),
@@ -153,8 +154,9 @@ fn evaluate<'v>(operand: &'v Operand, item: &'v Item, work: &Work) -> Option<Eva
     }
 }
 
-/// UTF-16 code units of a string (so the service and DynamoDB Local 2.6 count), bytes of a binary, elements of a set, list or map; other
-/// types have no size.
+/// Returns the result of the `size` function: UTF-16 code units for a string (as in DynamoDB and
+/// DynamoDB Local 2.6), bytes for a binary, and elements for a set, list or map. Other types have
+/// no size.
 fn size(value: &AttributeValue, work: &Work) -> Option<u64> {
     let size = match value {
         // Decoding is about eight times as slow as comparing.
@@ -186,7 +188,7 @@ fn holds(expr: &Expr, item: &Item, work: &Work) -> bool {
         } => {
             match (evaluate(left, item, work), evaluate(right, item, work)) {
                 (Some(left), Some(right)) => compare(*comparator, left.get(), right.get(), work),
-                // What is missing differs from everything, also from what else is missing.
+                // A missing operand is unequal to everything, including another missing operand.
                 _ => *comparator == Comparator::NotEqual,
             }
         }
@@ -237,7 +239,7 @@ fn holds(expr: &Expr, item: &Item, work: &Work) -> bool {
     }
 }
 
-/// How two values of the same ordered type compare: strings and binaries by their bytes.
+/// Compares two values of the same ordered type. Strings and binaries compare bytewise.
 pub(super) fn order(left: &AttributeValue, right: &AttributeValue) -> Option<Ordering> {
     match (left, right) {
         (AttributeValue::S(left), AttributeValue::S(right)) => Some(left.cmp(right)),
@@ -247,7 +249,7 @@ pub(super) fn order(left: &AttributeValue, right: &AttributeValue) -> Option<Ord
     }
 }
 
-/// Values of different types are unequal and in no order.
+/// Evaluates a comparison. Values of different types are unequal and unordered.
 fn compare(
     comparator: Comparator,
     left: &AttributeValue,
@@ -282,7 +284,7 @@ fn text_bytes(value: &AttributeValue) -> usize {
     }
 }
 
-/// A substring, a member of a set, or an element of a list.
+/// Returns whether `element` is a substring, set member or list element of `container`.
 fn contains(container: &AttributeValue, element: &AttributeValue, work: &Work) -> bool {
     match (container, element) {
         _ if !work.spend(text_bytes(container)) => false,

@@ -1,8 +1,7 @@
-//! What is wrong with an expression, in the service's own words.
+//! Expression errors, with DynamoDB's error messages.
 //!
-//! `Display` of [`Error`] and [`ApplyError`] is the message of the `ValidationException` that the
-//! service answers. Some operations of the service wrap it in `1 validation error detected: …`;
-//! that envelope belongs to the operation and is not added here.
+//! [`Error`] and [`ApplyError`] display as the message of DynamoDB's `ValidationException`. Some
+//! operations add the prefix `1 validation error detected: `. That is left to the operation.
 
 use std::fmt;
 use std::ops::Range;
@@ -10,20 +9,20 @@ use std::ops::Range;
 use super::Kind;
 use super::path::Path;
 
-/// A request's expressions or placeholders are not acceptable, whatever the item holds.
+/// An error in a request's expressions or placeholders that does not depend on the stored item.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// One expression is wrong in itself.
+    /// A single expression is invalid.
     #[error("Invalid {kind}: {reason}")]
     Invalid { kind: Kind, reason: Reason },
 
-    /// `ExpressionAttributeNames` or `ExpressionAttributeValues` was given without an entry.
+    /// `ExpressionAttributeNames` or `ExpressionAttributeValues` is present but empty.
     #[error("{map} must not be empty")]
     EmptyMap { map: PlaceholderMap },
     /// A placeholder is not `#` or `:` followed by letters, digits and underscores.
     #[error("{map} contains invalid key: Syntax error; key: \"{key}\"")]
     InvalidKey { map: PlaceholderMap, key: String },
-    /// Of a value the service does not tell the size.
+    /// A placeholder is too long. DynamoDB reports the size only for name placeholders.
     #[error(
         "{map} contains invalid key: The expression attribute map contains a key that is too long;{}",
         match map {
@@ -32,20 +31,20 @@ pub enum Error {
         }
     )]
     KeyTooLong { map: PlaceholderMap, size: usize },
-    /// `#name` stands for the empty string.
+    /// A name placeholder maps to the empty string.
     #[error("ExpressionAttributeNames contains invalid value: Empty attribute name for key {key}")]
     EmptyName { key: String },
-    /// Placeholders that no expression of the request mentions, sorted.
+    /// No expression in the request uses these placeholders. `keys` is sorted.
     #[error("Value provided in {map} unused in expressions: keys: {{{}}}", keys.join(", "))]
     Unused {
         map: PlaceholderMap,
         keys: Vec<String>,
     },
 
-    /// An operator that a key condition cannot have.
+    /// The operator is not allowed in a key condition.
     #[error("Invalid operator used in KeyConditionExpression: {operator}")]
     KeyOperator { operator: &'static str },
-    /// The key attribute is not where this operator wants it.
+    /// The key attribute is not the operator's first operand.
     #[error(
         "Invalid condition in KeyConditionExpression: {operator} operator must have the key attribute as its first operand"
     )]
@@ -70,7 +69,8 @@ pub enum Error {
     MissingKeyCondition { attribute: String },
     #[error("Attempted conditional constraint is not an indexable operation")]
     NotIndexable,
-    /// Of an index with several sort key attributes (recorded from the service by paritysuite/dynamodb-conformance, October 2026).
+    /// A condition on an index with several sort key attributes lacks an equality on an earlier
+    /// one. Recorded from DynamoDB by paritysuite/dynamodb-conformance, October 2026.
     #[error(
         "RANGE key attributes {missing} must have equality conditions specified in the query because a condition is present on key attribute {tested}"
     )]
@@ -82,24 +82,24 @@ pub enum Error {
     )]
     KeyConditionType,
 
-    /// A `Query` filters on an attribute of the key that it queries by.
+    /// A `Query` filter refers to a key attribute of the queried table or index.
     #[error(
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: {attribute}"
     )]
     FilterOnKey { attribute: String },
-    /// An update touches the key.
+    /// An update modifies a key attribute.
     #[error(
         "One or more parameter values were invalid: Cannot update attribute {attribute}. This attribute is part of the key"
     )]
     UpdateOfKey { attribute: String },
-    /// A path looks inside an attribute that is a key, thus a scalar.
+    /// A nested path starts at a key attribute, which is always a scalar.
     #[error(
         "Key attributes must be scalars; list random access '[]' and map lookup '.' are not allowed: {role}: {attribute}"
     )]
     PathIntoKey { role: KeyRole, attribute: String },
 }
 
-/// Which key a [`Error::PathIntoKey`] speaks of.
+/// The kind of key that an [`Error::PathIntoKey`] refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRole {
     Table,
@@ -115,7 +115,7 @@ impl fmt::Display for KeyRole {
     }
 }
 
-/// One of the two maps of placeholders that a request brings.
+/// One of the two placeholder maps of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlaceholderMap {
     Names,
@@ -131,29 +131,29 @@ impl fmt::Display for PlaceholderMap {
     }
 }
 
-/// Why one expression is invalid.
+/// The reason why an expression is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Reason {
     #[error("The expression can not be empty;")]
     Empty,
-    /// Longer than [`super::MAX_BYTES`].
+    /// The expression is longer than [`super::MAX_BYTES`].
     #[error("Expression size has exceeded the maximum allowed size;")]
     TooLarge,
     #[error("The expression exceeds 2 MB after its attribute names are substituted")]
     NamesTooLarge,
-    /// `near` is the text from the token before the wrong one to the token after it.
+    /// A syntax error. `near` spans the offending token and the tokens on either side of it.
     #[error("Syntax error; token: \"{token}\", near: \"{near}\"")]
     Syntax {
         token: String,
         near: String,
-        /// Bytes of the wrong token; empty at the end of the text.
+        /// The byte range of the offending token. It is empty at the end of the input.
         span: Range<usize>,
     },
-    /// More than [`super::MAX_OPERATORS`] operators and functions.
+    /// The expression has more than [`super::MAX_OPERATORS`] operators and functions.
     #[error("The expression contains too many operators; operator count: {count}")]
     TooManyOperators { count: usize },
-    /// More than [`super::MAX_DEPTH`] levels of parentheses and function calls. Not a message of the
-    /// service: it is the bound on this implementation's stack.
+    /// Parentheses and function calls nest deeper than [`super::MAX_DEPTH`]. DynamoDB has no such
+    /// error. The limit bounds the parser's stack usage.
     #[error("The expression is nested too deeply; maximum depth: {max}")]
     TooDeep { max: usize },
     #[error("The expression has redundant parentheses;")]
@@ -199,7 +199,7 @@ pub enum Reason {
         operator: &'static str,
         found: &'static str,
     },
-    /// `ADD` or `DELETE` with a value that is no set (nor number).
+    /// The operand of `ADD` is not a set or number, or the operand of `DELETE` is not a set.
     #[error(
         "Incorrect operand type for operator or function; operator: {operator}, operand type: {found}, typeSet: ALLOWED_FOR_{operator}_OPERAND"
     )]
@@ -231,14 +231,14 @@ pub enum Reason {
         "Two document paths conflict with each other; must remove or rewrite one of these paths; path one: {one}, path two: {two}"
     )]
     Conflict { one: Path, two: Path },
-    /// More than [`super::MAX_PATH_LEVELS`] names and indexes in a path.
+    /// A path has more than [`super::MAX_PATH_LEVELS`] names and indexes.
     #[error("The document path has too many nesting levels; nesting levels: {levels}")]
     TooDeepPath { levels: usize },
     #[error("KeyConditionExpressions must only contain one condition per key")]
     RepeatedKey,
 }
 
-/// An update cannot be applied to this item. The item stays as it is.
+/// The reason why an update cannot be applied to an item. The item is left unchanged.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ApplyError {
     #[error("The document path provided in the update expression is invalid for update")]
@@ -249,7 +249,7 @@ pub enum ApplyError {
     MissingAttribute,
     #[error("Item size to update has exceeded the maximum allowed size")]
     ItemTooLarge,
-    /// A sum or difference has no place in the service's range of numbers.
+    /// A sum or difference cannot be represented as a DynamoDB number.
     #[error(transparent)]
     Number(#[from] crate::number::Error),
 }

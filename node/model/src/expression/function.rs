@@ -1,8 +1,8 @@
-//! The functions of conditions and of updates.
+//! The built-in functions of condition and update expressions.
 
 use super::Kind;
 
-/// A function's name. Names are case-sensitive.
+/// A built-in function. Function names are case-sensitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Function {
     AttributeExists,
@@ -46,7 +46,7 @@ impl Function {
         }
     }
 
-    /// How many operands it takes.
+    /// Returns the number of operands.
     pub fn arity(self) -> usize {
         match self {
             Function::AttributeExists | Function::AttributeNotExists | Function::Size => 1,
@@ -59,11 +59,11 @@ impl Function {
     }
 
     pub fn allowed_in(self, kind: Kind) -> bool {
-        let of_updates = matches!(self, Function::IfNotExists | Function::ListAppend);
-        of_updates == (kind == Kind::Update)
+        let is_update_function = matches!(self, Function::IfNotExists | Function::ListAppend);
+        is_update_function == (kind == Kind::Update)
     }
 
-    /// Whether it gives a value that an operator or another function may take.
+    /// Returns whether a call may be an operand of an operator or of another function.
     pub fn is_operand(self) -> bool {
         matches!(self, Function::Size | Function::IfNotExists)
     }

@@ -1,4 +1,4 @@
-//! The grammar: tokens to syntax trees.
+//! The parser, which converts tokens to syntax trees.
 //!
 //! ```text
 //! condition  = conjunction { OR conjunction }
@@ -14,9 +14,9 @@
 //! path       = (name | #name) { "." (name | #name) | "[" number "]" }
 //! ```
 //!
-//! One token decides what comes next: whether a parenthesis holds a condition or an operand shows at
-//! its content, so `primary` yields either and `predicate` sorts it out. Nothing is read twice, and the
-//! token at which parsing stops is the one that the service names.
+//! The parser does not backtrack. Only the content of a parenthesized group shows whether it is a
+//! condition or an operand, so `primary` returns either and `predicate` distinguishes them. The
+//! parser stops at the same token that DynamoDB reports in its syntax errors.
 
 use winnow::Parser;
 use winnow::combinator::{cut_err, delimited};
@@ -28,17 +28,17 @@ use super::ast::Comparator;
 use super::error::Reason;
 use super::function::Function;
 use super::lexer::{Token, TokenKind, syntax_error};
+use super::names::{check_functions, check_names};
 use super::syntax::{
     ActionSyntax, Call, ConditionSyntax, NameSyntax, OperandSyntax, PathSyntax, Section,
     StepSyntax, ValueSyntax,
 };
-use super::words::{check_functions, check_names};
 use super::{Kind, Limits, MAX_DEPTH, MAX_OPERATORS};
 
 type Input<'t, 's> = Stateful<TokenSlice<'t, Token<'s>>, State>;
-type Parsed<T> = Result<T, ErrMode<Fault>>;
+type Parsed<T> = Result<T, ErrMode<Failure>>;
 
-/// What the parser notes on its way. These mistakes are told only if the syntax is right.
+/// Parser state. The errors recorded here are reported only if there is no syntax error.
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
     operators: usize,
@@ -47,23 +47,24 @@ struct State {
     groups_are_paths: bool,
     redundant_parentheses: bool,
     misused: Option<Function>,
-    /// Tokens left before the opening and after the closing parenthesis of the last group.
+    /// The number of remaining tokens before the opening parenthesis and after the closing
+    /// parenthesis of the most recent group.
     last_group: Option<(usize, usize)>,
 }
 
-/// Where and why parsing stopped.
+/// The reason why parsing stopped.
 #[derive(Clone, Copy, Debug)]
-enum Fault {
-    /// So many tokens were left.
-    Left(usize),
+enum Failure {
+    /// An unexpected token. The value is the number of remaining tokens.
+    Unexpected(usize),
     TooDeep,
 }
 
-impl<'t, 's> ParserError<Input<'t, 's>> for Fault {
+impl<'t, 's> ParserError<Input<'t, 's>> for Failure {
     type Inner = Self;
 
     fn from_input(input: &Input<'t, 's>) -> Self {
-        Fault::Left(input.eof_offset())
+        Failure::Unexpected(input.eof_offset())
     }
 
     fn into_inner(self) -> Result<Self, Self> {
@@ -105,7 +106,7 @@ pub(super) fn parse_projection<'s>(
     })
 }
 
-/// Runs `parser` over all tokens, then makes the checks that need no placeholders.
+/// Runs `parser` over all tokens, then performs the checks that do not depend on placeholders.
 fn run<'t, 's, T>(
     text: &str,
     tokens: &'t [Token<'s>],
@@ -125,10 +126,11 @@ fn run<'t, 's, T>(
         Some(_) => unexpected(&input),
     });
     let tree = parsed.map_err(|error| match error {
-        ErrMode::Backtrack(Fault::Left(left)) | ErrMode::Cut(Fault::Left(left)) => {
-            syntax_error(text, tokens, tokens.len().saturating_sub(left))
+        ErrMode::Backtrack(Failure::Unexpected(remaining))
+        | ErrMode::Cut(Failure::Unexpected(remaining)) => {
+            syntax_error(text, tokens, tokens.len().saturating_sub(remaining))
         }
-        ErrMode::Backtrack(Fault::TooDeep) | ErrMode::Cut(Fault::TooDeep) => {
+        ErrMode::Backtrack(Failure::TooDeep) | ErrMode::Cut(Failure::TooDeep) => {
             Reason::TooDeep { max: MAX_DEPTH }
         }
         ErrMode::Incomplete(_) => syntax_error(text, tokens, tokens.len()),
@@ -140,7 +142,7 @@ fn run<'t, 's, T>(
         ..
     } = input.state;
     if limits.are_exceeded(operators, MAX_OPERATORS) {
-        // The service stops counting at the first one too many.
+        // DynamoDB stops counting as soon as the limit is exceeded.
         return Err(Reason::TooManyOperators {
             count: MAX_OPERATORS + 1,
         });
@@ -167,12 +169,14 @@ fn peek(input: &Input<'_, '_>) -> Option<TokenKind> {
     input.input.first().map(|token| token.kind)
 }
 
-/// The next token is wrong here.
+/// Fails with a syntax error at the next token.
 fn unexpected<T>(input: &Input<'_, '_>) -> Parsed<T> {
-    Err(ErrMode::Cut(Fault::from_input(input)))
+    Err(ErrMode::Cut(Failure::from_input(input)))
 }
 
-fn token<'t, 's: 't>(kind: TokenKind) -> impl Parser<Input<'t, 's>, &'t Token<'s>, ErrMode<Fault>> {
+fn token<'t, 's: 't>(
+    kind: TokenKind,
+) -> impl Parser<Input<'t, 's>, &'t Token<'s>, ErrMode<Failure>> {
     any.verify(move |token: &&'t Token<'s>| token.kind == kind)
 }
 
@@ -182,7 +186,7 @@ fn expect<'t, 's>(input: &mut Input<'t, 's>, kind: TokenKind) -> Parsed<&'s str>
         .parse_next(input)
 }
 
-/// Takes the next token if it is a `kind`.
+/// Consumes the next token if it is of the given kind. Returns whether it did.
 fn take(input: &mut Input<'_, '_>, kind: TokenKind) -> bool {
     let found = peek(input) == Some(kind);
     if found {
@@ -191,7 +195,7 @@ fn take(input: &mut Input<'_, '_>, kind: TokenKind) -> bool {
     found
 }
 
-/// One or more of `item`, separated by commas.
+/// Parses one or more comma-separated items.
 fn list<'t, 's, T>(
     input: &mut Input<'t, 's>,
     item: fn(&mut Input<'t, 's>) -> Parsed<T>,
@@ -204,7 +208,7 @@ fn list<'t, 's, T>(
     Ok(items)
 }
 
-/// `( inner )`. Parentheses around nothing but parentheses are redundant.
+/// Parses `( inner )`, and records doubled parentheses as redundant.
 fn group<'t, 's, T>(
     input: &mut Input<'t, 's>,
     inner: fn(&mut Input<'t, 's>) -> Parsed<T>,
@@ -213,7 +217,7 @@ fn group<'t, 's, T>(
     expect(input, TokenKind::Open)?;
     input.state.depth += 1;
     if input.state.depth > MAX_DEPTH {
-        return Err(ErrMode::Cut(Fault::TooDeep));
+        return Err(ErrMode::Cut(Failure::TooDeep));
     }
     let content = inner(input)?;
     input.state.depth -= 1;
@@ -225,7 +229,7 @@ fn group<'t, 's, T>(
     Ok(content)
 }
 
-/// What stands where both conditions and operands may.
+/// The result of a rule that accepts both conditions and operands.
 enum Node<'s> {
     Condition(ConditionSyntax<'s>),
     Operand(OperandSyntax<'s>),
@@ -236,7 +240,7 @@ fn condition<'s>(input: &mut Input<'_, 's>) -> Parsed<ConditionSyntax<'s>> {
     as_condition(input, node)
 }
 
-/// An operand is a condition only if it is a function's call.
+/// Converts a node to a condition. The only operands that qualify are function calls.
 fn as_condition<'s>(input: &mut Input<'_, 's>, node: Node<'s>) -> Parsed<ConditionSyntax<'s>> {
     match node {
         Node::Condition(condition) => Ok(condition),
@@ -250,7 +254,7 @@ fn as_condition<'s>(input: &mut Input<'_, 's>, node: Node<'s>) -> Parsed<Conditi
     }
 }
 
-/// Both levels of precedence in one function: its frames are what deep nesting costs.
+/// Parses `OR` and `AND`. One function handles both, to save a stack frame per nesting level.
 fn disjunction<'s>(input: &mut Input<'_, 's>) -> Parsed<Node<'s>> {
     let mut any = Vec::new();
     loop {
@@ -309,7 +313,8 @@ fn primary<'s>(input: &mut Input<'_, 's>) -> Parsed<Node<'s>> {
     }
 }
 
-/// The rest of a predicate that begins with an operand; just the operand where nothing follows.
+/// Parses the rest of a predicate that begins with `left`. Returns `left` itself if no operator
+/// follows.
 fn comparison<'s>(input: &mut Input<'_, 's>, left: OperandSyntax<'s>) -> Parsed<Node<'s>> {
     let comparator = match peek(input) {
         Some(TokenKind::Between) => return between(input, left),
@@ -325,7 +330,7 @@ fn comparison<'s>(input: &mut Input<'_, 's>, left: OperandSyntax<'s>) -> Parsed<
     input.next_token();
     input.state.operators += 1;
     let right = operand(input)?;
-    note_misuse(input, [&left, &right]);
+    record_misuse(input, [&left, &right]);
     Ok(Node::Condition(ConditionSyntax::Compare(
         comparator,
         Box::new([left, right]),
@@ -338,7 +343,7 @@ fn between<'s>(input: &mut Input<'_, 's>, left: OperandSyntax<'s>) -> Parsed<Nod
     let lower = operand(input)?;
     expect(input, TokenKind::And)?;
     let upper = operand(input)?;
-    note_misuse(input, [&left, &lower, &upper]);
+    record_misuse(input, [&left, &lower, &upper]);
     Ok(Node::Condition(ConditionSyntax::Between(Box::new([
         left, lower, upper,
     ]))))
@@ -350,12 +355,12 @@ fn membership<'s>(input: &mut Input<'_, 's>, left: OperandSyntax<'s>) -> Parsed<
     expect(input, TokenKind::Open)?;
     let list = list(input, operand)?;
     expect(input, TokenKind::Close)?;
-    note_misuse(input, std::iter::once(&left).chain(&list));
+    record_misuse(input, std::iter::once(&left).chain(&list));
     Ok(Node::Condition(ConditionSyntax::In(Box::new(left), list)))
 }
 
-/// Notes the first function that gives no value to the operator or function around it.
-fn note_misuse<'o, 's: 'o>(
+/// Records the first function call in `operands` that is not allowed as an operand.
+fn record_misuse<'o, 's: 'o>(
     input: &mut Input<'_, 's>,
     operands: impl IntoIterator<Item = &'o OperandSyntax<'s>>,
 ) {
@@ -377,7 +382,7 @@ fn operand<'s>(input: &mut Input<'_, 's>) -> Parsed<OperandSyntax<'s>> {
     group_suffix(input, operand)
 }
 
-/// `.b[0]` after `(a)`.
+/// Parses path steps after a parenthesized path, such as `.b[0]` after `(a)`.
 fn group_suffix<'s>(
     input: &mut Input<'_, 's>,
     operand: OperandSyntax<'s>,
@@ -414,13 +419,13 @@ fn call<'s>(input: &mut Input<'_, 's>) -> Parsed<Call<'s>> {
     input.state.operators += 1;
     input.state.depth += 1;
     if input.state.depth > MAX_DEPTH {
-        return Err(ErrMode::Cut(Fault::TooDeep));
+        return Err(ErrMode::Cut(Failure::TooDeep));
     }
     expect(input, TokenKind::Open)?;
     let operands = list(input, operand)?;
     expect(input, TokenKind::Close)?;
     input.state.depth -= 1;
-    note_misuse(input, &operands);
+    record_misuse(input, &operands);
     Ok(Call {
         function: Function::from_name(name),
         operands,

@@ -1,9 +1,11 @@
-//! Key conditions: which items a `Query` reads.
+//! Key conditions, which select the items that a `Query` reads.
 //!
-//! They have the grammar of conditions, of which little is allowed. The service looks at them in three
-//! steps, between which other checks of the request take place, hence three types: [`KeyExpression`]
-//! parsed well, [`KeyClauses`] is a conjunction of tests of attributes, and [`KeyCondition`] fits the
-//! key of the table or index.
+//! Key conditions use a small subset of the condition grammar. DynamoDB validates them in three
+//! stages, with other checks of the request in between, so there are three types:
+//!
+//! 1. [`KeyExpression`] is a valid expression.
+//! 2. [`KeyClauses`] is a conjunction of conditions on single attributes.
+//! 3. [`KeyCondition`] matches the key schema of the table or index.
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use crate::encoding::key::{Part, SortCondition};
 use crate::schema::KeyAttribute;
 use crate::value::AttributeValue;
 
-/// A `KeyConditionExpression` that is right as an expression.
+/// A `KeyConditionExpression` that has been parsed, but not yet validated as a key condition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyExpression {
     expr: Expr,
@@ -26,7 +28,7 @@ pub struct KeyExpression {
 /// Parses a key condition.
 ///
 /// # Errors
-/// [`Error::Invalid`].
+/// Returns [`Error::Invalid`] if the expression is invalid.
 pub fn parse_key_condition(
     text: &str,
     placeholders: &mut Placeholders,
@@ -37,15 +39,15 @@ pub fn parse_key_condition(
         .map_err(|reason| Error::Invalid { kind, reason })
 }
 
-/// Tests of top-level attributes against constants, at most one for each attribute.
+/// Conditions that compare top-level attributes with constants, at most one per attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyClauses {
     clauses: Vec<(String, RangeCondition)>,
-    /// Attributes whose test is of no use in a key.
-    unfit: Vec<String>,
+    /// Attributes whose condition uses an operator that key conditions do not support.
+    not_indexable: Vec<String>,
 }
 
-/// What a key attribute must be.
+/// A condition on one key attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RangeCondition {
     Equal(AttributeValue),
@@ -53,68 +55,70 @@ pub enum RangeCondition {
     LessOrEqual(AttributeValue),
     Greater(AttributeValue),
     GreaterOrEqual(AttributeValue),
-    /// From the first to the second, both included.
+    /// The lower and upper bound, both inclusive.
     Between(AttributeValue, AttributeValue),
     BeginsWith(AttributeValue),
 }
 
-/// Which items of a table or index a `Query` reads.
+/// A key condition that matches the key schema of a table or index.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyCondition {
     /// The value of the hash key.
     pub hash: AttributeValue,
-    /// `None`: all items with that hash key.
+    /// The condition on the range key. `None` selects all items with the hash key.
     pub range: Option<RangeCondition>,
 }
 
-/// Which items of an index with several key attributes a `Query` reads.
+/// A key condition for an index with multi-attribute keys.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ManyKeyCondition {
-    /// Values of the hash attributes.
+pub struct MultiKeyCondition {
+    /// The values of the hash key attributes.
     pub hash: Vec<AttributeValue>,
-    /// Values of the first range attributes.
+    /// The values of the leading range key attributes, which have equality conditions.
     pub equal: Vec<AttributeValue>,
-    /// A test of the range attribute behind those.
+    /// The condition on the next range key attribute.
     pub range: Option<RangeCondition>,
 }
 
 impl KeyExpression {
-    /// The tests that the expression joins.
+    /// Splits the expression into one condition per attribute.
     ///
     /// # Errors
-    /// Operators that a key condition cannot have, nested attributes, two tests of an attribute.
+    /// Fails on an operator or operand that key conditions do not support, a nested attribute, or
+    /// two conditions on one attribute.
     pub fn clauses(self) -> Result<KeyClauses, Error> {
         let mut clauses = Vec::with_capacity(2);
         collect(self.expr, &mut clauses)?;
         Ok(KeyClauses {
             clauses,
-            unfit: Vec::new(),
+            not_indexable: Vec::new(),
         })
     }
 
-    /// The condition as a text with placeholders of its own: parsed, it gives an equal condition.
+    /// Prints the condition with generated placeholders. The result parses to an equal condition.
     pub fn to_source(&self) -> Source {
         print::condition(&self.expr)
     }
 }
 
 impl Condition {
-    /// The tests of `key` that every item must pass for which the condition holds, as far as a key condition could have them.
-    pub fn tests_of(&self, key: &KeyAttribute) -> Vec<RangeCondition> {
+    /// Returns the conditions on `key` that every matching item must satisfy. Only terms that would
+    /// be valid in a key condition are included.
+    pub fn conditions_on(&self, key: &KeyAttribute) -> Vec<RangeCondition> {
         let terms = match self.expr() {
             Expr::And(terms) => &terms[..],
             only => std::slice::from_ref(only),
         };
-        let tests = terms.iter().filter_map(|term| {
+        let conditions = terms.iter().filter_map(|term| {
             let expression = KeyExpression { expr: term.clone() };
             expression.clauses().ok()?.take(key).ok()?
         });
-        tests.collect()
+        conditions.collect()
     }
 }
 
 fn collect(expr: Expr, clauses: &mut Vec<(String, RangeCondition)>) -> Result<(), Error> {
-    let (attribute, test) = match expr {
+    let (attribute, condition) = match expr {
         Expr::And(terms) => {
             return terms
                 .into_iter()
@@ -165,7 +169,7 @@ fn collect(expr: Expr, clauses: &mut Vec<(String, RangeCondition)>) -> Result<()
             reason: Reason::RepeatedKey,
         });
     }
-    clauses.push((attribute, test));
+    clauses.push((attribute, condition));
     Ok(())
 }
 
@@ -193,14 +197,14 @@ fn comparison(
             (comparator, attribute(path)?, value)
         }
     };
-    let test = match comparator {
+    let condition = match comparator {
         Comparator::Equal | Comparator::NotEqual => RangeCondition::Equal(value),
         Comparator::Less => RangeCondition::Less(value),
         Comparator::LessOrEqual => RangeCondition::LessOrEqual(value),
         Comparator::Greater => RangeCondition::Greater(value),
         Comparator::GreaterOrEqual => RangeCondition::GreaterOrEqual(value),
     };
-    Ok((path, test))
+    Ok((path, condition))
 }
 
 fn between(
@@ -221,7 +225,7 @@ fn first_operand(operator: &'static str, operand: Operand) -> Result<Path, Error
     }
 }
 
-/// The constant that the attribute at `path` is compared with.
+/// Returns the constant that the attribute at `path` is compared with.
 fn constant(path: &Path, operand: Operand) -> Result<AttributeValue, Error> {
     if path.is_nested() {
         return Err(Error::KeyNestedAttribute);
@@ -242,15 +246,22 @@ fn attribute(path: Path) -> Result<String, Error> {
 }
 
 impl KeyClauses {
-    /// Tests by attribute as `KeyConditions` gives them, each attribute once; `unfit`: attributes whose test no key condition can be, which
-    /// is told once the key is known.
-    pub fn of_tests(clauses: Vec<(String, RangeCondition)>, unfit: Vec<String>) -> Self {
-        KeyClauses { clauses, unfit }
+    /// Creates clauses from the legacy `KeyConditions` parameter. Each attribute must occur only
+    /// once. `not_indexable` lists the attributes with unsupported operators, which are reported
+    /// when the clauses are bound to a key schema.
+    pub fn from_conditions(
+        clauses: Vec<(String, RangeCondition)>,
+        not_indexable: Vec<String>,
+    ) -> Self {
+        KeyClauses {
+            clauses,
+            not_indexable,
+        }
     }
 
-    /// What is told where a key attribute is not tested.
+    /// Returns the error for a key attribute that has no usable condition.
     fn missing(&self, key: &KeyAttribute) -> Error {
-        match self.unfit.contains(&key.name) {
+        match self.not_indexable.contains(&key.name) {
             true => Error::NotIndexable,
             false => Error::MissingKeyCondition {
                 attribute: key.name.clone(),
@@ -258,15 +269,16 @@ impl KeyClauses {
         }
     }
 
-    /// How many tests there are.
+    /// Returns the number of conditions.
     pub fn count(&self) -> usize {
-        self.clauses.len() + self.unfit.len()
+        self.clauses.len() + self.not_indexable.len()
     }
 
-    /// The condition on a key of `hash` and, if it has one, `range`.
+    /// Matches the clauses against a key schema with a hash key and an optional range key.
     ///
     /// # Errors
-    /// No equality on the hash key, a test of another attribute, or a value of another type.
+    /// Fails if the hash key has no equality condition, a condition refers to a non-key attribute,
+    /// or a value has the wrong type.
     pub fn bind(
         mut self,
         hash: &KeyAttribute,
@@ -288,45 +300,47 @@ impl KeyClauses {
             Some(key) if conditions == 2 => Some(self.take(key)?.ok_or_else(|| self.missing(key))?),
             _ => None,
         };
-        match self.unfit.is_empty() {
+        match self.not_indexable.is_empty() {
             true => Ok(KeyCondition { hash, range }),
             false => Err(Error::NotIndexable),
         }
     }
 
-    /// The condition on a key of several attributes a part: an equality on every hash attribute, equalities on leading range
-    /// attributes, and any test of the one behind them.
+    /// Matches the clauses against a multi-attribute key schema. A valid condition has equalities
+    /// on all hash attributes and on a prefix of the range attributes, and optionally any condition
+    /// on the next range attribute.
     ///
     /// # Errors
-    /// A hash attribute without equality, a range attribute that is left out before a tested one, a test of another attribute, or a
-    /// value of another type.
-    pub fn bind_many(
+    /// Fails if a hash attribute has no equality condition, a condition on a range attribute lacks
+    /// an equality on an earlier one, a condition refers to a non-key attribute, or a value has the
+    /// wrong type.
+    pub fn bind_multi(
         mut self,
         hash: &[KeyAttribute],
         range: &[KeyAttribute],
-    ) -> Result<ManyKeyCondition, Error> {
-        let mut bound = ManyKeyCondition::default();
+    ) -> Result<MultiKeyCondition, Error> {
+        let mut bound = MultiKeyCondition::default();
         for key in hash {
             match self.take(key)?.ok_or_else(|| self.missing(key))? {
                 RangeCondition::Equal(value) => bound.hash.push(value),
                 _ => return Err(Error::KeyConditionNotSupported),
             }
         }
-        let mut open = true;
+        let mut is_equality_prefix = true;
         for key in range {
             match self.take(key)? {
-                None if self.unfit.contains(&key.name) => return Err(Error::NotIndexable),
-                None => open = false,
-                Some(_) if !open => {
+                None if self.not_indexable.contains(&key.name) => return Err(Error::NotIndexable),
+                None => is_equality_prefix = false,
+                Some(_) if !is_equality_prefix => {
                     return Err(Error::MissingKeyEquality {
                         missing: range[bound.equal.len()].name.clone(),
                         tested: key.name.clone(),
                     });
                 }
                 Some(RangeCondition::Equal(value)) => bound.equal.push(value),
-                Some(test) => {
-                    bound.range = Some(test);
-                    open = false;
+                Some(condition) => {
+                    bound.range = Some(condition);
+                    is_equality_prefix = false;
                 }
             }
         }
@@ -336,7 +350,7 @@ impl KeyClauses {
         }
     }
 
-    /// The test of `key`, if there is one.
+    /// Removes and returns the condition on `key`, and checks its operand types.
     fn take(&mut self, key: &KeyAttribute) -> Result<Option<RangeCondition>, Error> {
         let Some(found) = self
             .clauses
@@ -345,19 +359,19 @@ impl KeyClauses {
         else {
             return Ok(None);
         };
-        let (_, test) = self.clauses.swap_remove(found);
-        if test
+        let (_, condition) = self.clauses.swap_remove(found);
+        if condition
             .operands()
             .any(|value| value.type_name() != key.kind.name())
         {
             return Err(Error::KeyConditionType);
         }
-        Ok(Some(test))
+        Ok(Some(condition))
     }
 }
 
 impl RangeCondition {
-    /// The constants of the test, one or two.
+    /// Returns the one or two operands of the condition.
     pub fn operands(&self) -> impl Iterator<Item = &AttributeValue> {
         let (first, second) = match self {
             RangeCondition::Equal(value)
@@ -371,7 +385,8 @@ impl RangeCondition {
         std::iter::once(first).chain(second)
     }
 
-    /// The last value that passes, by rising or falling order, if the test names it as a bound.
+    /// Returns the inclusive bound at which a scan ends, if there is one: the upper bound, or the
+    /// lower bound if `reverse` is set.
     pub fn last_included(&self, reverse: bool) -> Option<&AttributeValue> {
         match (self, reverse) {
             (RangeCondition::LessOrEqual(value) | RangeCondition::Between(_, value), false)
@@ -382,8 +397,8 @@ impl RangeCondition {
         }
     }
 
-    /// The condition on encoded sort keys; `None` where an operand is of a type that no key has, which
-    /// [`KeyClauses::bind`] refuses.
+    /// Converts the condition to one on encoded sort keys. Returns `None` if an operand does not
+    /// have a key type, which [`KeyClauses::bind`] rejects.
     pub fn on_sort_keys(&self) -> Option<SortCondition<'_>> {
         Some(match self {
             RangeCondition::Equal(value) => SortCondition::Equal(Part::new(value)?),
@@ -400,7 +415,7 @@ impl RangeCondition {
         })
     }
 
-    /// Whether the key attribute's `value` passes.
+    /// Returns whether `value` satisfies the condition.
     pub fn matches(&self, value: &AttributeValue) -> bool {
         match self {
             RangeCondition::Equal(other) => value == other,

@@ -1,11 +1,12 @@
-//! Conditions and updates as they were written before there were expressions, made into the same trees.
+//! Converts the legacy parameters that predate expressions to the same syntax trees.
 //!
 //! ```text
-//!   Expected, QueryFilter, ScanFilter ──test──▶ Expr ──join──▶ Condition
-//!   KeyConditions ──key_test──▶ KeyClauses
+//!   Expected, QueryFilter, ScanFilter ──comparison──▶ Expr ──join──▶ Condition
+//!   KeyConditions ──key_condition──▶ RangeCondition ──▶ KeyClauses
 //!   AttributeUpdates ──update_action──▶ Action
 //! ```
-//! The words are those of the service's Java validators, which DynamoDB Local shares, and of dynalite's recordings.
+//! The error messages come from DynamoDB's Java validators, which DynamoDB Local shares, and from
+//! dynalite's recordings.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub enum Operator {
     BeginsWith,
 }
 
-/// Why a legacy condition or update is refused; `Display` is the service's message.
+/// The reason why a legacy condition or update is invalid. Displays as DynamoDB's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LegacyError {
     #[error(
@@ -98,7 +99,7 @@ impl Operator {
         found.map_or("", |(_, name)| name)
     }
 
-    fn takes(self, kind: AttributeType) -> bool {
+    fn accepts(self, kind: AttributeType) -> bool {
         use AttributeType::{B, Bool, N, Null, S};
         match self {
             Operator::Equal | Operator::NotEqual | Operator::NotNull | Operator::Null => true,
@@ -113,22 +114,22 @@ impl Operator {
         }
     }
 
-    /// Checks the values beside the operator.
+    /// Validates the operator's arguments.
     ///
     /// # Errors
-    /// Their number, types or order.
+    /// Fails if the number, types or order of `values` are invalid for the operator.
     pub fn check(self, values: &[AttributeValue]) -> Result<(), LegacyError> {
-        let right = match self {
+        let is_count_valid = match self {
             Operator::Null | Operator::NotNull => values.is_empty(),
             Operator::Between => values.len() == 2,
             Operator::In => !values.is_empty(),
             _ => values.len() == 1,
         };
-        if !right {
+        if !is_count_valid {
             return Err(LegacyError::ArgumentCount(self.name()));
         }
         let kinds: Vec<AttributeType> = values.iter().map(AttributeType::of).collect();
-        if let Some(kind) = kinds.iter().find(|kind| !self.takes(**kind)) {
+        if let Some(kind) = kinds.iter().find(|kind| !self.accepts(**kind)) {
             return Err(LegacyError::ArgumentType {
                 operator: self.name(),
                 kind: kind.name(),
@@ -148,11 +149,11 @@ impl Operator {
     }
 }
 
-/// One test of an attribute.
+/// Converts a legacy condition on one attribute to an expression.
 ///
 /// # Errors
-/// [`Operator::check`].
-pub fn test(
+/// Returns the errors of [`Operator::check`].
+pub fn comparison(
     attribute: &str,
     operator: Operator,
     values: Vec<AttributeValue>,
@@ -193,7 +194,7 @@ pub fn test(
             container: operand,
             element: value()?,
         },
-        // Unlike `NOT contains(…)` it does not hold for an attribute that is not there.
+        // Unlike `NOT contains(…)`, this is false for a missing attribute.
         Operator::NotContains => Expr::And(vec![
             Expr::AttributeExists(path),
             Expr::Not(Box::new(Expr::Contains {
@@ -208,17 +209,18 @@ pub fn test(
     })
 }
 
-/// All tests together, or any of them; none if there are none.
-pub fn join(mut tests: Vec<Expr>, any: bool) -> Option<Condition> {
-    let expr = match (tests.len(), any) {
+/// Joins `terms` with `OR` if `any` is set, and otherwise with `AND`. Returns `None` if there are
+/// no terms.
+pub fn join(mut terms: Vec<Expr>, any: bool) -> Option<Condition> {
+    let expr = match (terms.len(), any) {
         (0, _) => return None,
-        (1, _) => tests.pop()?,
-        (_, true) => Expr::Or(tests),
-        // A conjunction within one would not stand in the tree of an expression's text.
+        (1, _) => terms.pop()?,
+        (_, true) => Expr::Or(terms),
+        // Flatten nested conjunctions, as the parser does for `a AND b AND c`.
         (_, false) => Expr::And(
-            tests
+            terms
                 .into_iter()
-                .flat_map(|test| match test {
+                .flat_map(|term| match term {
                     Expr::And(inner) => inner,
                     other => vec![other],
                 })
@@ -228,11 +230,12 @@ pub fn join(mut tests: Vec<Expr>, any: bool) -> Option<Condition> {
     Some(Condition::new(expr))
 }
 
-/// A test of a key attribute.
+/// Converts a legacy condition on a key attribute.
 ///
 /// # Errors
-/// [`Operator::check`], or an operator that keys are not looked up by.
-pub fn key_test(
+/// Returns the errors of [`Operator::check`], or [`LegacyError::NotIndexable`] if key conditions do
+/// not support the operator.
+pub fn key_condition(
     operator: Operator,
     values: Vec<AttributeValue>,
 ) -> Result<RangeCondition, LegacyError> {
@@ -260,10 +263,10 @@ pub fn key_test(
     })
 }
 
-/// An action of `AttributeUpdates`: `PUT`, `ADD` or `DELETE`.
+/// Converts a `PUT`, `ADD` or `DELETE` entry of `AttributeUpdates` to an action.
 ///
 /// # Errors
-/// A value is missing, or is of a type that the action does not take.
+/// Fails if a required value is missing, or if the action does not support its type.
 pub fn update_action(
     attribute: &str,
     action: &str,
@@ -276,8 +279,8 @@ pub fn update_action(
             _ => Err(LegacyError::NoValue),
         };
     };
-    let refuse = |action, value: &AttributeValue| {
-        let kind = AttributeType::of(value).word();
+    let reject = |action, value: &AttributeValue| {
+        let kind = AttributeType::of(value).long_name();
         Err(LegacyError::ActionType { action, kind })
     };
     let is_set = matches!(
@@ -289,7 +292,7 @@ pub fn update_action(
             path,
             operand: Arc::new(value),
         }),
-        ("DELETE", value) => refuse("DELETE action with value", &value),
+        ("DELETE", value) => reject("DELETE action with value", &value),
         ("ADD", value) if is_set || matches!(value, AttributeValue::N(_)) => Ok(Action::Add {
             path,
             operand: Arc::new(value),
@@ -298,7 +301,7 @@ pub fn update_action(
             path: path.clone(),
             value: UpdateValue::Operand(append(path, list)),
         }),
-        ("ADD", value) => refuse("ADD action", &value),
+        ("ADD", value) => reject("ADD action", &value),
         (_, value) => Ok(Action::Set {
             path,
             value: UpdateValue::Operand(UpdateOperand::Value(Arc::new(value))),
@@ -306,7 +309,7 @@ pub fn update_action(
     }
 }
 
-/// The list at `path`, if there is one, with `list` behind it.
+/// Returns an operand that appends `list` to the list at `path`, which defaults to an empty list.
 fn append(path: Path, list: AttributeValue) -> UpdateOperand {
     let operand = |value| Box::new(UpdateOperand::Value(Arc::new(value)));
     let front = UpdateOperand::IfNotExists(path, operand(AttributeValue::L(Vec::new())));
@@ -334,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_hold_as_the_service_recorded() {
+    fn comparisons_match_dynamodb() {
         let n = || AttributeValue::N("5".parse().expect("a number"));
         for (attribute, operator, values, holds) in [
             ("s", "EQ", vec![s("xyz")], true),
@@ -355,43 +358,52 @@ mod tests {
             ("s", "NOT_NULL", vec![], true),
         ] {
             let known = Operator::from_name(operator).expect("an operator");
-            let one = join(vec![test(attribute, known, values).expect("fits")], false);
+            let one = join(
+                vec![comparison(attribute, known, values).expect("valid")],
+                false,
+            );
             let condition = one.expect("a condition");
             assert_eq!(
                 condition.matches(Some(&item())),
                 holds,
                 "{attribute} {operator}"
             );
-            // It travels as text.
+            // Conditions are sent between nodes as text.
             let source = condition.to_source();
-            let mut placeholders = source.placeholders().expect("its own");
-            let again = parse_condition(Kind::Condition, &source.text, &mut placeholders);
-            assert_eq!(again.expect("parses"), condition);
+            let mut placeholders = source
+                .placeholders()
+                .expect("generated placeholders are valid");
+            let reparsed = parse_condition(Kind::Condition, &source.text, &mut placeholders);
+            assert_eq!(reparsed.expect("parses"), condition);
         }
     }
 
     #[test]
-    fn joins_travel_as_text() {
-        let not = || test("a", Operator::NotContains, vec![s("q")]).expect("fits");
-        let equal = || test("b", Operator::Equal, vec![s("q")]).expect("fits");
+    fn joined_conditions_round_trip_as_text() {
+        let not = || comparison("a", Operator::NotContains, vec![s("q")]).expect("valid");
+        let equal = || comparison("b", Operator::Equal, vec![s("q")]).expect("valid");
         for any in [true, false] {
             let condition = join(vec![not(), equal()], any).expect("a condition");
             let source = condition.to_source();
-            let mut placeholders = source.placeholders().expect("its own");
-            let again = parse_condition(Kind::Condition, &source.text, &mut placeholders);
-            assert_eq!(again.expect("parses"), condition);
+            let mut placeholders = source
+                .placeholders()
+                .expect("generated placeholders are valid");
+            let reparsed = parse_condition(Kind::Condition, &source.text, &mut placeholders);
+            assert_eq!(reparsed.expect("parses"), condition);
         }
     }
 
     #[test]
-    fn lists_are_appended_to() {
+    fn add_appends_to_lists() {
         let list = AttributeValue::L(vec![s("b")]);
         for (attribute, length) in [("l", 2), ("new", 1)] {
-            let action = update_action(attribute, "ADD", Some(list.clone())).expect("fits");
+            let action = update_action(attribute, "ADD", Some(list.clone())).expect("valid");
             let source = Update::new(vec![action]).to_source();
-            let mut placeholders = source.placeholders().expect("its own");
+            let mut placeholders = source
+                .placeholders()
+                .expect("generated placeholders are valid");
             let update = parse_update(&source.text, &mut placeholders).expect("parses");
-            let new = update.apply(Some(&item()), &Item::new()).expect("fits");
+            let new = update.apply(Some(&item()), &Item::new()).expect("valid");
             let Some(AttributeValue::L(elements)) = new.get(attribute) else {
                 panic!("no list: {new:?}")
             };
@@ -400,27 +412,27 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_the_words_of_the_service() {
-        let told = |operator, values: &[AttributeValue]| {
+    fn error_messages_match_dynamodb() {
+        let message = |operator, values: &[AttributeValue]| {
             Operator::check(operator, values)
-                .expect_err("refused")
+                .expect_err("invalid")
                 .to_string()
         };
         assert!(
-            told(Operator::Equal, &[])
+            message(Operator::Equal, &[])
                 .ends_with("Invalid number of argument(s) for the EQ ComparisonOperator")
         );
         assert!(
-            told(Operator::Less, &[AttributeValue::Null])
+            message(Operator::Less, &[AttributeValue::Null])
                 .ends_with("ComparisonOperator LT is not valid for NULL AttributeValue type")
         );
         assert_eq!(
-            told(Operator::Between, &[s("b"), s("a")]),
+            message(Operator::Between, &[s("b"), s("a")]),
             LegacyError::Bounds.to_string()
         );
         assert_eq!(
             update_action("a", "ADD", Some(s("a")))
-                .expect_err("refused")
+                .expect_err("invalid")
                 .to_string(),
             "One or more parameter values were invalid: ADD action is not supported for the type STRING"
         );

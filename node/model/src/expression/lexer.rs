@@ -1,16 +1,16 @@
-//! Text to tokens.
+//! The lexer, which converts text to tokens.
 //!
-//! All expressions share one lexer; only their keywords differ. A name starts with a letter and goes
-//! on with letters, digits and underscores; a placeholder is `#` or `:` and at least one of these.
-//! What fits nowhere becomes a token of one character, so that lexing never fails: the grammar refuses
-//! it and can say what stands around it.
+//! All expression kinds share one lexer and differ only in their keywords. A name is a letter
+//! followed by letters, digits and underscores. A placeholder is `#` or `:` followed by at least
+//! one of those characters. Lexing never fails: any other character becomes an `Unknown` token,
+//! which the parser rejects with the surrounding text as context.
 
 use std::ops::Range;
 
 use super::Kind;
 use super::error::Reason;
 
-/// What a token is, as far as the grammar asks.
+/// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TokenKind {
     Name,
@@ -43,7 +43,7 @@ pub(super) enum TokenKind {
     Unknown,
 }
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Token<'s> {
     pub kind: TokenKind,
@@ -62,7 +62,7 @@ impl Token<'_> {
     }
 }
 
-/// The tokens of `text`, keywords as expressions of `kind` have them.
+/// Splits `text` into tokens, using the keywords of the given expression kind.
 pub(super) fn tokenize(text: &str, kind: Kind) -> Vec<Token<'_>> {
     let bytes = text.as_bytes();
     let mut tokens = Vec::with_capacity(bytes.len() / 3 + 1);
@@ -88,7 +88,7 @@ pub(super) fn tokenize(text: &str, kind: Kind) -> Vec<Token<'_>> {
     tokens
 }
 
-/// Kind and length of the token that starts at `start` with `byte`.
+/// Returns the kind and length of the token at offset `start`, whose first byte is `byte`.
 fn scan(text: &str, start: usize, byte: u8) -> (TokenKind, usize) {
     let rest = &text.as_bytes()[start + 1..];
     let next = rest.first().copied();
@@ -124,12 +124,12 @@ fn scan(text: &str, start: usize, byte: u8) -> (TokenKind, usize) {
     }
 }
 
-/// How many bytes at the front of `bytes` may go on a name.
+/// Returns the number of letters, digits and underscores at the start of `bytes`.
 fn word_len(bytes: &[u8]) -> usize {
     bytes.iter().take_while(|b| is_word_byte(**b)).count()
 }
 
-/// Letters, digits and the underscore.
+/// A lookup table for ASCII letters, digits and the underscore.
 static WORD_BYTES: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
@@ -140,12 +140,13 @@ static WORD_BYTES: [bool; 256] = {
     table
 };
 
-/// Whether `byte` may stand in a placeholder, after its `#` or `:`.
+/// Returns whether `byte` is allowed in a placeholder after its `#` or `:`.
 pub(super) fn is_word_byte(byte: u8) -> bool {
     WORD_BYTES[usize::from(byte)]
 }
 
-/// Keywords are case-insensitive, and names elsewhere: `set` is a name in a condition.
+/// Looks up a keyword, ignoring case. Keywords of other expression kinds are ordinary names: for
+/// example, `set` is a name in a condition.
 fn keyword(word: &str, kind: Kind) -> Option<TokenKind> {
     const CONDITION: [(&str, TokenKind); 5] = [
         ("AND", TokenKind::And),
@@ -171,16 +172,20 @@ fn keyword(word: &str, kind: Kind) -> Option<TokenKind> {
     found.map(|(_, kind)| *kind)
 }
 
-/// The service's syntax error for the token at `index`; past the last token it is the end of the text.
+/// Builds DynamoDB's syntax error for the token at `index`. An index past the last token refers to
+/// the end of the input.
 pub(super) fn syntax_error(text: &str, tokens: &[Token<'_>], index: usize) -> Reason {
     let before = index.checked_sub(1).and_then(|i| tokens.get(i));
-    let wrong = tokens.get(index);
+    let offending = tokens.get(index);
     let after = tokens.get(index + 1);
-    let near_start = before.or(wrong).map_or(text.len(), |t| t.start);
-    let near_end = after.or(wrong).or(before).map_or(text.len(), |t| t.end());
+    let near_start = before.or(offending).map_or(text.len(), |t| t.start);
+    let near_end = after
+        .or(offending)
+        .or(before)
+        .map_or(text.len(), |t| t.end());
     Reason::Syntax {
-        token: wrong.map_or("<EOF>", |t| t.text).to_owned(),
+        token: offending.map_or("<EOF>", |t| t.text).to_owned(),
         near: text[near_start..near_end].to_owned(),
-        span: wrong.map_or(text.len()..text.len(), Token::span),
+        span: offending.map_or(text.len()..text.len(), Token::span),
     }
 }

@@ -6,21 +6,29 @@
 //!                         Placeholders ────┘   (#names and :values of the request)
 //! ```
 //!
-//! The checks come in the service's order, so that a request with several mistakes hears of the same
-//! one: size, syntax, redundant parentheses, function names, reserved words; then, condition by
-//! condition, placeholders, number, distinctness and types of operands; for updates repeated sections,
-//! placeholders, clashing paths and types. What comes out holds no placeholders any more and is
-//! evaluated without further errors, except that an update may not fit the item.
+//! - Parsing: `lexer`, `grammar`, `syntax` (the syntax tree), `function`, `names` and `reserved`
+//!   (checks on names), `placeholders`, and `resolve` (substitution and operand checks).
+//! - Expression kinds: `condition` with `ast`, `key_condition`, `projection`, and `update` with
+//!   `apply` and `statement_size`.
+//! - [`legacy`]: the parameters that predate expressions.
+//! - Shared: `path` (document paths), `print` (trees to text) and `error`.
 //!
-//! Everything is bounded: text, operators, operands of `IN`, nesting. No text makes this code panic. All but the nesting are
-//! the service's [`Limits`] on what clients write; a text that was printed from a tree may be larger.
+//! Checks run in DynamoDB's order, so that a request with several errors gets the same error
+//! message. Size, syntax, redundant parentheses, function names and reserved words come first. Each
+//! condition is then checked for placeholders and for the number, distinctness and types of its
+//! operands. An update is checked for repeated sections, placeholders, clashing paths and types. A
+//! parsed expression contains no placeholders. Evaluating it cannot fail, except that an update may
+//! not be applicable to the item.
 //!
-//! The words were recorded from the service by others: the tests of dynalite, Alternator's tests, and
-//! the public conformance suites of 2026 where the service has changed its words since.
+//! The length, the number of operators, the number of `IN` operands and the nesting depth are
+//! bounded, and no input causes a panic. The first three are DynamoDB's [`Limits`] on expressions
+//! that clients write. An expression that was printed from a tree may exceed them.
+//!
+//! The error messages were recorded from DynamoDB by the tests of dynalite and Alternator. Where
+//! they have changed since, they follow the public conformance suites of 2026.
 
 mod apply;
 mod ast;
-mod charge;
 mod condition;
 mod error;
 mod function;
@@ -28,15 +36,16 @@ mod grammar;
 mod key_condition;
 pub mod legacy;
 mod lexer;
+mod names;
 mod path;
 mod placeholders;
 mod print;
 mod projection;
 mod reserved;
 mod resolve;
+mod statement_size;
 mod syntax;
 mod update;
-mod words;
 mod work;
 
 use std::collections::BTreeMap;
@@ -46,7 +55,7 @@ pub use ast::{AttributeType, Comparator, Expr, Operand};
 pub use condition::{Condition, parse_condition};
 pub use error::{ApplyError, Error, KeyRole, PlaceholderMap, Reason};
 pub use key_condition::{
-    KeyClauses, KeyCondition, KeyExpression, ManyKeyCondition, RangeCondition, parse_key_condition,
+    KeyClauses, KeyCondition, KeyExpression, MultiKeyCondition, RangeCondition, parse_key_condition,
 };
 pub use path::{Path, Step, check_scalar_keys};
 pub use placeholders::Placeholders;
@@ -56,39 +65,41 @@ pub use work::{TooExpensive, Work};
 
 use crate::value::AttributeValue;
 
-/// Largest expression, in bytes of its text as it came.
+/// The maximum length of an expression in bytes, before placeholders are substituted.
 pub const MAX_BYTES: usize = 4096;
-/// Most operators and functions in an expression. `IN` counts once, `SET`'s `=` does not.
+/// The maximum number of operators and functions in an expression. `IN` counts as one, and the `=`
+/// of `SET` does not count.
 pub const MAX_OPERATORS: usize = 300;
-/// Most operands in the list of an `IN`.
+/// The maximum number of operands in an `IN` list.
 pub const MAX_IN_OPERANDS: usize = 100;
 /// The largest total size of the names and values of an expression, in bytes (DynamoDB developer
-/// guide, "Constraints in Amazon DynamoDB"). It also limits the length of an expression's names when
-/// each use is counted, because sorting and comparing paths takes time for each use.
+/// guide, "Constraints in Amazon DynamoDB"). It also limits the length of an expression's names
+/// when each use is counted, because sorting and comparing paths takes time for each use.
 pub const MAX_SUBSTITUTION_BYTES: usize = 2 << 20;
-/// Most names and indexes in a document path.
+/// The maximum number of names and indexes in a document path.
 pub const MAX_PATH_LEVELS: usize = 32;
-/// Deepest nesting of parentheses and function calls. The service has no such limit of its own, but
-/// with [`MAX_OPERATORS`] a chain like `a < b AND (c < d OR (…))` ends at 150.
+/// The maximum nesting depth of parentheses and function calls. DynamoDB has no such limit, but
+/// [`MAX_OPERATORS`] limits a chain like `a < b AND (c < d OR (…))` to 150 levels.
 pub const MAX_DEPTH: usize = 160;
 
-/// Whether a text has to keep to [`MAX_BYTES`], [`MAX_OPERATORS`] and [`MAX_IN_OPERANDS`].
+/// Whether [`MAX_BYTES`], [`MAX_OPERATORS`] and [`MAX_IN_OPERANDS`] are enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Limits {
-    /// A client wrote it as an expression.
+    /// DynamoDB's limits apply, because a client wrote the expression.
     #[default]
-    Service,
-    /// It is what became of something else, such as `AttributeUpdates` or a statement, or it was checked before it travelled.
+    DynamoDb,
+    /// No limits apply. The expression was generated, for example from `AttributeUpdates` or a
+    /// PartiQL statement, or was validated by the node that sent it.
     None,
 }
 
 impl Limits {
     fn are_exceeded(self, count: usize, max: usize) -> bool {
-        self == Limits::Service && count > max
+        self == Limits::DynamoDb && count > max
     }
 }
 
-/// Which parameter of a request an expression is.
+/// The request parameter that an expression comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Condition,
@@ -110,8 +121,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// An expression's text with the placeholders of its request, as they came: the form that travels
-/// between nodes. The maps may hold placeholders that only the request's other expressions use.
+/// The text of an expression and the placeholders of its request. Expressions are sent between
+/// nodes in this form. The maps may contain placeholders that only other expressions use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Source {
     pub text: String,
@@ -120,10 +131,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// The placeholders, ready for parsing [`Source::text`], of whatever size it is.
+    /// Returns the placeholders for parsing [`Source::text`], with [`Limits::None`].
     ///
     /// # Errors
-    /// [`Error::InvalidKey`] and [`Error::EmptyName`].
+    /// Returns the errors of [`Placeholders::new`] for invalid keys and empty names.
     pub fn placeholders(&self) -> Result<Placeholders, Error> {
         let names = (!self.names.is_empty()).then(|| self.names.clone());
         let values = (!self.values.is_empty()).then(|| self.values.clone());

@@ -1,7 +1,7 @@
 //! Document paths: `a`, `a.b`, `a.b[3].c`.
 //!
-//! Paths order by their steps, list indexes before names, so that paths with a common prefix stand
-//! together: overlaps are found, and items projected, in one walk over sorted paths.
+//! Paths are ordered by their steps, with list indexes before names. Sorting therefore groups paths
+//! with a common prefix, so overlap detection and projection each take a single pass.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use crate::value::{AttributeValue, Item};
 /// One step into a document.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// An element of a list, from 0.
+    /// A zero-based list index.
     Index(u32),
     /// A member of a map.
     Field(Arc<str>),
 }
 
-/// Where a value stands in an item: an attribute's name, and steps into its value.
+/// The location of a value in an item: an attribute name, followed by steps into its value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path {
     /// Names are shared, because an expression can use one long name a thousand times.
     head: Arc<str>,
-    /// Apart from the head, since most paths have none: they need no second allocation.
+    /// Stored separately from `head`, so that a path without steps needs no second allocation.
     inner: Vec<Step>,
 }
 
 impl Path {
-    /// The attribute `name` itself.
+    /// Returns the path of a top-level attribute.
     pub fn attribute(name: impl Into<Arc<str>>) -> Self {
         Path::new(name.into(), Vec::new())
     }
@@ -37,29 +37,29 @@ impl Path {
         Path { head, inner }
     }
 
-    /// This path with one more step.
+    /// Appends a step to the path.
     #[must_use]
     pub fn then(mut self, step: Step) -> Self {
         self.inner.push(step);
         self
     }
 
-    /// Name of the top-level attribute.
+    /// Returns the name of the top-level attribute.
     pub fn head(&self) -> &str {
         &self.head
     }
 
-    /// The steps into the attribute's value.
+    /// Returns the steps after the attribute name.
     pub fn inner(&self) -> &[Step] {
         &self.inner
     }
 
-    /// Whether the path looks inside its attribute.
+    /// Returns whether the path refers to a value nested in an attribute.
     pub fn is_nested(&self) -> bool {
         !self.inner.is_empty()
     }
 
-    /// The value at this path.
+    /// Returns the value at this path, if there is one.
     pub fn get<'i>(&self, item: &'i Item) -> Option<&'i AttributeValue> {
         let mut steps = self.inner.iter();
         steps.try_fold(item.get(&*self.head)?, |value, step| match (value, step) {
@@ -70,7 +70,7 @@ impl Path {
     }
 }
 
-/// As the service's messages show paths: `[a, [1], b]`.
+/// Formats the path as in DynamoDB's error messages: `[a, [1], b]`.
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}", self.head)?;
@@ -84,9 +84,12 @@ impl fmt::Display for Path {
     }
 }
 
-/// Refuses a path that looks inside a key attribute of the table, or of one of its indexes.
+/// Rejects nested paths that start at a key attribute of the table or of one of its indexes.
 ///
-/// `table_keys` and `index_keys` are attribute names; the service checks the table's first.
+/// `table_keys` and `index_keys` are attribute names. DynamoDB checks the table's keys first.
+///
+/// # Errors
+/// Returns [`Error::PathIntoKey`] for the first such key attribute.
 pub fn check_scalar_keys<'p>(
     paths: impl Iterator<Item = &'p Path> + Clone,
     table_keys: &[&str],
@@ -108,12 +111,12 @@ pub fn check_scalar_keys<'p>(
     Ok(())
 }
 
-/// How two paths of one expression disagree.
+/// The way in which two paths of one expression are incompatible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Clash {
-    /// One is the other, or leads to it.
+    /// The paths are equal, or one is a prefix of the other.
     Overlap,
-    /// They take the same value for a list and for a map.
+    /// One path treats a value as a list, and the other treats it as a map.
     Conflict,
 }
 
@@ -139,15 +142,15 @@ const PAIRWISE_MAX: usize = 8;
 /// many more that comparing all pairs would take minutes.
 const EXPRESSION_PATHS_MAX: usize = super::MAX_BYTES / 2;
 
-/// Refuses `items` whose paths overlap or conflict. An overlap is told before a conflict, and of each
-/// the pair whose second path comes first.
+/// Rejects `items` whose paths overlap or conflict. Overlaps take precedence over conflicts. Among
+/// pairs of the same kind, the pair whose second path occurs first is reported.
 pub(super) fn check_clashes<T>(items: &[T], path: fn(&T) -> &Path) -> Result<(), Reason> {
     if items.len() > PAIRWISE_MAX {
-        // Sorted, a path stands next to one that it clashes with, if there is any.
+        // If any paths clash, two clashing paths are adjacent after sorting.
         let mut sorted: Vec<&Path> = items.iter().map(path).collect();
         sorted.sort_unstable();
-        let mut neighbours = sorted.windows(2);
-        let Some(pair) = neighbours.find(|pair| clash(pair[0], pair[1]).is_some()) else {
+        let mut adjacent = sorted.windows(2);
+        let Some(pair) = adjacent.find(|pair| clash(pair[0], pair[1]).is_some()) else {
             return Ok(());
         };
         if items.len() > EXPRESSION_PATHS_MAX {

@@ -8,12 +8,12 @@ use super::lexer::is_word_byte;
 use super::{Limits, MAX_SUBSTITUTION_BYTES};
 use crate::value::AttributeValue;
 
-/// Longest placeholder, its `#` or `:` included.
+/// The maximum length of a placeholder in bytes, including its `#` or `:`.
 const PLACEHOLDER_LEN_MAX: usize = 255;
 
-/// What the placeholders of a request stand for, which of them its expressions used, and the limits of those.
+/// The placeholders of a request, their usage, and the limits that apply to its expressions.
 ///
-/// Parse all expressions of a request with the same `Placeholders`, then ask [`check_all_used`].
+/// Parse all expressions of a request with the same `Placeholders`, then call [`check_all_used`].
 ///
 /// [`check_all_used`]: Placeholders::check_all_used
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,7 @@ pub struct Placeholders {
     substituted_bytes: usize,
 }
 
-/// Sorted by `key`, which holds its `#` or `:`.
+/// One placeholder. Entries are sorted by `key`, which includes the `#` or `:`.
 #[derive(Clone, Debug)]
 struct Entry<T> {
     key: String,
@@ -34,8 +34,8 @@ struct Entry<T> {
 }
 
 impl Placeholders {
-    /// `None` is a map that the request does not have; one without entries is an error. The values
-    /// themselves are taken as valid.
+    /// Validates the placeholder maps of a request. Pass `None` for an absent map, because an empty
+    /// map is an error. The attribute values are assumed to be valid.
     ///
     /// # Errors
     /// [`Error::EmptyMap`], [`Error::InvalidKey`], [`Error::KeyTooLong`], [`Error::EmptyName`].
@@ -59,12 +59,12 @@ impl Placeholders {
         Ok(Placeholders {
             names,
             values,
-            limits: Limits::Service,
+            limits: Limits::DynamoDb,
             substituted_bytes: 0,
         })
     }
 
-    /// For expressions with these limits.
+    /// Sets the limits for the expressions that are parsed with these placeholders.
     #[must_use]
     pub fn limited_by(self, limits: Limits) -> Self {
         Placeholders { limits, ..self }
@@ -74,16 +74,16 @@ impl Placeholders {
         self.limits
     }
 
-    /// Refuses placeholders that no expression parsed so far mentions.
+    /// Rejects placeholders that none of the expressions parsed so far has used.
     ///
     /// # Errors
-    /// [`Error::Unused`], for names before values.
+    /// Returns [`Error::Unused`]. Names are checked before values.
     pub fn check_all_used(&self) -> Result<(), Error> {
         check_used(&self.names, PlaceholderMap::Names)?;
         check_used(&self.values, PlaceholderMap::Values)
     }
 
-    /// The attribute name that `placeholder` (with its `#`) stands for; it is used from now on.
+    /// Looks up a name placeholder, including its `#`, and marks it as used.
     pub(super) fn name(&mut self, placeholder: &str) -> Result<&Arc<str>, Reason> {
         let name = lookup(&mut self.names, placeholder).ok_or_else(|| Reason::UndefinedName {
             name: placeholder.to_owned(),
@@ -95,7 +95,7 @@ impl Placeholders {
         Ok(name)
     }
 
-    /// The value that `placeholder` (with its `:`) stands for; it is used from now on.
+    /// Looks up a value placeholder, including its `:`, and marks it as used.
     pub(super) fn value(&mut self, placeholder: &str) -> Result<&Arc<AttributeValue>, Reason> {
         match lookup(&mut self.values, placeholder) {
             Some(value) => Ok(value),

@@ -1,7 +1,7 @@
-//! Trees back to texts, every name and value behind a placeholder.
+//! Prints syntax trees as text, with a placeholder for every name and value.
 //!
-//! Names get `#0`, `#1`, … in the order of their first use, values `:0`, `:1`, …. Parentheses stand only
-//! where the tree needs them, so that none are redundant.
+//! Names become `#0`, `#1`, … in order of first use, and values become `:0`, `:1`, …. Parentheses
+//! are printed only where needed, because the parser rejects redundant ones.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ pub(super) fn condition(expr: &Expr) -> Source {
     printer.source
 }
 
-/// Sections come in the order in which their first actions do.
+/// Prints an update. Sections are ordered by their first action.
 pub(super) fn update(actions: &[Action]) -> Source {
     let mut printer = Printer::default();
     let mut done: Vec<&str> = Vec::new();
@@ -57,7 +57,7 @@ fn keyword(action: &Action) -> &'static str {
 #[derive(Default)]
 struct Printer<'a> {
     source: Source,
-    /// Numbers of the placeholders of the names so far.
+    /// The placeholder number of each name printed so far.
     names: HashMap<&'a str, usize>,
 }
 

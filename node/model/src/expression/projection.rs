@@ -1,4 +1,4 @@
-//! Projection expressions: the part of an item that a reader asks for.
+//! Projection expressions, which select the parts of an item that a read returns.
 
 use std::fmt;
 
@@ -13,14 +13,14 @@ use crate::value::{AttributeValue, Item};
 /// A parsed `ProjectionExpression`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Projection {
-    /// Sorted; none leads to another.
+    /// Sorted and non-overlapping.
     paths: Vec<Path>,
 }
 
 /// Parses a projection.
 ///
 /// # Errors
-/// [`Error::Invalid`].
+/// Returns [`Error::Invalid`] if the expression is invalid.
 pub fn parse_projection(text: &str, placeholders: &mut Placeholders) -> Result<Projection, Error> {
     let kind = Kind::Projection;
     let paths = parse(text, placeholders);
@@ -42,39 +42,39 @@ fn parse(text: &str, placeholders: &mut Placeholders) -> Result<Vec<Path>, Reaso
 }
 
 impl Projection {
-    /// The attributes `names`, as `AttributesToGet` has them; duplicates count once.
-    pub fn of_attributes(names: impl IntoIterator<Item = String>) -> Self {
+    /// Creates a projection of top-level attributes, as in `AttributesToGet`. Ignores duplicates.
+    pub fn from_attributes(names: impl IntoIterator<Item = String>) -> Self {
         let mut paths: Vec<Path> = names.into_iter().map(Path::attribute).collect();
         paths.sort_unstable();
         paths.dedup();
         Projection { paths }
     }
 
-    /// All document paths, sorted.
+    /// Returns all document paths, sorted.
     pub fn paths(&self) -> &[Path] {
         &self.paths
     }
 
-    /// What the projection leaves of `item`. Of a list only the elements asked for remain, closed up, in
-    /// their order; a map or list of which nothing remains is left out.
+    /// Returns the projected parts of `item`. Selected list elements keep their order, without
+    /// gaps. A map or list is omitted if none of the paths into it exists.
     pub fn apply(&self, item: &Item) -> Item {
         project(item, &self.paths.iter().collect::<Vec<_>>())
     }
 
-    /// The projection as a text with placeholders of its own: parsed, it gives an equal projection.
+    /// Prints the projection with generated placeholders. The result parses to an equal projection.
     pub fn to_source(&self) -> Source {
         print::projection(&self.paths)
     }
 }
 
-/// The text of [`Projection::to_source`].
+/// Prints the text of [`Projection::to_source`].
 impl fmt::Display for Projection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_source().text)
     }
 }
 
-/// The part of `item` at `paths`, which are sorted and do not overlap.
+/// Returns the parts of `item` at `paths`, which must be sorted and non-overlapping.
 pub(super) fn project(item: &Item, paths: &[&Path]) -> Item {
     let mut projected = Item::new();
     for branch in paths.chunk_by(|one, two| one.head() == two.head()) {
@@ -88,7 +88,7 @@ pub(super) fn project(item: &Item, paths: &[&Path]) -> Item {
     projected
 }
 
-/// What `paths` leave of `value`, to which their first `depth` inner steps lead.
+/// Projects `value`, which is located at the first `depth` inner steps of all `paths`.
 fn project_value(value: &AttributeValue, paths: &[&Path], depth: usize) -> Option<AttributeValue> {
     if paths[0].inner().len() == depth {
         return Some(value.clone());

@@ -1,12 +1,12 @@
-//! The words that an expression cannot use as an attribute's name without a `#placeholder`.
+//! Reserved words, which an expression can use as attribute names only through a `#placeholder`.
 //!
-//! The list is that of the service's documentation ("Reserved words in DynamoDB"), misspellings
-//! included.
+//! The list is copied from "Reserved words in DynamoDB" in the developer guide, including its
+//! misspellings.
 
 /// Number of reserved words.
 const COUNT: usize = 573;
 
-/// Sorted, in capitals.
+/// The reserved words, sorted and in upper case.
 const WORDS: &str = "\
     ABORT ABSOLUTE ACTION ADD AFTER AGENT AGGREGATE ALL ALLOCATE ALTER ANALYZE AND ANY ARCHIVE ARE \
     ARRAY AS ASC ASCII ASENSITIVE ASSERTION ASYMMETRIC AT ATOMIC ATTACH ATTRIBUTE AUTH \
@@ -55,12 +55,12 @@ const WORDS: &str = "\
     VIRTUAL VOID WAIT WHEN WHENEVER WHERE WHILE WINDOW WITH WITHIN WITHOUT WORK WRAPPED WRITE YEAR \
     ZONE";
 
-/// Slots of the hash table; a power of two, mostly empty so that a name that is not reserved is told
-/// by one look.
+/// The number of hash table slots, a power of two. The table is mostly empty, so that a lookup of
+/// an unreserved name usually takes one probe.
 const SLOTS: usize = 4096;
 
-/// Start and end in [`WORDS`]; an empty slot is `(0, 0)`. Open addressing with linear probing, filled
-/// when the program is compiled.
+/// A hash table of start and end offsets into [`WORDS`], built at compile time. It uses open
+/// addressing with linear probing. An empty slot is `(0, 0)`.
 static TABLE: [(u16, u16); SLOTS] = table();
 
 #[allow(clippy::cast_possible_truncation)] // WORDS is shorter than 2^16 bytes
@@ -84,7 +84,7 @@ const fn table() -> [(u16, u16); SLOTS] {
     table
 }
 
-/// The slot at which a word's search begins, the same in any case (FNV-1a).
+/// Returns the first slot to probe for a word, using a case-insensitive FNV-1a hash.
 const fn hash(bytes: &[u8], start: usize, end: usize) -> usize {
     let mut hash: u32 = 0x811c_9dc5;
     let mut i = start;
@@ -95,7 +95,7 @@ const fn hash(bytes: &[u8], start: usize, end: usize) -> usize {
     (hash ^ (hash >> 16)) as usize % SLOTS
 }
 
-/// Whether `name` is reserved, in any case.
+/// Returns whether `name` is a reserved word, ignoring case.
 pub(super) fn is_reserved(name: &str) -> bool {
     let mut slot = hash(name.as_bytes(), 0, name.len());
     loop {
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_sorted_and_complete() {
+    fn list_is_sorted_and_complete() {
         let words: Vec<&str> = WORDS.split(' ').collect();
         assert_eq!(words.len(), COUNT);
         assert!(words.is_sorted_by(|a, b| a < b));
@@ -127,8 +127,8 @@ mod tests {
     }
 
     #[test]
-    fn other_words_are_free() {
-        for free in [
+    fn other_words_are_not_reserved() {
+        for word in [
             "",
             "A",
             "ABORTED",
@@ -138,7 +138,7 @@ mod tests {
             "id",
             "größe",
         ] {
-            assert!(!is_reserved(free), "{free}");
+            assert!(!is_reserved(word), "{word}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Syntax trees to conditions: placeholders are replaced and operands checked.
+//! Converts syntax trees to conditions by substituting placeholders and validating operands.
 //!
-//! Everything here happens condition by condition in the order of the text; within a condition
-//! placeholders come first, then numbers of operands, distinctness, and types.
+//! Conditions are processed in source order. Within a condition, the checks run in this order:
+//! placeholders, number of operands, distinctness, types.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use super::ast::{AttributeType, Comparator, Expr, Operand};
 use super::condition::order;
 use super::error::Reason;
 use super::function::Function;
+use super::names::list_index;
 use super::path::{Path, Step};
 use super::placeholders::Placeholders;
 use super::syntax::{Call, ConditionSyntax, NameSyntax, OperandSyntax, PathSyntax, StepSyntax};
-use super::words::list_index;
 use super::{Limits, MAX_IN_OPERANDS, MAX_PATH_LEVELS};
 use crate::value::AttributeValue;
 
-/// What the service says to a path where only a constant type name may stand.
+/// The operand type that DynamoDB reports when `attribute_type` gets a path as its type name.
 const ANY_TYPE: &str = "{S,SS,N,NS,B,BS,BOOL,NULL,L,M,HD,DOUBLE,FLOAT,HDS,FS,DOUBLESET,DICT,\
                         DECIMAL,INT,DECIMALSET,INTSET}";
 
-/// An operand whose placeholders are replaced; its functions are still unchecked.
+/// An operand with its placeholders substituted. Its function calls are not yet validated.
 pub(super) enum Argument {
     Path(Path),
     Value(Arc<AttributeValue>),
@@ -32,7 +32,7 @@ pub(super) enum Argument {
 }
 
 impl Argument {
-    /// The value, if it is known without an item.
+    /// Returns the value if it does not depend on the item.
     pub fn constant(&self) -> Option<&AttributeValue> {
         match self {
             Argument::Value(value) => Some(value),
@@ -40,7 +40,7 @@ impl Argument {
         }
     }
 
-    /// The type, if it is known without an item.
+    /// Returns the type if it does not depend on the item.
     fn known_type(&self) -> Option<AttributeType> {
         match self {
             Argument::Value(value) => Some(AttributeType::of(value)),
@@ -139,7 +139,8 @@ fn resolve_terms(
     Ok(terms)
 }
 
-/// A condition without conditions in it; apart from the others to keep their frames small.
+/// Resolves a condition other than `AND`, `OR` and `NOT`. This is a separate function to keep the
+/// stack frames of the recursion small.
 fn resolve_leaf(
     syntax: &ConditionSyntax<'_>,
     placeholders: &mut Placeholders,
@@ -165,7 +166,7 @@ fn resolve_leaf(
         }
         ConditionSyntax::Call(call) => {
             let (function, arguments) = resolve_call(call, placeholders)?;
-            test(function, arguments)
+            predicate_call(function, arguments)
         }
         ConditionSyntax::And(_) | ConditionSyntax::Or(_) | ConditionSyntax::Not(_) => {
             resolve_condition(syntax, placeholders)
@@ -229,8 +230,8 @@ fn membership(value: Argument, list: Vec<Argument>, limits: Limits) -> Result<Ex
     })
 }
 
-/// A function that is a condition by itself.
-fn test(function: Function, arguments: Vec<Argument>) -> Result<Expr, Reason> {
+/// Resolves a function call that is a condition by itself.
+fn predicate_call(function: Function, arguments: Vec<Argument>) -> Result<Expr, Reason> {
     let operator = function.name();
     check_calls(&arguments)?;
     check_count(function, &arguments)?;
@@ -273,7 +274,7 @@ fn test(function: Function, arguments: Vec<Argument>) -> Result<Expr, Reason> {
                 element: operand(two)?,
             })
         }
-        // The grammar notes the others as misused before anything is resolved.
+        // The parser has already rejected all other functions.
         _ => Err(Reason::FunctionMisused { name: operator }),
     }
 }
@@ -312,10 +313,10 @@ fn check_distinct(operator: &'static str, one: &Argument, two: &Argument) -> Res
 fn check_type(
     operator: &'static str,
     found: Option<AttributeType>,
-    fits: impl Fn(AttributeType) -> bool,
+    is_allowed: impl Fn(AttributeType) -> bool,
 ) -> Result<(), Reason> {
     match found {
-        Some(found) if !fits(found) => Err(Reason::OperandType {
+        Some(found) if !is_allowed(found) => Err(Reason::OperandType {
             operator,
             found: found.name(),
         }),
@@ -343,14 +344,14 @@ fn required_path(operator: &'static str, argument: Argument) -> Result<Path, Rea
     match argument {
         Argument::Path(path) => Ok(path),
         other => {
-            // What is wrong with an inner function is told first.
+            // An error in a nested function call takes precedence.
             operand(other)?;
             Err(Reason::PathRequired { operator })
         }
     }
 }
 
-/// The second operand of `attribute_type`.
+/// Resolves the second operand of `attribute_type`.
 fn type_name(operator: &'static str, argument: &Argument) -> Result<AttributeType, Reason> {
     match argument {
         Argument::Value(value) => match &**value {
@@ -368,7 +369,7 @@ fn type_name(operator: &'static str, argument: &Argument) -> Result<AttributeTyp
     }
 }
 
-/// An operand of a condition; of the functions only `size` can be one.
+/// Converts an argument to a condition operand. The only function allowed here is `size`.
 fn operand(argument: Argument) -> Result<Operand, Reason> {
     match argument {
         Argument::Path(path) => Ok(Operand::Path(path)),
@@ -389,7 +390,7 @@ fn operand(argument: Argument) -> Result<Operand, Reason> {
     }
 }
 
-/// A scalar as the service's messages show it: `N:5`, `S:a`, `B:YQ==`.
+/// Formats a scalar as in DynamoDB's error messages: `N:5`, `S:a`, `B:YQ==`.
 fn show(value: &AttributeValue) -> String {
     match value {
         AttributeValue::S(text) => format!("S:{text}"),

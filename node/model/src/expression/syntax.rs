@@ -1,13 +1,13 @@
-//! What the grammar yields: expressions as they are written, placeholders and all.
+//! The syntax tree that the parser produces, before placeholders are substituted.
 
 use super::ast::Comparator;
 use super::function::Function;
 
-/// An attribute's or member's name.
+/// The name of an attribute or map member.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NameSyntax<'s> {
     Plain(&'s str),
-    /// With its `#`.
+    /// A placeholder, including its `#`.
     Placeholder(&'s str),
 }
 
@@ -15,7 +15,7 @@ pub(super) enum NameSyntax<'s> {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StepSyntax<'s> {
     Field(NameSyntax<'s>),
-    /// Digits.
+    /// The digits of a list index.
     Index(&'s str),
 }
 
@@ -27,35 +27,35 @@ pub(super) struct PathSyntax<'s> {
 
 #[derive(Debug)]
 pub(super) struct Call<'s> {
-    /// `None` for a name that is no function's. Such a call is refused before it is resolved.
+    /// `None` for an unknown function. Such a call is rejected before it is resolved.
     pub function: Option<Function>,
-    /// At least one.
+    /// Never empty.
     pub operands: Vec<OperandSyntax<'s>>,
 }
 
 #[derive(Debug)]
 pub(super) enum OperandSyntax<'s> {
     Path(PathSyntax<'s>),
-    /// With its `:`.
+    /// A value placeholder, including its `:`.
     Value(&'s str),
     Call(Call<'s>),
 }
 
-/// Kept small, since the parser's stack holds several for each level of nesting.
+/// A condition. The type is kept small, because the parser's stack holds several per nesting level.
 #[derive(Debug)]
 pub(super) enum ConditionSyntax<'s> {
     And(Vec<ConditionSyntax<'s>>),
     Or(Vec<ConditionSyntax<'s>>),
     Not(Box<ConditionSyntax<'s>>),
     Compare(Comparator, Box<[OperandSyntax<'s>; 2]>),
-    /// The operand, its lower and its upper bound.
+    /// The operand, the lower bound and the upper bound.
     Between(Box<[OperandSyntax<'s>; 3]>),
     /// The operand and the list.
     In(Box<OperandSyntax<'s>>, Vec<OperandSyntax<'s>>),
     Call(Call<'s>),
 }
 
-/// The right side of an assignment.
+/// The right-hand side of an assignment.
 #[derive(Debug)]
 pub(super) enum ValueSyntax<'s> {
     Operand(OperandSyntax<'s>),
@@ -71,10 +71,10 @@ pub(super) enum ActionSyntax<'s> {
     Delete(PathSyntax<'s>, &'s str),
 }
 
-/// A keyword of an update and what follows it.
+/// A `SET`, `REMOVE`, `ADD` or `DELETE` section of an update.
 #[derive(Debug)]
 pub(super) struct Section<'s> {
     pub keyword: &'static str,
-    /// At least one, all of the keyword's kind.
+    /// Never empty. All actions match `keyword`.
     pub actions: Vec<ActionSyntax<'s>>,
 }

@@ -1,4 +1,4 @@
-//! Update expressions: parsing and checking.
+//! Parsing and validation of update expressions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct Update {
     actions: Vec<Action>,
 }
 
-/// One change. The paths of an update's actions neither overlap nor conflict.
+/// One action of an update. The paths of an update's actions neither overlap nor conflict.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Set {
@@ -38,14 +38,14 @@ pub enum Action {
         path: Path,
         operand: Arc<AttributeValue>,
     },
-    /// Takes members out of a set.
+    /// Removes members from a set.
     Delete {
         path: Path,
         operand: Arc<AttributeValue>,
     },
 }
 
-/// The right side of an assignment.
+/// The right-hand side of an assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UpdateValue {
     Operand(UpdateOperand),
@@ -65,7 +65,7 @@ pub enum UpdateOperand {
 /// Parses an update.
 ///
 /// # Errors
-/// [`Error::Invalid`].
+/// Returns [`Error::Invalid`] if the expression is invalid.
 pub fn parse_update(text: &str, placeholders: &mut Placeholders) -> Result<Update, Error> {
     let kind = Kind::Update;
     let limits = placeholders.limits();
@@ -79,7 +79,7 @@ pub fn parse_update(text: &str, placeholders: &mut Placeholders) -> Result<Updat
         .map_err(|reason| Error::Invalid { kind, reason })
 }
 
-/// An action whose functions are still unchecked.
+/// An action whose function calls are not yet validated.
 enum Pending {
     Set(Argument),
     SetSum(Argument, Argument),
@@ -118,7 +118,8 @@ fn resolve(
     pending.into_iter().map(finish).collect()
 }
 
-/// The placeholder that the service complains of: all names of an update come before its values.
+/// Returns the placeholder error that DynamoDB reports. It checks all names of an update before any
+/// of its values.
 fn first_undefined(tokens: &[Token<'_>], placeholders: &mut Placeholders) -> Option<Reason> {
     let of_kind = |kind| tokens.iter().filter(move |token| token.kind == kind);
     let name =
@@ -162,7 +163,7 @@ fn resolve_action(
     Ok((resolve_path(&path, placeholders)?, pending))
 }
 
-/// `ADD` takes numbers and sets, `DELETE` sets.
+/// Checks that `ADD` has a number or set operand, and that `DELETE` has a set operand.
 fn check_action_operand(action: &Pending) -> Result<(), Reason> {
     let (operator, operand) = match action {
         Pending::Add(operand) => ("ADD", operand),
@@ -176,7 +177,7 @@ fn check_action_operand(action: &Pending) -> Result<(), Reason> {
         AttributeValue::N(_) if operator == "ADD" => Ok(()),
         value => Err(Reason::ActionOperandType {
             operator,
-            found: AttributeType::of(value).word(),
+            found: AttributeType::of(value).long_name(),
         }),
     }
 }
@@ -251,7 +252,7 @@ fn update_operand(argument: Argument) -> Result<UpdateOperand, Reason> {
             let path = match path {
                 Argument::Path(path) => path,
                 other => {
-                    // What is wrong with an inner function is told first.
+                    // An error in a nested function call takes precedence.
                     update_operand(other)?;
                     return Err(Reason::PathRequired { operator });
                 }
@@ -266,7 +267,7 @@ fn update_operand(argument: Argument) -> Result<UpdateOperand, Reason> {
             check_types(operator, types, AttributeType::L)?;
             Ok(UpdateOperand::ListAppend(Box::new(front), Box::new(back)))
         }
-        // Functions of conditions were refused before anything was resolved.
+        // The parser has already rejected condition functions.
         _ => Err(Reason::FunctionMisused { name: operator }),
     }
 }
@@ -300,7 +301,7 @@ impl UpdateOperand {
 }
 
 impl Update {
-    /// An update made from its actions instead of a text. Their paths must neither overlap nor conflict.
+    /// Creates an update from actions, whose paths must neither overlap nor conflict.
     pub fn new(actions: Vec<Action>) -> Self {
         Update { actions }
     }
@@ -309,10 +310,11 @@ impl Update {
         &self.actions
     }
 
-    /// Whether it only removes, at whatever depth, and takes members out of sets that are attributes: then it makes no item
-    /// where there is none (recorded from the service by Alternator's `test_update_item_non_existent` and
-    /// `test_nested_attribute_remove_from_missing_item`).
-    pub fn only_takes_away(&self) -> bool {
+    /// Returns whether the update consists only of `REMOVE` actions at any depth and `DELETE`
+    /// actions on top-level attributes. Such an update does not create a missing item. Recorded
+    /// from DynamoDB by Alternator's `test_update_item_non_existent` and
+    /// `test_nested_attribute_remove_from_missing_item`.
+    pub fn is_removal_only(&self) -> bool {
         self.actions.iter().all(|action| match action {
             Action::Remove { .. } => true,
             Action::Delete { path, .. } => !path.is_nested(),
@@ -320,12 +322,12 @@ impl Update {
         })
     }
 
-    /// The paths that the update writes, in the order of the text.
+    /// Returns the paths that the update writes, in source order.
     pub fn paths(&self) -> impl Iterator<Item = &Path> + Clone {
         self.actions.iter().map(Action::path)
     }
 
-    /// The paths that the update writes or reads.
+    /// Returns the paths that the update writes or reads.
     pub fn all_paths(&self) -> Vec<&Path> {
         let mut paths: Vec<&Path> = self.paths().collect();
         for action in &self.actions {
@@ -340,11 +342,11 @@ impl Update {
         paths
     }
 
-    /// Refuses an update of the key, whose attributes are `keys`.
+    /// Rejects an update that modifies one of the key attributes in `keys`.
     ///
     /// # Errors
-    /// [`Error::UpdateOfKey`] for the first of `keys` that the update writes, or into which it writes.
-    pub fn check_spares_keys(&self, keys: &[&str]) -> Result<(), Error> {
+    /// Returns [`Error::UpdateOfKey`] for the first of `keys` at which a written path starts.
+    pub fn check_no_key_attributes(&self, keys: &[&str]) -> Result<(), Error> {
         match keys
             .iter()
             .find(|key| self.paths().any(|path| path.head() == **key))
@@ -356,30 +358,30 @@ impl Update {
         }
     }
 
-    /// The part of `item` that the update writes: for `UPDATED_OLD` that of the old item, for
-    /// `UPDATED_NEW` that of the new one.
+    /// Returns the parts of `item` that the update writes. Pass the old item for `UPDATED_OLD`, and
+    /// the new item for `UPDATED_NEW`.
     pub fn project(&self, item: &Item) -> Item {
         let mut paths: Vec<&Path> = self.paths().collect();
         paths.sort_unstable();
         project(item, &paths)
     }
 
-    /// The new item: `old` with the changes, or a new item with `key` where there was none. Its size and
-    /// nesting are for the caller to check.
+    /// Returns the result of applying the update to `old`, or to `key` if the item does not exist.
+    /// The caller must check the size and nesting depth of the result.
     ///
     /// # Errors
-    /// The update does not fit what the item holds.
+    /// Returns an [`ApplyError`] if the update is not applicable to the item.
     pub fn apply(&self, old: Option<&Item>, key: &Item) -> Result<Item, ApplyError> {
         apply(&self.actions, old, key)
     }
 
-    /// The update as a text with placeholders of its own: parsed, it gives an equal update.
+    /// Prints the update with generated placeholders. The result parses to an equal update.
     pub fn to_source(&self) -> Source {
         print::update(&self.actions)
     }
 }
 
-/// The text of [`Update::to_source`].
+/// Prints the text of [`Update::to_source`].
 impl fmt::Display for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_source().text)

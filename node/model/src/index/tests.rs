@@ -1,4 +1,4 @@
-//! The entries that items have in indexes, and the items that an index refuses.
+//! Tests for index entries and for the validation of indexed attributes.
 
 use super::*;
 use crate::schema::KeyKind;
@@ -47,7 +47,7 @@ fn s(text: &str) -> AttributeValue {
     AttributeValue::S(text.into())
 }
 
-fn full() -> Item {
+fn full_item() -> Item {
     item_of(&[
         ("a", s("k")),
         ("b", AttributeValue::N("7".parse().unwrap())),
@@ -58,14 +58,14 @@ fn full() -> Item {
 }
 
 #[test]
-fn entries_lead_back_to_their_item_and_key() {
+fn entry_keys_round_trip() {
     let schema = table();
-    let row = schema.extract_key(&full()).unwrap().row(9);
+    let row = schema.extract_key(&full_item()).unwrap().row(9);
     let base = RowKey::parse(&row).unwrap();
     for place in [Place::Local(2), Place::Global(40)] {
         let index = index(place, Projection::KeysOnly);
         let entry = index
-            .entry(&schema, &base, &item::encode(&full()))
+            .entry(&schema, &base, &item::encode(&full_item()))
             .unwrap()
             .unwrap();
         let key = index.key_of_row(&schema, &entry.row).unwrap();
@@ -82,17 +82,17 @@ fn entries_lead_back_to_their_item_and_key() {
 }
 
 #[test]
-fn items_without_the_key_have_no_entry_and_wrong_ones_are_refused() {
+fn skips_missing_keys_and_rejects_invalid_keys() {
     let schema = table();
-    let row = schema.extract_key(&full()).unwrap().row(9);
+    let row = schema.extract_key(&full_item()).unwrap().row(9);
     let base = RowKey::parse(&row).unwrap();
     let index = index(Place::Global(3), Projection::All);
-    let mut sparse = full();
+    let mut sparse = full_item();
     sparse.remove("c");
     let sparse = item::encode(&sparse);
     assert_eq!(index.entry(&schema, &base, &sparse).unwrap(), None);
     assert_eq!(index.check(&sparse), Ok(()));
-    for (value, words) in [
+    for (value, message) in [
         (
             AttributeValue::Bool(true),
             "One or more parameter values were invalid: Type mismatch for Index Key c Expected: S Actual: BOOL IndexName: by_c",
@@ -106,51 +106,54 @@ fn items_without_the_key_have_no_entry_and_wrong_ones_are_refused() {
             "One or more parameter values were invalid: Size limit exceeded for Index Key c Actual Size: 1025 bytes Max Size: 1024 bytes IndexName: by_c",
         ),
     ] {
-        let mut wrong = full();
-        wrong.insert("c".into(), value);
+        let mut invalid = full_item();
+        invalid.insert("c".into(), value);
         assert_eq!(
-            index.check(&item::encode(&wrong)).unwrap_err().to_string(),
-            words
+            index
+                .check(&item::encode(&invalid))
+                .unwrap_err()
+                .to_string(),
+            message
         );
     }
 }
 
 #[test]
-fn the_first_index_by_name_refuses() {
+fn reports_first_violation_by_index_name() {
     let mut indexes = [
         index(Place::Local(1), Projection::All),
         index(Place::Global(3), Projection::All),
     ];
     indexes[0].name = "lsi".into();
     indexes[1].name = "gsi".into();
-    let mut wrong = full();
-    wrong.insert("c".into(), AttributeValue::Null);
-    let refusal = first_refusal(&table(), &indexes, &item::encode(&wrong)).unwrap();
+    let mut invalid = full_item();
+    invalid.insert("c".into(), AttributeValue::Null);
+    let violation = first_violation(&table(), &indexes, &item::encode(&invalid)).unwrap();
     assert_eq!(
-        refusal.to_string(),
+        violation.to_string(),
         "One or more parameter values were invalid: Type mismatch for Index Key c Expected: S Actual: NULL IndexName: gsi"
     );
     assert_eq!(
-        refusal.in_update(),
+        violation.update_message(),
         "The update expression attempted to update the secondary index key to unsupported type"
     );
-    wrong.insert("c".into(), s(&"x".repeat(1025)));
-    let refusal = first_refusal(&table(), &indexes, &item::encode(&wrong)).unwrap();
+    invalid.insert("c".into(), s(&"x".repeat(1025)));
+    let violation = first_violation(&table(), &indexes, &item::encode(&invalid)).unwrap();
     assert_eq!(
-        refusal.in_update(),
+        violation.update_message(),
         "The update expression attempted to update the secondary index key beyond allowed size limits"
     );
     assert_eq!(
-        first_refusal(&table(), &indexes, &item::encode(&full())),
+        first_violation(&table(), &indexes, &item::encode(&full_item())),
         None
     );
 }
 
 #[test]
-fn projections_hold_what_they_name() {
+fn projects_keys_and_included_attributes() {
     let schema = table();
     let index = index(Place::Global(3), Projection::Include(vec!["e".into()]));
-    for (name, held) in [
+    for (name, projected) in [
         ("a", true),
         ("b", true),
         ("c", true),
@@ -158,7 +161,7 @@ fn projections_hold_what_they_name() {
         ("e", true),
         ("f", false),
     ] {
-        assert_eq!(index.projects(&schema, name), held, "{name}");
+        assert_eq!(index.projects(&schema, name), projected, "{name}");
     }
 }
 
@@ -188,20 +191,20 @@ fn vector_index(hash: bool, projection: Projection) -> IndexSchema {
     }
 }
 
-fn embedded(numbers: &[&str]) -> Item {
+fn item_with_vector(numbers: &[&str]) -> Item {
     let numbers = numbers.iter().map(|n| n.parse().expect("a number"));
-    let mut item = full();
+    let mut item = full_item();
     let list = numbers.map(AttributeValue::N).collect();
     item.insert("v".into(), AttributeValue::L(list));
     item
 }
 
 #[test]
-fn entries_of_a_vector_index_hold_its_floats() {
+fn vector_entries_store_floats() {
     let schema = table();
-    let row = schema.extract_key(&full()).unwrap().row(9);
+    let row = schema.extract_key(&full_item()).unwrap().row(9);
     let base = RowKey::parse(&row).unwrap();
-    let item = item::encode(&embedded(&["0.1", "16777217"]));
+    let item = item::encode(&item_with_vector(&["0.1", "16777217"]));
     for (hash, projection, names) in [
         (false, Projection::All, "abcdev"),
         (true, Projection::KeysOnly, "abdev"),
@@ -209,58 +212,59 @@ fn entries_of_a_vector_index_hold_its_floats() {
     ] {
         let index = vector_index(hash, projection);
         let entry = index.entry(&schema, &base, &item).unwrap().unwrap();
-        let held = item::decode(&entry.item).unwrap();
-        assert_eq!(held.keys().cloned().collect::<String>(), names);
-        assert_eq!(held["v"], vector::store(&[0.1, 16_777_216.0]));
+        let projected = item::decode(&entry.item).unwrap();
+        assert_eq!(projected.keys().cloned().collect::<String>(), names);
+        assert_eq!(projected["v"], vector::store(&[0.1, 16_777_216.0]));
         let partition = RowKey::parse(&entry.row).unwrap().partition_key;
-        let of = if hash { "y" } else { "k" };
-        assert_eq!(partition, key::partition_key(&[Part::S(of)]));
+        let hash_key = if hash { "y" } else { "k" };
+        assert_eq!(partition, key::partition_key(&[Part::S(hash_key)]));
     }
-    // Without a vector, without the hash attribute, or with a vector from before the index that is none of it.
-    let mut no_hash = embedded(&["1", "0"]);
+    // An item has no entry if it lacks the vector or the hash attribute, or if it has an invalid
+    // vector that predates the index.
+    let mut no_hash = item_with_vector(&["1", "0"]);
     no_hash.remove("d");
-    for left_out in [full(), no_hash, embedded(&["1", "0", "0"])] {
+    for unindexed in [full_item(), no_hash, item_with_vector(&["1", "0", "0"])] {
         let entry =
-            vector_index(true, Projection::All).entry(&schema, &base, &item::encode(&left_out));
+            vector_index(true, Projection::All).entry(&schema, &base, &item::encode(&unindexed));
         assert_eq!(entry.unwrap(), None);
     }
 }
 
 #[test]
-fn malformed_vectors_are_refused_in_the_words_of_the_service() {
-    let words = |item: &Item| {
-        let refused = vector_index(true, Projection::All).check(&item::encode(item));
-        refused.unwrap_err().to_string()
+fn rejects_malformed_vectors() {
+    let message = |item: &Item| {
+        let result = vector_index(true, Projection::All).check(&item::encode(item));
+        result.unwrap_err().to_string()
     };
     assert_eq!(
-        words(&embedded(&["1", "0", "0"])),
+        message(&item_with_vector(&["1", "0", "0"])),
         "One or more parameter values were invalid. Invalid size for parameter v, Expected: 2, Actual: 3 IndexName: vix"
     );
     assert_eq!(
-        words(&embedded(&["1", "1e39"])),
+        message(&item_with_vector(&["1", "1e39"])),
         "One or more parameter values were invalid. Invalid value for parameter v[1], Value: 1000000000000000000000000000000000000000 is outside valid range [-3.4028235E38, 3.4028235E38]. IndexName: vix"
     );
-    let mut wrong = full();
-    wrong.insert("v".into(), s("no vector"));
+    let mut invalid = full_item();
+    invalid.insert("v".into(), s("no vector"));
     assert_eq!(
-        words(&wrong),
+        message(&invalid),
         "One or more parameter values were invalid. Invalid type for parameter v, Expected: 32-bit floating point number list IndexName: vix"
     );
-    wrong.insert(
+    invalid.insert(
         "v".into(),
         AttributeValue::L(vec![s("x"), AttributeValue::Null]),
     );
     assert_eq!(
-        words(&wrong),
+        message(&invalid),
         "One or more parameter values were invalid. Invalid type for parameter v[0], Expected: 32-bit floating point number, Actual: S. IndexName: vix"
     );
-    let mut other = embedded(&["1", "0"]);
+    let mut other = item_with_vector(&["1", "0"]);
     other.insert("e".into(), AttributeValue::Bool(true));
     assert_eq!(
-        words(&other),
+        message(&other),
         "One or more parameter values were invalid. Attribute 'e' type mismatch. Expected: S, Actual: BOOL. IndexName: vix"
     );
     other.insert("e".into(), s(""));
     other.insert("d".into(), s(""));
-    assert!(words(&other).contains("empty string value. IndexName: vix, IndexKey: d"));
+    assert!(message(&other).contains("empty string value. IndexName: vix, IndexKey: d"));
 }

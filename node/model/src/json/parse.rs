@@ -1,8 +1,10 @@
-//! Serde visitors that read the service's JSON and go on past mistakes.
+//! Serde visitors that read DynamoDB JSON and continue after errors.
 //!
-//! Each place of the grammar has a visitor. A visitor yields `None` for `null`, which the service
-//! takes for an absent field, and for what was wrong, which it has noted in [`Problems`].
-//! A value is written to its place at once: handed up through the visitors it would be copied in each, right after it was stored, which stalls a processor.
+//! Each grammar rule has a visitor. A visitor returns `None` for `null`, which DynamoDB treats as
+//! an absent field, and for invalid input, which it records in [`FirstError`].
+//!
+//! Values are written directly to their destination. Returning them would copy them in each visitor
+//! right after they were stored, which stalls the CPU.
 
 mod fields;
 
@@ -22,39 +24,39 @@ const VALUE_TYPE: &str = "class com.amazonaws.dynamodb.v20120810.AttributeValue"
 pub(super) fn value<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Result<AttributeValue, Error>, D::Error> {
-    let mut problems = Problems::default();
+    let mut errors = FirstError::default();
     let mut value = AttributeValue::Null;
     let seed = ValueSeed {
-        problems: &mut problems,
+        errors: &mut errors,
         level: 1,
-        place: &mut value,
+        out: &mut value,
     };
     seed.deserialize(deserializer)?;
-    Ok(problems.result(value))
+    Ok(errors.result(value))
 }
 
-/// Reads an item, or a key: a map of values.
+/// Reads an item or a key, which is a map of values.
 pub(super) fn item<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Result<Item, Error>, D::Error> {
-    let mut problems = Problems::default();
+    let mut errors = FirstError::default();
     let seed = MapSeed {
-        problems: &mut problems,
+        errors: &mut errors,
         level: 1,
     };
     let mut item = Item::new();
     // If a name occurs twice, the last value counts.
     item.extend(seed.deserialize(deserializer)?.into_iter().flatten());
-    Ok(problems.result(item))
+    Ok(errors.result(item))
 }
 
-/// The first mismatch of types, or else the first invalid value. Boxed, as there is hardly ever one.
+/// The first type mismatch, or else the first invalid value. Boxed because errors are rare.
 #[derive(Default)]
-pub(super) struct Problems(Option<Box<Error>>);
+pub(super) struct FirstError(Option<Box<Error>>);
 
-impl Problems {
+impl FirstError {
     #[cold]
-    pub(super) fn note(&mut self, error: impl Into<Error>) {
+    pub(super) fn record(&mut self, error: impl Into<Error>) {
         let error = error.into();
         if let (None, _) | (Some(Error::Validation(_)), Error::Serialization(_)) =
             (self.0.as_deref(), &error)
@@ -71,7 +73,7 @@ impl Problems {
     }
 }
 
-/// A token that a place does not take.
+/// An unexpected token.
 #[derive(Clone, Copy)]
 pub(super) enum Found {
     Scalar(Scalar),
@@ -79,9 +81,10 @@ pub(super) enum Found {
     Map,
 }
 
-/// Visits of the tokens that a place does not take: note the mismatch, consume it, yield `None`.
-macro_rules! refuse {
-    ($($token:ident),*) => { $(refuse!(@$token);)* };
+/// Generates visitor methods that record a type mismatch, consume the token and return `None`. For
+/// `null`, no error is recorded.
+macro_rules! reject {
+    ($($token:ident),*) => { $(reject!(@$token);)* };
     (@boolean) => {
         fn visit_bool<E>(self, value: bool) -> Result<Self::Value, E> {
             let scalar = if value { $crate::json::Scalar::True } else { $crate::json::Scalar::False };
@@ -129,20 +132,20 @@ macro_rules! refuse {
         }
     };
 }
-use refuse;
+use reject;
 
-/// An `AttributeValue`: `{"S":"…"}`.
+/// Reads an `AttributeValue`, such as `{"S":"…"}`.
 pub(super) struct ValueSeed<'p> {
-    pub(super) problems: &'p mut Problems,
-    /// 1 for an attribute of an item.
+    pub(super) errors: &'p mut FirstError,
+    /// The nesting level, which is 1 for a top-level attribute.
     pub(super) level: usize,
-    /// Has the value if the visit yields anything.
-    pub(super) place: &'p mut AttributeValue,
+    /// Receives the value if the visitor returns `Some`.
+    pub(super) out: &'p mut AttributeValue,
 }
 
 impl ValueSeed<'_> {
     fn mismatch(self, found: Found) {
-        self.problems.note(match found {
+        self.errors.record(match found {
             Found::List => TypeError::List(VALUE_TYPE),
             Found::Scalar(_) | Found::Map => TypeError::Value,
         });
@@ -154,7 +157,7 @@ impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         if self.level > DEPTH_MAX {
-            self.problems.note(Invalid::TooDeep);
+            self.errors.record(Invalid::TooDeep);
             deserializer.deserialize_ignored_any(IgnoredAny)?;
             return Ok(None);
         }
@@ -176,37 +179,37 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            // What was wrong is noted before, and only the first note of a kind counts.
-            if tag.read(&mut map, self.problems, self.level, self.place)? {
+            // An error in the field is recorded first, so it takes precedence over those below.
+            if tag.read(&mut map, self.errors, self.level, self.out)? {
                 tags |= 1 << tag as u32;
             }
         }
         match tags.count_ones() {
-            0 => self.problems.note(Invalid::NoType),
+            0 => self.errors.record(Invalid::NoType),
             1 => {}
-            _ => self.problems.note(Invalid::ManyTypes),
+            _ => self.errors.record(Invalid::ManyTypes),
         }
         Ok((tags != 0).then_some(()))
     }
 
     fn visit_unit<E>(self) -> Result<Self::Value, E> {
-        self.problems.note(Invalid::NoType);
+        self.errors.record(Invalid::NoType);
         Ok(None)
     }
 
-    refuse!(boolean, number, text, list);
+    reject!(boolean, number, text, list);
 }
 
-/// The members of an item, a key or an `M`, in the order of the text.
+/// Reads the members of an item, a key or an `M`, in input order.
 pub(super) struct MapSeed<'p> {
-    pub(super) problems: &'p mut Problems,
-    /// Of the values in it.
+    pub(super) errors: &'p mut FirstError,
+    /// The nesting level of the member values.
     pub(super) level: usize,
 }
 
 impl MapSeed<'_> {
     fn mismatch(self, found: Found) {
-        self.problems.note(match found {
+        self.errors.record(match found {
             Found::List => TypeError::List(MAP_TYPE),
             Found::Scalar(_) | Found::Map => TypeError::Field,
         });
@@ -233,9 +236,9 @@ impl<'de> Visitor<'de> for MapSeed<'_> {
         while let Some(name) = map.next_key::<String>()? {
             let mut value = AttributeValue::Null;
             let seed = ValueSeed {
-                problems: &mut *self.problems,
+                errors: &mut *self.errors,
                 level: self.level,
-                place: &mut value,
+                out: &mut value,
             };
             if map.next_value_seed(seed)?.is_some() {
                 members.push((name, value));
@@ -244,19 +247,19 @@ impl<'de> Visitor<'de> for MapSeed<'_> {
         Ok(Some(members))
     }
 
-    refuse!(boolean, number, text, list, null);
+    reject!(boolean, number, text, list, null);
 }
 
-/// The list of values of an `L`.
+/// Reads the elements of an `L`.
 pub(super) struct ValueListSeed<'p> {
-    pub(super) problems: &'p mut Problems,
-    /// Of the values in it.
+    pub(super) errors: &'p mut FirstError,
+    /// The nesting level of the elements.
     pub(super) level: usize,
 }
 
 impl ValueListSeed<'_> {
     fn mismatch(self, found: Found) {
-        self.problems.note(fields::not_a_list(found));
+        self.errors.record(fields::not_a_list(found));
     }
 }
 
@@ -280,9 +283,9 @@ impl<'de> Visitor<'de> for ValueListSeed<'_> {
         loop {
             let mut value = AttributeValue::Null;
             let seed = ValueSeed {
-                problems: &mut *self.problems,
+                errors: &mut *self.errors,
                 level: self.level,
-                place: &mut value,
+                out: &mut value,
             };
             match list.next_element_seed(seed)? {
                 Some(Some(())) => values.push(value),
@@ -295,5 +298,5 @@ impl<'de> Visitor<'de> for ValueListSeed<'_> {
         }
     }
 
-    refuse!(boolean, number, text, map, null);
+    reject!(boolean, number, text, map, null);
 }

@@ -1,4 +1,4 @@
-//! Values to JSON text, appended to a buffer.
+//! Appends values to a buffer as DynamoDB JSON.
 
 use std::str::Utf8Error;
 
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::number::Number;
 use crate::value::{AttributeValue, Item};
 
-/// Appends an item: `{"name":{"S":"…"},…}`, names in order.
+/// Appends an item as `{"name":{"S":"…"},…}`, with the names in ascending order.
 pub fn write_item(item: &Item, out: &mut Vec<u8>) {
     write_members(item.iter(), out);
 }
@@ -70,7 +70,7 @@ fn write_number(number: &Number, out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Appends a binary as a string of base64.
+/// Appends a binary as a base64 string.
 pub(crate) fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let start = out.len();
@@ -80,7 +80,7 @@ pub(crate) fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Appends a string with its quotes, escaped where JSON asks for it.
+/// Appends a quoted and escaped JSON string.
 pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     let mut rest = text.as_bytes();
@@ -116,9 +116,10 @@ fn write_escape(byte: u8, out: &mut Vec<u8>) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-/// Appends foreign bytes as a string; most are plain ASCII, known after one pass.
+/// Validates `bytes` as UTF-8 and appends them as a JSON string. ASCII that needs no escaping is
+/// checked in a single pass.
 pub(crate) fn write_utf8(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Utf8Error> {
-    // As signed bytes, those of wide characters are negative.
+    // The bytes of non-ASCII characters are negative as `i8`.
     let plain = |byte: u8| (byte as i8 >= 0x20) & (byte != b'"') & (byte != b'\\');
     if !bytes.chunks(BLOCK).all(|block| all(block, plain)) {
         write_string(std::str::from_utf8(bytes)?, out);
@@ -130,7 +131,7 @@ pub(crate) fn write_utf8(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Utf8Erro
     Ok(())
 }
 
-/// Length of the longest prefix without quotes, backslashes and control characters.
+/// Returns the length of the longest prefix without quotes, backslashes and control characters.
 fn plain_prefix(bytes: &[u8]) -> usize {
     let plain = |byte: u8| (byte >= 0x20) & (byte != b'"') & (byte != b'\\');
     let blocks = bytes.chunks_exact(BLOCK);
@@ -140,11 +141,11 @@ fn plain_prefix(bytes: &[u8]) -> usize {
     start + special.unwrap_or(tail.len())
 }
 
-/// Bytes looked at together.
+/// The number of bytes that are scanned at a time.
 const BLOCK: usize = 32;
 
-/// Whether a test holds for all bytes of a block; without an early way out, so that it compiles to
-/// a few vector instructions.
+/// Returns whether `test` holds for all bytes of a block. There is no early exit, so that the loop
+/// compiles to a few SIMD instructions.
 fn all(block: &[u8], test: impl Fn(u8) -> bool) -> bool {
     block.iter().fold(true, |all, &byte| all & test(byte))
 }

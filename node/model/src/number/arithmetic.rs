@@ -1,4 +1,4 @@
-//! Exact addition and subtraction: a result is right to the last digit or an error.
+//! Exact addition and subtraction. A result that would need rounding is an error.
 
 use std::ops::Neg;
 
@@ -16,11 +16,12 @@ impl Neg for Number {
 }
 
 impl Number {
-    /// The exact sum.
+    /// Returns the exact sum.
     ///
     /// # Errors
-    /// [`Error::Overflow`] if the sum is out of range *or* needs more than 38 digits: for
-    /// `1e50 + 1` the service speaks of an overflow too. [`Error::Underflow`] if it is too near zero.
+    /// Returns [`Error::Overflow`] if the sum is too large or needs more than 38 digits. DynamoDB
+    /// also reports an overflow for `1e50 + 1`. Returns [`Error::Underflow`] if the sum is too
+    /// close to zero.
     pub fn checked_add(self, other: Self) -> Result<Self, Error> {
         let (high, low) = if self.exponent >= other.exponent {
             (self, other)
@@ -33,9 +34,9 @@ impl Number {
         if high.is_zero() {
             return Ok(low);
         }
-        // Where the exponents differ, the sum ends in low's last digit, which is not zero: all its
-        // digits count. One that does not fit 128 bits (3.4 × 10^38) is ≥ 2.4 × 10^38 even after a
-        // subtraction (low < 10^38), so it has 39 digits at least.
+        // If the exponents differ, the sum ends in the last digit of `low`, which is nonzero, so
+        // all its digits are significant. A value that overflows 128 bits (3.4 × 10^38) is still at
+        // least 2.4 × 10^38 after subtracting `low` (< 10^38), so it has at least 39 digits.
         let shift = i32::from(high.exponent) - i32::from(low.exponent);
         let aligned = POW10
             .get(shift as usize)
@@ -55,7 +56,7 @@ impl Number {
         })
     }
 
-    /// The exact difference; errors as [`Self::checked_add`].
+    /// Returns the exact difference. Fails like [`Self::checked_add`].
     pub fn checked_sub(self, other: Self) -> Result<Self, Error> {
         self.checked_add(-other)
     }

@@ -1,4 +1,4 @@
-//! [`Number`] to text as the service prints it: plain digits, never an exponent.
+//! Formats a [`Number`] as DynamoDB does: in plain decimal notation, without an exponent.
 
 use std::fmt;
 
@@ -7,20 +7,20 @@ use super::{DIGITS_MAX, Number};
 /// 10^19, the largest power of ten below 2^64.
 const TEN_POW_19: u128 = 10_000_000_000_000_000_000;
 
-/// A number as its significant decimal digits, ready to be printed.
+/// The significant decimal digits of a number, ready for printing.
 pub(crate) struct PlainDigits {
     negative: bool,
     /// The power of ten of the last digit.
     exponent: i32,
     start: u8,
     end: u8,
-    /// ASCII; what is between start and end counts.
+    /// ASCII digits. Only `start..end` is used.
     buffer: [u8; DIGITS_MAX as usize],
 }
 
 impl PlainDigits {
-    /// `fill` writes ASCII digits into the front of the buffer, at least one, without leading or
-    /// trailing zeros, and returns how many.
+    /// Creates the digits with `fill`, which must write at least one ASCII digit to the start of
+    /// the buffer, without leading or trailing zeros, and return their count.
     pub(crate) fn fill(
         negative: bool,
         leading_exponent: i32,
@@ -70,7 +70,7 @@ impl From<&Number> for PlainDigits {
     fn from(number: &Number) -> Self {
         let mut buffer = [b'0'; DIGITS_MAX as usize];
         let mut start = buffer.len();
-        // Two halves of 64 bits: division of 128 bits is an order slower.
+        // Split into two 64-bit halves, because 128-bit division is an order of magnitude slower.
         let (high, low) = match u64::try_from(number.mantissa) {
             Ok(low) => (0, low),
             Err(_) => (
@@ -105,7 +105,7 @@ impl From<&Number> for PlainDigits {
 }
 
 impl Number {
-    /// Appends the number as the service prints it.
+    /// Appends the number in DynamoDB's plain decimal notation.
     pub fn write(&self, out: &mut Vec<u8>) {
         PlainDigits::from(self).write(out);
     }

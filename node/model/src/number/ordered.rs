@@ -1,14 +1,15 @@
-//! The order-preserving byte form of a [`Number`]: `memcmp` of two encodings is their numeric order.
+//! The order-preserving encoding of a [`Number`]: comparing bytes gives the numeric order.
 //!
 //! ```text
 //! zero      02
 //! positive  03 | leading exponent + 130 (one byte) | digits
-//! negative  01 | the complement of what the positive number has there
-//! digits    base 100 from the leading digit on, 1 to 19 bytes: 2 × pair + 1, the last 2 × pair
+//! negative  01 | the bitwise complement of the positive number's exponent and digits
+//! digits    1 to 19 base-100 pairs, most significant first: 2 × pair + 1, or 2 × pair if last
 //! ```
-//! The even last byte ends the number, so that it needs no length, is a prefix of no other, and
-//! sorts before a longer one with the same beginning. (The scheme of SQLite4's key encoding.)
-//! At most 21 bytes. There is one encoding for each number, and the decoder takes no other.
+//! The even last byte terminates the number. An encoding therefore needs no length, is never a
+//! prefix of another, and sorts before a longer one with the same leading digits. SQLite4's key
+//! encoding uses the same scheme. An encoding has at most 21 bytes. Each number has exactly one
+//! encoding, and the decoder rejects all others.
 
 use super::{DIGITS_MAX, LEADING_EXPONENT_MIN, Number, POW10, PlainDigits};
 
@@ -16,12 +17,12 @@ const NEGATIVE: u8 = 0x01;
 const ZERO: u8 = 0x02;
 const POSITIVE: u8 = 0x03;
 const PAIRS_MAX: usize = DIGITS_MAX as usize / 2;
-const USUAL_BYTES: usize = 8;
+const TYPICAL_BYTES: usize = 8;
 
-/// Bytes that are not the encoding of a number.
+/// The reason why bytes are not a valid encoded number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("an encoded number ends early")]
+    #[error("an encoded number is truncated")]
     Truncated,
     #[error("an encoded number has the unknown sign byte {0:#04x}")]
     Sign(u8),
@@ -40,49 +41,49 @@ impl Number {
         let digits = self.significant_digits();
         let leading_exponent = i32::from(self.exponent) + digits as i32 - 1;
         let (first, pairs) = (out.len() + 2, digits.div_ceil(2) as usize);
-        // Room for most numbers in one store: one of any length would be a call.
-        match pairs <= USUAL_BYTES - 2 && out.capacity() - out.len() >= USUAL_BYTES {
+        // Most numbers fit in one fixed-size store. A variable-size fill needs a function call.
+        match pairs <= TYPICAL_BYTES - 2 && out.capacity() - out.len() >= TYPICAL_BYTES {
             true => {
-                out.extend_from_slice(&[0; USUAL_BYTES]);
+                out.extend_from_slice(&[0; TYPICAL_BYTES]);
                 out.truncate(first + pairs);
             }
             false => out.resize(first + pairs, 0),
         }
         out[first - 2] = if self.negative { NEGATIVE } else { POSITIVE };
         out[first - 1] = (leading_exponent - LEADING_EXPONENT_MIN) as u8 ^ mask;
-        // An odd last digit is the tens of its pair; 38 is even, so that fits.
+        // Pad an odd number of digits with a zero. This cannot overflow, because 38 is even.
         let mut rest = self.mantissa * POW10[digits as usize % 2];
-        let mut more = 0;
+        let mut continuation = 0;
         for byte in out[first..].iter_mut().rev() {
-            // Division of 128 bits is an order slower.
+            // 128-bit division is an order of magnitude slower.
             let pair;
             (rest, pair) = match u64::try_from(rest) {
                 Ok(short) => ((short / 100).into(), (short % 100) as u8),
                 Err(_) => (rest / 100, (rest % 100) as u8),
             };
-            *byte = (2 * pair + more) ^ mask;
-            more = 1;
+            *byte = (2 * pair + continuation) ^ mask;
+            continuation = 1;
         }
     }
 
-    /// Reads one number off the front of `bytes`; returns it and the rest.
+    /// Decodes a number from the start of `bytes`. Returns it and the remaining bytes.
     pub fn decode_ordered(bytes: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let (digits, rest) = OrderedDigits::read(bytes)?;
         Ok((digits.number(), rest))
     }
 }
 
-/// An encoded number, checked but not decoded; no pairs means zero.
+/// An encoded number that has been validated but not decoded. Zero has no pairs.
 #[derive(Clone, Copy)]
 pub(crate) struct OrderedDigits<'a> {
     negative: bool,
     leading_exponent: i32,
-    /// As encoded.
+    /// The digit pairs, still encoded.
     pairs: &'a [u8],
 }
 
 impl<'a> OrderedDigits<'a> {
-    /// Reads one number off the front of `bytes`; returns it and the rest.
+    /// Validates a number at the start of `bytes`. Returns it and the remaining bytes.
     pub(crate) fn read(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let (&sign, bytes) = bytes.split_first().ok_or(DecodeError::Truncated)?;
         let negative = match sign {
@@ -142,7 +143,7 @@ impl<'a> OrderedDigits<'a> {
         }
     }
 
-    /// The digits ready to be printed, without making the number.
+    /// Returns the digits for printing, without constructing a [`Number`].
     pub(crate) fn plain(&self) -> PlainDigits {
         PlainDigits::fill(self.negative, self.leading_exponent, |buffer| {
             for (chunk, pair) in buffer.chunks_exact_mut(2).zip(self.decimal_pairs()) {
@@ -153,7 +154,7 @@ impl<'a> OrderedDigits<'a> {
         })
     }
 
-    /// The service's size of the number.
+    /// Returns the size of the number in bytes, by DynamoDB's rules.
     pub(crate) fn size_bytes(&self) -> usize {
         super::size_bytes(
             self.negative,
@@ -162,13 +163,13 @@ impl<'a> OrderedDigits<'a> {
         )
     }
 
-    /// Pairs of digits, 0 to 99, from the leading one on.
+    /// Returns the digit pairs as values from 0 to 99, most significant first.
     fn decimal_pairs(&self) -> impl Iterator<Item = u8> + '_ {
         let mask = if self.negative { 0xff } else { 0x00 };
         self.pairs.iter().map(move |byte| (byte ^ mask) / 2)
     }
 
-    /// 0 for zero.
+    /// Returns the number of significant digits, which is 0 for zero.
     fn significant_digits(&self) -> usize {
         match self.decimal_pairs().last() {
             Some(last) => 2 * self.pairs.len() - usize::from(last.is_multiple_of(10)),

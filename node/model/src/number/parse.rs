@@ -1,7 +1,8 @@
-//! Text to [`Number`], by the grammar of Java's `BigDecimal`, which the service uses: an optional
-//! sign, digits with an optional point (a digit on either side suffices), an optional exponent.
-//! No white space, no `NaN`, no `Infinity`; an exponent that does not fit 64 bits is no number. `BigDecimal` takes exponents of
-//! 32 bits, which [`Error::Exponent`] tells.
+//! Parses a [`Number`] with the grammar of Java's `BigDecimal`, which DynamoDB uses: an optional
+//! sign, at least one digit with an optional decimal point, and an optional exponent.
+//!
+//! Whitespace, `NaN`, `Infinity` and exponents that overflow 64 bits are syntax errors. For the
+//! effects of the 32-bit exponent of `BigDecimal`, see [`Error::Exponent`].
 
 use std::str::FromStr;
 
@@ -10,21 +11,21 @@ use super::{DIGITS_MAX, Error, LEADING_EXPONENT_MAX, LEADING_EXPONENT_MIN, Numbe
 impl FromStr for Number {
     type Err = Error;
 
-    /// Syntax is judged before magnitude, and magnitude before precision, as the service does.
-    /// A zero is judged by the place of its last written digit: `0e126` overflows, `0.0e126` is 0.
+    /// Checks syntax, then magnitude, then precision, as DynamoDB does. The magnitude of a zero is
+    /// that of its last written digit: `0e126` overflows, but `0.0e126` is 0.
     #[inline]
     fn from_str(text: &str) -> Result<Self, Error> {
-        match Self::of_digits(text) {
+        match Self::parse_digits(text) {
             Some(number) => Ok(number),
-            None => Self::of_decimal(text),
+            None => Self::parse_decimal(text),
         }
     }
 }
 
 impl Number {
-    /// What most numbers are: digits alone, and so few that they fit 64 bits.
+    /// The fast path for the common case: an unsigned integer that is short enough for a `u64`.
     #[inline]
-    pub(crate) fn of_digits(text: &str) -> Option<Self> {
+    pub(crate) fn parse_digits(text: &str) -> Option<Self> {
         if !(1..=u64::MAX.ilog10() as usize).contains(&text.len()) {
             return None;
         }
@@ -44,7 +45,7 @@ impl Number {
         })
     }
 
-    fn of_decimal(text: &str) -> Result<Self, Error> {
+    fn parse_decimal(text: &str) -> Result<Self, Error> {
         if text.is_empty() {
             return Err(Error::Empty);
         }
@@ -69,21 +70,21 @@ impl Number {
     }
 }
 
-/// A decimal as written, without leading and trailing zeros.
+/// A scanned decimal, without leading and trailing zeros.
 struct Scan {
     negative: bool,
     significand: Significand,
     /// The power of ten of the last significant digit.
     exponent: i64,
-    /// As written behind the `e`.
+    /// The exponent that follows the `e`.
     written_exponent: i64,
-    /// Digits written behind the point.
+    /// The number of digits after the decimal point.
     fraction_digits: i64,
 }
 
 impl Scan {
-    /// What is out of range, with what `BigDecimal` makes of it where that is something else: its scale has 32 bits, and its
-    /// arithmetic on it wraps.
+    /// Builds the error for an out-of-range number, and attaches the error of `BigDecimal` if that
+    /// differs. `BigDecimal` has a 32-bit scale with wrapping arithmetic.
     fn out_of_range(&self, text: &str, range: Error) -> Error {
         let scale = self.fraction_digits.checked_sub(self.written_exponent);
         let scale = scale.and_then(|scale| i32::try_from(scale).ok());
@@ -109,7 +110,7 @@ impl Scan {
     }
 }
 
-/// Significant digits gathered so far; trailing zeros wait until a digit makes them count.
+/// The significant digits scanned so far. Zeros are pending until a nonzero digit follows them.
 #[derive(Default)]
 struct Significand {
     /// Meaningless once `digits` is above 38.
@@ -154,7 +155,7 @@ fn scan(text: &str) -> Option<Scan> {
             }
             b'.' if fraction_digits.is_none() => fraction_digits = Some(0),
             b'e' | b'E' => {
-                // An optional sign and digits: the grammar of Rust's integers too.
+                // The exponent is an optional sign and digits, which is also Rust's integer syntax.
                 written_exponent = text[at + 1..].parse().ok()?;
                 break;
             }

@@ -1,26 +1,27 @@
-//! The service's limits on items and how it counts them.
+//! DynamoDB's item limits and size rules.
 //!
-//! Sizes follow "DynamoDB item sizes and formats" of the developer guide: names and strings count
-//! their UTF-8 bytes, binaries their raw bytes, BOOL and NULL one byte, a map or list three bytes
-//! and one for each element, a set its members; numbers as [`Number::size_bytes`] says.
+//! Sizes follow "DynamoDB item sizes and formats" in the developer guide. Names and strings count
+//! their UTF-8 bytes, binaries their raw bytes, and BOOL and NULL one byte. A map or list has an
+//! overhead of three bytes, plus one per element. A set is the sum of its members. For numbers, see
+//! [`Number::size_bytes`].
 //!
 //! [`Number::size_bytes`]: crate::number::Number::size_bytes
 
 use super::{AttributeValue, Error, Item};
 
-/// The largest item, names included: 400 KiB.
+/// The maximum size of an item in bytes, including attribute names: 400 KiB.
 pub const ITEM_SIZE_MAX: usize = 400 * 1024;
-/// Levels of nesting; an attribute's own value is on level 1.
+/// The maximum nesting depth. The value of a top-level attribute is at level 1.
 pub const DEPTH_MAX: usize = 32;
-/// The longest attribute name in bytes.
+/// The maximum length of an attribute name in bytes.
 const NAME_LEN_MAX: usize = 65_535;
-/// What a map or a list counts besides its elements.
+/// The overhead of a map or list in bytes.
 pub(crate) const CONTAINER_SIZE: usize = 3;
-/// What a map or a list counts for each element besides the element itself.
+/// The overhead per element of a map or list in bytes.
 pub(crate) const ELEMENT_SIZE: usize = 1;
 
 impl AttributeValue {
-    /// Bytes that the service counts for this value, without a name.
+    /// Returns the size of the value in bytes by DynamoDB's rules, excluding its name.
     pub fn size_bytes(&self) -> usize {
         match self {
             Self::S(text) => text.len(),
@@ -38,7 +39,7 @@ impl AttributeValue {
         }
     }
 
-    /// Refuses a value with more than [`DEPTH_MAX`] levels, or with a name in it that is too long.
+    /// Rejects a value that nests deeper than [`DEPTH_MAX`] or contains an oversized name.
     ///
     /// # Errors
     /// [`Error::TooDeep`], [`Error::NameTooLong`].
@@ -46,7 +47,7 @@ impl AttributeValue {
         self.check_depth_from(1)
     }
 
-    /// Goes no deeper than the limit itself.
+    /// Checks a value at the given level. The recursion stops at the depth limit.
     fn check_depth_from(&self, level: usize) -> Result<(), Error> {
         if level > DEPTH_MAX {
             return Err(Error::TooDeep);
@@ -66,7 +67,7 @@ impl AttributeValue {
     }
 }
 
-/// Bytes that the service counts for an item: names and values.
+/// Returns the size of an item's names and values in bytes, by DynamoDB's rules.
 pub fn item_size(item: &Item) -> usize {
     members_size(item)
 }
@@ -76,7 +77,8 @@ fn members_size<'a>(members: impl IntoIterator<Item = (&'a String, &'a Attribute
     members.into_iter().map(size).sum()
 }
 
-/// Checks all that holds for every item before it is stored: names, nesting, size. Returns the size.
+/// Validates an item's names, nesting depth and size before it is stored. Returns the size in
+/// bytes.
 ///
 /// # Errors
 /// [`Error::EmptyName`], [`Error::NameTooLong`], [`Error::TooDeep`], [`Error::ItemTooLarge`].

@@ -1,4 +1,4 @@
-//! Sets: sorted, without duplicates, not empty.
+//! Set constructors. Sets are sorted, non-empty and free of duplicates.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{AttributeValue, Error};
 use crate::number::Number;
 
 impl AttributeValue {
-    /// A set of strings from its members in any order.
+    /// Creates a string set from members in any order.
     ///
     /// # Errors
     /// [`Error::EmptyStringSet`], [`Error::DuplicateStrings`].
@@ -21,7 +21,7 @@ impl AttributeValue {
             .map_err(|sent| Error::DuplicateStrings { sent })
     }
 
-    /// A set of numbers from its members in any order; `1` and `1.0` are one member.
+    /// Creates a number set from members in any order. `1` and `1.0` are duplicates.
     ///
     /// # Errors
     /// [`Error::EmptyNumberSet`], [`Error::DuplicateNumbers`].
@@ -34,7 +34,7 @@ impl AttributeValue {
             .map_err(|_| Error::DuplicateNumbers)
     }
 
-    /// A set of binaries from its members in any order.
+    /// Creates a binary set from members in any order.
     ///
     /// # Errors
     /// [`Error::EmptyBinarySet`], [`Error::DuplicateBinaries`].
@@ -48,12 +48,12 @@ impl AttributeValue {
     }
 }
 
-/// Sorts members; gives them back as they were sent if two are equal.
+/// Sorts `members`. If there are duplicates, returns them in their original order as the error.
 fn sorted<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, Vec<T>> {
     if members.is_sorted_by(|a, b| a < b) {
         return Ok(members);
     }
-    // The message of a refusal lists the members as sent, so look before sorting.
+    // The error message lists the members in request order, so check for duplicates before sorting.
     let mut order: Vec<&T> = members.iter().collect();
     order.sort_unstable();
     if order.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -63,9 +63,9 @@ fn sorted<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, Vec<T>> {
     Ok(members)
 }
 
-/// The order in which the service's newer layer lists a set with a duplicate: what came before the
-/// first repeat in byte order, then the repeat and the rest as sent.
-pub(super) fn up_to_first_repeat_sorted<T: Ord>(sent: &[T]) -> impl Iterator<Item = &T> {
+/// Returns the members in the order in which DynamoDB's newer validation layer lists them: those
+/// before the first duplicate in sorted order, then the rest in request order.
+pub(super) fn duplicate_message_order<T: Ord>(sent: &[T]) -> impl Iterator<Item = &T> {
     let mut seen = BTreeSet::new();
     let first_repeat = sent.iter().position(|member| !seen.insert(member));
     let rest = &sent[first_repeat.unwrap_or(sent.len())..];

@@ -1,4 +1,4 @@
-//! What conditions say about items, by hand and against a naive rival.
+//! Tests for condition evaluation, with examples and against a reference implementation.
 
 use kv_model::expression::{Kind, parse_condition};
 use kv_model::{AttributeValue, Item};
@@ -14,10 +14,10 @@ fn holds(text: &str, item: &Item, values: &[(&str, AttributeValue)]) -> bool {
         .matches(Some(item))
 }
 
-fn check(of: &Item, cases: &[(&str, AttributeValue, bool)]) {
+fn check(subject: &Item, cases: &[(&str, AttributeValue, bool)]) {
     for (text, value, expected) in cases {
         assert_eq!(
-            holds(text, of, &[(":v", value.clone())]),
+            holds(text, subject, &[(":v", value.clone())]),
             *expected,
             "{text} {value:?}"
         );
@@ -26,14 +26,14 @@ fn check(of: &Item, cases: &[(&str, AttributeValue, bool)]) {
 
 #[test]
 fn comparisons() {
-    let of = item(&[
+    let subject = item(&[
         ("a", n("1")),
         ("b", s("cat")),
         ("c", b(b"cat")),
         ("x", l(&[n("1")])),
     ]);
     check(
-        &of,
+        &subject,
         &[
             ("a = :v", n("1.0"), true),
             ("a = :v", s("1"), false),
@@ -72,9 +72,9 @@ fn comparisons() {
 
 #[test]
 fn between_and_in() {
-    let of = item(&[("a", n("5")), ("lo", n("1")), ("hi", n("9")), ("t", s("5"))]);
+    let subject = item(&[("a", n("5")), ("lo", n("1")), ("hi", n("9")), ("t", s("5"))]);
     check(
-        &of,
+        &subject,
         &[
             ("a BETWEEN lo AND :v", n("5"), true),
             ("a BETWEEN :v AND hi", n("5"), true),
@@ -99,7 +99,7 @@ fn between_and_in() {
 
 #[test]
 fn functions() {
-    let of = item(&[
+    let subject = item(&[
         ("str", s("hello")),
         ("utf", s("grün")),
         ("bin", b(b"hi there")),
@@ -117,7 +117,7 @@ fn functions() {
         ("num", n("5")),
     ]);
     check(
-        &of,
+        &subject,
         &[
             ("attribute_exists(doc.k) AND str <> :v", n("0"), true),
             ("attribute_exists(lst[2][0]) AND str <> :v", n("0"), true),
@@ -171,7 +171,7 @@ fn functions() {
 
 #[test]
 fn precedence() {
-    let of = item(&[("a", n("1")), ("b", n("2")), ("c", n("3")), ("and", n("4"))]);
+    let subject = item(&[("a", n("1")), ("b", n("2")), ("c", n("3")), ("and", n("4"))]);
     for (text, expected) in [
         ("a < b OR c < b AND b < c", true),
         ("a < b OR c < b AND b > c", true),
@@ -184,12 +184,12 @@ fn precedence() {
         ("NOT NOT NOT a < b", false),
         ("#and > c", true),
     ] {
-        assert_eq!(holds(text, &of, &[]), expected, "{text}");
+        assert_eq!(holds(text, &subject, &[]), expected, "{text}");
     }
 }
 
 #[test]
-fn an_item_that_is_not_there_has_no_attributes() {
+fn missing_item_has_no_attributes() {
     let parse = |text| {
         let mut none = placeholders(&[], &[]);
         parse_condition(Kind::Condition, text, &mut none).expect("valid")
@@ -200,8 +200,12 @@ fn an_item_that_is_not_there_has_no_attributes() {
     assert!(!parse("attribute_exists(a)").matches(None));
 }
 
-/// A comparison as the documentation has it, one operator and one type at a time.
-fn naive(operator: &str, left: Option<&AttributeValue>, right: Option<&AttributeValue>) -> bool {
+/// Evaluates a comparison as DynamoDB documents it, case by case for each operator and type.
+fn reference_compare(
+    operator: &str,
+    left: Option<&AttributeValue>,
+    right: Option<&AttributeValue>,
+) -> bool {
     let (Some(left), Some(right)) = (left, right) else {
         return operator == "<>";
     };
@@ -243,17 +247,17 @@ fn small_value() -> impl Strategy<Value = Option<AttributeValue>> {
 
 proptest! {
     #[test]
-    fn comparisons_agree_with_the_naive_rival(left in small_value(), right in small_value()) {
-        let mut of = Item::new();
-        of.extend(left.clone().map(|value| ("x".to_owned(), value)));
-        of.extend(right.clone().map(|value| ("y".to_owned(), value)));
+    fn comparisons_match_reference_implementation(left in small_value(), right in small_value()) {
+        let mut subject = Item::new();
+        subject.extend(left.clone().map(|value| ("x".to_owned(), value)));
+        subject.extend(right.clone().map(|value| ("y".to_owned(), value)));
         for operator in ["=", "<>", "<", "<=", ">", ">="] {
-            let expected = naive(operator, left.as_ref(), right.as_ref());
-            prop_assert_eq!(holds(&format!("x {operator} y"), &of, &[]), expected);
-            prop_assert_eq!(holds(&format!("NOT (x) {operator} (y)"), &of, &[]), !expected);
+            let expected = reference_compare(operator, left.as_ref(), right.as_ref());
+            prop_assert_eq!(holds(&format!("x {operator} y"), &subject, &[]), expected);
+            prop_assert_eq!(holds(&format!("NOT (x) {operator} (y)"), &subject, &[]), !expected);
         }
-        let between = naive(">=", of.get("x"), of.get("y")) && naive("<=", of.get("x"), of.get("z"));
-        prop_assert_eq!(holds("x BETWEEN y AND z", &of, &[]), between);
-        prop_assert_eq!(holds("x IN (z, y)", &of, &[]), naive("=", of.get("x"), of.get("y")));
+        let between = reference_compare(">=", subject.get("x"), subject.get("y")) && reference_compare("<=", subject.get("x"), subject.get("z"));
+        prop_assert_eq!(holds("x BETWEEN y AND z", &subject, &[]), between);
+        prop_assert_eq!(holds("x IN (z, y)", &subject, &[]), reference_compare("=", subject.get("x"), subject.get("y")));
     }
 }

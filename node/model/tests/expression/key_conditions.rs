@@ -1,4 +1,4 @@
-//! Key conditions: the service's words, and what becomes of the right ones.
+//! Tests for parsing key conditions, and for their error messages.
 
 use kv_model::AttributeValue;
 use kv_model::encoding::key::{Part, SortCondition};
@@ -35,7 +35,7 @@ fn bind(text: &str, range: Option<KeyKind>) -> Result<KeyCondition, Error> {
         .bind(&key("p", KeyKind::S), range.as_ref())
 }
 
-fn refused(text: &str) -> String {
+fn error_message(text: &str) -> String {
     message(bind(text, Some(KeyKind::N)))
 }
 
@@ -106,7 +106,7 @@ fn accepted_conditions() {
 }
 
 #[test]
-fn a_filter_tests_a_key_with_what_and_joins() {
+fn extracts_key_conditions_from_filter_conjunction() {
     let (one, two) = (n("1"), n("2"));
     for (text, expected) in [
         (
@@ -122,17 +122,21 @@ fn a_filter_tests_a_key_with_what_and_joins() {
         ),
         ("c > :n OR a = :p", vec![]),
         ("NOT c > :n AND c <> :m AND c.d = :n AND c > a", vec![]),
-        // No value of the key compares with one of another type.
+        // A key value never matches a value of another type.
         ("c > :p", vec![]),
     ] {
         let mut placeholders = placeholders(&[], &values());
         let filter = parse_condition(Kind::Filter, text, &mut placeholders).expect("valid");
-        assert_eq!(filter.tests_of(&key("c", KeyKind::N)), expected, "{text}");
+        assert_eq!(
+            filter.conditions_on(&key("c", KeyKind::N)),
+            expected,
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn wrong_as_an_expression() {
+fn rejects_invalid_expressions() {
     for (text, tail) in [
         (
             "things are not gonna be ok",
@@ -176,7 +180,7 @@ fn wrong_as_an_expression() {
         ),
     ] {
         assert_eq!(
-            refused(text),
+            error_message(text),
             format!("Invalid KeyConditionExpression: {tail}"),
             "{text}"
         );
@@ -184,7 +188,7 @@ fn wrong_as_an_expression() {
 }
 
 #[test]
-fn wrong_as_a_key_condition() {
+fn rejects_invalid_key_conditions() {
     let operator = "Invalid operator used in KeyConditionExpression: ";
     let condition = "Invalid condition in KeyConditionExpression: ";
     let cases = [
@@ -234,7 +238,7 @@ fn wrong_as_a_key_condition() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(refused(text), expected, "{text}");
+        assert_eq!(error_message(text), expected, "{text}");
     }
     for text in [
         "size(b) > a AND a.b > b AND b > c",
@@ -242,7 +246,7 @@ fn wrong_as_a_key_condition() {
         "a between size(b) and size(a)",
     ] {
         assert_eq!(
-            refused(text),
+            error_message(text),
             "KeyConditionExpressions cannot contain nested operations"
         );
     }
@@ -254,14 +258,14 @@ fn wrong_as_a_key_condition() {
         ":n < c.b",
     ] {
         assert_eq!(
-            refused(text),
+            error_message(text),
             "Invalid KeyConditionExpression: KeyConditionExpressions cannot have conditions on nested attributes"
         );
     }
 }
 
 #[test]
-fn wrong_for_the_schema() {
+fn rejects_schema_mismatches() {
     let type_error = "One or more parameter values were invalid: Condition parameter type does not match schema type";
     let cases = [
         (
@@ -285,14 +289,14 @@ fn wrong_for_the_schema() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(refused(text), expected, "{text}");
+        assert_eq!(error_message(text), expected, "{text}");
     }
     let extra = message(bind("p = :p AND c = :n", None));
     assert_eq!(extra, "Query key condition not supported");
 }
 
 #[test]
-fn range_conditions_test_values() {
+fn range_conditions_match_values() {
     let all = [
         (RangeCondition::Equal(n("2")), [false, true, false]),
         (RangeCondition::Less(n("2")), [true, false, false]),

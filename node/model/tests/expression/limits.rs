@@ -1,4 +1,4 @@
-//! Sizes and counts at their limits and one beyond.
+//! Tests for sizes and counts at and just above their limits.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn long_name(len: usize) -> String {
 }
 
 #[test]
-fn texts_end_at_4096_bytes() {
+fn expressions_are_limited_to_4096_bytes() {
     let none = || placeholders(&[], &[]);
     let values = [(":v", n("1"))];
     let name = long_name(MAX_BYTES);
@@ -47,35 +47,35 @@ fn texts_end_at_4096_bytes() {
 }
 
 #[test]
-fn names_behind_placeholders_do_not_count() {
+fn substituted_names_do_not_count_toward_size() {
     let long = long_name(60_000);
     let mut placeholders = placeholders(&[("#a", &long)], &[]);
     assert!(parse_projection("#a", &mut placeholders).is_ok());
 }
 
 #[test]
-fn empty_texts() {
+fn rejects_empty_expressions() {
     let none = || placeholders(&[], &[]);
     for text in ["", "  \t\r\n"] {
         let tail = "The expression can not be empty;";
-        let refused = message(parse_update(text, &mut none()));
-        assert_eq!(refused, format!("Invalid UpdateExpression: {tail}"));
-        let refused = message(parse_projection(text, &mut none()));
-        assert_eq!(refused, format!("Invalid ProjectionExpression: {tail}"));
-        let refused = message(parse_key_condition(text, &mut none()));
-        assert_eq!(refused, format!("Invalid KeyConditionExpression: {tail}"));
+        let error = message(parse_update(text, &mut none()));
+        assert_eq!(error, format!("Invalid UpdateExpression: {tail}"));
+        let error = message(parse_projection(text, &mut none()));
+        assert_eq!(error, format!("Invalid ProjectionExpression: {tail}"));
+        let error = message(parse_key_condition(text, &mut none()));
+        assert_eq!(error, format!("Invalid KeyConditionExpression: {tail}"));
     }
 }
 
 #[test]
-fn three_hundred_operators_are_the_most() {
-    // `a<b` with an OR before each but the first: an odd number of operators.
+fn operators_are_limited_to_300() {
+    // A chain of n comparisons has 2n - 1 operators.
     let chain = |comparisons: usize| vec!["a<b"; comparisons].join(" OR ");
     assert!(condition(&chain(150), &[]).is_ok());
     assert!(condition(&format!("NOT {}", chain(150)), &[]).is_ok());
-    let refused = "Invalid ConditionExpression: The expression contains too many operators; operator count: 301";
-    assert_eq!(message(condition(&chain(151), &[])), refused);
-    assert_eq!(message(condition(&chain(400), &[])), refused);
+    let error = "Invalid ConditionExpression: The expression contains too many operators; operator count: 301";
+    assert_eq!(message(condition(&chain(151), &[])), error);
+    assert_eq!(message(condition(&chain(400), &[])), error);
 
     let sums = |count: usize| {
         let sums: Vec<_> = (0..count).map(|i| format!("a{i}=a+:v")).collect();
@@ -92,7 +92,7 @@ fn three_hundred_operators_are_the_most() {
 }
 
 #[test]
-fn in_takes_a_hundred_operands() {
+fn in_is_limited_to_100_operands() {
     let values: Vec<(String, AttributeValue)> = (0..101)
         .map(|i| (format!(":v{i}"), n(&i.to_string())))
         .collect();
@@ -118,7 +118,7 @@ fn in_takes_a_hundred_operands() {
 }
 
 #[test]
-fn a_text_that_was_printed_may_be_larger() {
+fn printed_expressions_may_exceed_limits() {
     let sums = (0..1000).map(|i| {
         let path = Path::attribute(format!("a{i}"));
         let one = UpdateOperand::Value(Arc::new(n("1")));
@@ -129,11 +129,13 @@ fn a_text_that_was_printed_may_be_larger() {
     });
     let update = Update::new(sums.collect());
     let source = update.to_source();
-    let mut own = source.placeholders().expect("its own");
-    assert_eq!(parse_update(&source.text, &mut own), Ok(update));
-    let mut of_request = own.limited_by(Limits::Service);
+    let mut generated = source
+        .placeholders()
+        .expect("generated placeholders are valid");
+    assert_eq!(parse_update(&source.text, &mut generated), Ok(update));
+    let mut limited = generated.limited_by(Limits::DynamoDb);
     assert_eq!(
-        message(parse_update(&source.text, &mut of_request)),
+        message(parse_update(&source.text, &mut limited)),
         "Invalid UpdateExpression: Expression size has exceeded the maximum allowed size;"
     );
 
@@ -144,8 +146,10 @@ fn a_text_that_was_printed_may_be_larger() {
     };
     let condition = Condition::new(Expr::And(vec![one; 400]));
     let source = condition.to_source();
-    let mut own = source.placeholders().expect("its own");
-    let parsed = parse_condition(Kind::Condition, &source.text, &mut own);
+    let mut generated = source
+        .placeholders()
+        .expect("generated placeholders are valid");
+    let parsed = parse_condition(Kind::Condition, &source.text, &mut generated);
     assert_eq!(parsed, Ok(condition));
 }
 
@@ -176,10 +180,10 @@ fn nesting_is_bounded() {
         "NOT (".repeat(MAX_BYTES / 5),
         format!("a IN ({}", "f(".repeat(2000)),
     ] {
-        let refused = condition(&text, &[]).expect_err("too deep");
+        let error = condition(&text, &[]).expect_err("too deep");
         let reason = Reason::TooDeep { max: MAX_DEPTH };
         assert_eq!(
-            refused,
+            error,
             Error::Invalid {
                 kind: Kind::Condition,
                 reason
@@ -187,18 +191,18 @@ fn nesting_is_bounded() {
         );
     }
     let calls = format!("SET a = {}", "if_not_exists(a,".repeat(MAX_DEPTH));
-    let refused = message(parse_update(&calls, &mut placeholders(&[], &[])));
+    let error = message(parse_update(&calls, &mut placeholders(&[], &[])));
     assert_eq!(
-        refused,
+        error,
         "Invalid UpdateExpression: Syntax error; token: \"<EOF>\", near: \",\""
     );
     let nots = "NOT ".repeat(300) + "attribute_exists(a)";
     assert!(message(condition(&nots, &[])).ends_with("operator count: 301"));
 }
 
-/// A thread's stack is 2 MiB; this much must do even without optimization.
+/// Threads have 2 MiB stacks. Half of that must suffice, even in an unoptimized build.
 #[test]
-fn the_deepest_texts_fit_on_a_small_stack() {
+fn deepest_expressions_fit_on_a_small_stack() {
     let run = || {
         let nested = format!("{}a<b{}", "NOT (c<d OR ".repeat(99), ")".repeat(99));
         let mut none = placeholders(&[], &[]);

@@ -1,15 +1,16 @@
-//! The expressions against recorded answers of the service, against naive rivals, and against noise.
+//! Tests expressions against recorded DynamoDB responses, reference implementations and random
+//! input.
 
+mod condition_errors;
 mod conditions;
-mod hostile;
 mod key_conditions;
 mod limits;
 mod placeholders;
 mod projections;
+mod robustness;
 mod round_trip;
+mod update_errors;
 mod updates;
-mod words_of_conditions;
-mod words_of_updates;
 
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ fn name_map(names: &[(&str, &str)]) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Placeholders of a request that leaves empty maps out.
+/// Builds the placeholders of a request, omitting empty maps.
 fn placeholders(names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> Placeholders {
     let names = (!names.is_empty()).then(|| name_map(names));
     let values = (!values.is_empty()).then(|| item(values));
@@ -76,6 +77,6 @@ fn placeholders(names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> Pl
 
 fn message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     result
-        .expect_err("the expression must be refused")
+        .expect_err("the expression must be rejected")
         .to_string()
 }

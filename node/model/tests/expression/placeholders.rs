@@ -1,4 +1,4 @@
-//! The maps of names and values.
+//! Tests for the validation of placeholder maps.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ fn maps_are_checked_before_any_expression() {
 }
 
 #[test]
-fn unused_placeholders_are_told_after_all_expressions() {
+fn reports_placeholders_unused_by_all_expressions() {
     let names = [("#a", "a"), ("#b", "b"), ("#c", "c")];
     let values = [(":a", n("1")), (":b", n("2")), (":c", n("3"))];
     let mut shared = placeholders(&names, &values);
@@ -64,17 +64,17 @@ fn unused_placeholders_are_told_after_all_expressions() {
         message(shared.check_all_used()),
         "Value provided in ExpressionAttributeValues unused in expressions: keys: {:a, :c}"
     );
-    // Whether a part of a condition is ever evaluated does not matter.
+    // A placeholder counts as used even if its part of the condition is never evaluated.
     parse_condition(Kind::Condition, "x = :a OR x = :c", &mut shared).expect("valid");
     assert_eq!(shared.check_all_used(), Ok(()));
 }
 
 #[test]
-fn names_may_hold_anything_and_start_with_digits() {
-    let silly = "3can include any character!.#=";
-    let item = item(&[(silly, n("4"))]);
+fn accepts_any_name_and_placeholders_with_leading_digits() {
+    let unusual = "3can include any character!.#=";
+    let item = item(&[(unusual, n("4"))]);
     for key in ["#Alpha_Numeric_123", "#123a", "#123", "#_"] {
-        let mut placeholders = placeholders(&[(key, silly)], &[(":1_", n("4"))]);
+        let mut placeholders = placeholders(&[(key, unusual)], &[(":1_", n("4"))]);
         let text = format!("{key} = :1_");
         let condition = parse_condition(Kind::Filter, &text, &mut placeholders).expect("valid");
         assert!(condition.matches(Some(&item)), "{key}");

@@ -1,4 +1,4 @@
-//! What projections leave of an item.
+//! Tests for applying projections to items.
 
 use kv_model::expression::{
     Kind, Projection, check_scalar_keys, parse_condition, parse_projection,
@@ -6,10 +6,10 @@ use kv_model::expression::{
 
 use super::{item, l, m, message, n, placeholders, s};
 
-fn project(text: &str, names: &[(&str, &str)], of: &kv_model::Item) -> kv_model::Item {
+fn project(text: &str, names: &[(&str, &str)], subject: &kv_model::Item) -> kv_model::Item {
     parse_projection(text, &mut placeholders(names, &[]))
         .expect("valid")
-        .apply(of)
+        .apply(subject)
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn members_and_elements() {
 }
 
 #[test]
-fn what_is_not_there_leaves_nothing() {
+fn omits_missing_paths() {
     let whole = item(&[("a", m(&[("b", n("1"))])), ("c", l(&[]))]);
     for text in [
         "x", "a.x", "a[0]", "a.b.c", "a.b[0]", "c[0]", "c.x", "x.y[1].z",
@@ -59,7 +59,7 @@ fn what_is_not_there_leaves_nothing() {
 
 #[test]
 fn attributes_to_get() {
-    let projection = Projection::of_attributes(["b", "a", "b"].map(str::to_owned));
+    let projection = Projection::from_attributes(["b", "a", "b"].map(str::to_owned));
     let whole = item(&[("a", n("1")), ("b", n("2")), ("c", n("3"))]);
     assert_eq!(
         projection.apply(&whole),
@@ -70,7 +70,7 @@ fn attributes_to_get() {
 #[test]
 fn keys_are_scalars() {
     let tail = "list random access '[]' and map lookup '.' are not allowed";
-    let refused = |text: &str| {
+    let check = |text: &str| {
         let projection = parse_projection(text, &mut placeholders(&[], &[])).expect("valid");
         check_scalar_keys(projection.paths().iter(), &["a", "b"], &["c", "d"])
     };
@@ -80,19 +80,19 @@ fn keys_are_scalars() {
         ("d[0], a", "IndexKey: d"),
     ] {
         assert_eq!(
-            message(refused(text)),
+            message(check(text)),
             format!("Key attributes must be scalars; {tail}: {key}")
         );
     }
-    assert_eq!(refused("a, b, c, d, x.a"), Ok(()));
+    assert_eq!(check("a, b, c, d, x.a"), Ok(()));
 
     let text = "attribute_exists(a.b.c) and x = b";
     let filter = parse_condition(Kind::Filter, text, &mut placeholders(&[], &[])).expect("valid");
     let paths: Vec<_> = filter.paths().into_iter().cloned().collect();
     assert!(check_scalar_keys(paths.iter(), &["a"], &[]).is_err());
     assert_eq!(
-        message(filter.check_spares_keys(&["z", "x"])),
+        message(filter.check_no_key_attributes(&["z", "x"])),
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: x"
     );
-    assert_eq!(filter.check_spares_keys(&["z"]), Ok(()));
+    assert_eq!(filter.check_no_key_attributes(&["z"]), Ok(()));
 }

@@ -1,4 +1,4 @@
-//! Trees printed and parsed again are the same trees.
+//! Checks that printing and reparsing a syntax tree gives the same tree.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ fn path() -> impl Strategy<Value = Path> {
         .prop_map(|(head, steps)| steps.into_iter().fold(Path::attribute(head), Path::then))
 }
 
-/// A value of an ordered type, or of the type given.
+/// Wraps a value as an operand.
 fn constant(value: AttributeValue) -> Operand {
     Operand::Value(Arc::new(value))
 }
@@ -203,13 +203,13 @@ proptest! {
         let condition = Condition::new(expr);
         let source = condition.to_source();
         prop_assert_eq!(&condition.to_string(), &source.text);
-        let again = reparse(&source, |text, p| parse_condition(Kind::Filter, text, p));
-        prop_assert_eq!(again, condition);
+        let reparsed = reparse(&source, |text, p| parse_condition(Kind::Filter, text, p));
+        prop_assert_eq!(reparsed, condition);
     }
 
     #[test]
     fn updates(mut actions in vec(action(), 1..6)) {
-        // Clashing paths are refused, and a section's actions stand together.
+        // The parser rejects clashing paths, and the printer groups actions by section.
         let mut heads = std::collections::BTreeSet::new();
         actions.retain(|action| heads.insert(action.path().head().to_owned()));
         actions.sort_by_key(|action| match action {
@@ -226,7 +226,7 @@ proptest! {
 
     #[test]
     fn projections(names in prop::collection::btree_set("[a-z]{1,3}|and", 1..6)) {
-        let projection = Projection::of_attributes(names);
+        let projection = Projection::from_attributes(names);
         let source = projection.to_source();
         prop_assert_eq!(&projection.to_string(), &source.text);
         prop_assert_eq!(reparse(&source, parse_projection), projection);

@@ -1,4 +1,4 @@
-//! What updates make of items.
+//! Tests for applying updates to items.
 
 use kv_model::expression::{ApplyError, Update, parse_update};
 use kv_model::{AttributeValue, Item};
@@ -13,7 +13,7 @@ fn key() -> Item {
     item(&[("a", s("key"))])
 }
 
-/// `attributes` and the key, updated.
+/// Updates an item that consists of `attributes` and the key. Returns it without the key.
 fn apply(
     text: &str,
     attributes: &[(&str, AttributeValue)],
@@ -22,7 +22,7 @@ fn apply(
     let mut old = item(attributes);
     old.extend(key());
     let mut new = update(text, values).apply(Some(&old), &key())?;
-    assert_eq!(new.remove("a"), Some(s("key")), "the key stays");
+    assert_eq!(new.remove("a"), Some(s("key")), "the key is unchanged");
     Ok(new)
 }
 
@@ -45,7 +45,7 @@ fn a_new_item_starts_with_its_key() {
         "REMOVE b DELETE c :c ADD d :d, e :e SET f = :f, g = if_not_exists(g, a)",
         &values,
     );
-    let new = update.apply(None, &key()).expect("fits");
+    let new = update.apply(None, &key()).expect("valid");
     let written = [
         ("d", n("5")),
         ("e", ss(&["a", "b"])),
@@ -59,16 +59,16 @@ fn a_new_item_starts_with_its_key() {
     assert_eq!(new, expected);
 }
 
-/// The case of dynalite's "should update nested attributes".
+/// Taken from dynalite's test "should update nested attributes".
 #[test]
-fn lists_count_from_the_old_item() {
+fn list_indexes_refer_to_the_old_item() {
     let old = [
         ("b", m(&[("a", n("1")), ("b", n("2")), ("c", n("3"))])),
         ("c", l(&[n("1"), n("3")])),
     ];
     let text = "set b.c=((c[1])+(b.a)),b.a = a,c[1] = a, c[4] = b.a - b.b, c[2] = b.c add c[8] :b, c[6] :a";
     let values = [(":a", n("2")), (":b", ss(&["a"]))];
-    let new = apply(text, &old, &values).expect("fits");
+    let new = apply(text, &old, &values).expect("valid");
     let list = l(&[n("1"), s("key"), n("3"), n("-1"), n("2"), ss(&["a"])]);
     let expected = [
         ("b", m(&[("a", s("key")), ("b", n("2")), ("c", n("4"))])),
@@ -83,7 +83,7 @@ fn lists_count_from_the_old_item() {
 }
 
 #[test]
-fn what_only_takes_away_makes_no_item() {
+fn detects_removal_only_updates() {
     let set = [(":v", ss(&["a"]))];
     for (text, expected) in [
         ("REMOVE x", true),
@@ -93,7 +93,7 @@ fn what_only_takes_away_makes_no_item() {
         ("REMOVE x ADD z :v", false),
     ] {
         let values: &[_] = if text.contains(":v") { &set } else { &[] };
-        assert_eq!(update(text, values).only_takes_away(), expected, "{text}");
+        assert_eq!(update(text, values).is_removal_only(), expected, "{text}");
     }
 }
 
@@ -123,7 +123,7 @@ fn elements_are_set_removed_and_appended() {
 }
 
 #[test]
-fn lists_in_lists_keep_their_places() {
+fn nested_list_indexes_refer_to_the_old_item() {
     let old = || l(&[numbers(&[0, 1, 2]), numbers(&[10, 11]), numbers(&[20])]);
     let text = "REMOVE c[0], c[1][0], c[2][0] SET c[1][7] = :v, c[5] = :v";
     let new = apply(text, &[("c", old())], &[(":v", n("9"))]);
@@ -132,7 +132,7 @@ fn lists_in_lists_keep_their_places() {
 }
 
 #[test]
-fn right_sides_see_the_old_item() {
+fn assignments_read_the_old_item() {
     let old = [("b", n("1")), ("c", n("2"))];
     let new = apply("SET b = c, c = b REMOVE d", &old, &[]);
     assert_eq!(new, Ok(item(&[("b", n("2")), ("c", n("1"))])));
@@ -146,7 +146,7 @@ fn right_sides_see_the_old_item() {
 }
 
 #[test]
-fn functions_of_right_sides() {
+fn functions_in_assignments() {
     let old = [("b", n("1")), ("lst", numbers(&[1]))];
     let list = [(":l", numbers(&[8, 9])), (":e", l(&[]))];
     let cases = [
@@ -165,7 +165,7 @@ fn functions_of_right_sides() {
         ("SET r = if_not_exists(x, b) + b", n("2")),
     ];
     for (text, expected) in cases {
-        let new = apply(text, &old, &list).expect("fits");
+        let new = apply(text, &old, &list).expect("valid");
         assert_eq!(new.get("r"), Some(&expected), "{text}");
     }
     for (text, error) in [
@@ -213,7 +213,7 @@ fn numbers_and_sets_are_added() {
 }
 
 #[test]
-fn members_are_deleted_and_empty_sets_vanish() {
+fn delete_removes_members_and_empty_sets() {
     let old = [
         ("ss", ss(&["a", "b", "c"])),
         ("ns", ns(&["1", "2"])),
@@ -235,7 +235,7 @@ fn members_are_deleted_and_empty_sets_vanish() {
 }
 
 #[test]
-fn operands_of_another_type_are_refused() {
+fn rejects_operand_type_mismatches() {
     let old = [
         ("b", m(&[("a", ss(&["1"]))])),
         ("c", n("1")),
@@ -269,7 +269,7 @@ fn operands_of_another_type_are_refused() {
 }
 
 #[test]
-fn paths_must_lead_somewhere() {
+fn rejects_paths_without_a_parent() {
     let old = [
         ("b", s("text")),
         ("c", m(&[("1", s("a"))])),
@@ -288,7 +288,7 @@ fn paths_must_lead_somewhere() {
             );
         }
     }
-    // A leaf need not be there, only what holds it.
+    // The last step of a path may be missing, but its parent must exist.
     for text in [
         "remove c.y",
         "remove d[7]",
@@ -301,7 +301,7 @@ fn paths_must_lead_somewhere() {
 }
 
 #[test]
-fn removing_from_an_item_that_is_not_there() {
+fn remove_from_missing_item() {
     for text in ["REMOVE x.y", "REMOVE x[0]", "REMOVE x"] {
         assert_eq!(update(text, &[]).apply(None, &key()), Ok(key()), "{text}");
     }
@@ -332,9 +332,9 @@ fn values_replace_values_of_any_type() {
 }
 
 #[test]
-fn sums_stay_in_the_range_of_numbers() {
+fn rejects_out_of_range_sums() {
     let old = [("big", n("9e125")), ("one", n("1"))];
-    let error = |text: &str| apply(text, &old, &[(":v", n("9e125"))]).expect_err("no such number");
+    let error = |text: &str| apply(text, &old, &[(":v", n("9e125"))]).expect_err("out of range");
     let overflow =
         "Number overflow. Attempting to store a number with magnitude larger than supported range";
     assert_eq!(error("SET r = big + :v").to_string(), overflow);
@@ -343,7 +343,7 @@ fn sums_stay_in_the_range_of_numbers() {
 }
 
 #[test]
-fn statements_are_charged_by_their_parts() {
+fn statement_size_matches_dynamodb() {
     let old = item(&[("ss", ss(&["p", "qq"])), ("ns", ns(&["1"])), ("n", n("1"))]);
     let values = [
         (":s", s("yyyyyyyyyy")),
@@ -354,7 +354,7 @@ fn statements_are_charged_by_their_parts() {
         (":ns", ns(&["1", "2"])),
     ];
     // Worked out by hand from paritysuite/dynamodb-conformance, limits/itemSizeBySurface.
-    for (text, charge) in [
+    for (text, statement_size) in [
         ("SET b = :s", 19 + 1 + 10),
         ("SET b = :s, c = :s", 2 * (19 + 1 + 10)),
         ("SET d.leaf = :s", 19 + 1 + 8 + 10),
@@ -381,9 +381,13 @@ fn statements_are_charged_by_their_parts() {
         ("DELETE ss :ss", 1 + 2),
         ("SET b = :s REMOVE r", 19 + 1 + 10 + 2),
     ] {
-        let charged = update(text, &values).charge(Some(&old));
-        assert_eq!(charged, 3 + charge, "{text}");
+        let actual = update(text, &values).statement_size(Some(&old));
+        assert_eq!(actual, 3 + statement_size, "{text}");
     }
     let add = update("ADD ss :ss", &[(":ss", ss(&["p", "new"]))]);
-    assert_eq!(add.charge(None), 3 + 19 + 2 + 4, "nothing is there");
+    assert_eq!(
+        add.statement_size(None),
+        3 + 19 + 2 + 4,
+        "the item does not exist"
+    );
 }

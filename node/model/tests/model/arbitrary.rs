@@ -1,4 +1,4 @@
-//! Strategies that the properties share.
+//! Proptest strategies shared by the property tests.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use kv_model::{AttributeValue, Item, Number};
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 
-/// Numbers over the whole range, with few and with many digits, near each other and far apart.
+/// Generates numbers across the whole range, with few or many digits and close or distant
+/// exponents.
 pub fn number() -> impl Strategy<Value = Number> {
     let digits = prop_oneof![
         "[1-9][0-9]{0,37}",
@@ -25,7 +26,7 @@ pub fn number() -> impl Strategy<Value = Number> {
     })
 }
 
-/// Short texts with what needs care: zeros, quotes, control and wide characters.
+/// Generates short strings that include zero bytes, quotes, control and non-ASCII characters.
 pub fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-c]{0,3}",
@@ -38,7 +39,7 @@ pub fn binary() -> impl Strategy<Value = Bytes> {
     vec(prop_oneof![0u8..3, 0xfeu8..=0xff, any::<u8>()], 0..12).prop_map(Bytes::from)
 }
 
-/// Values of all types, nested a few levels.
+/// Generates values of all types, nested up to a few levels.
 pub fn value() -> impl Strategy<Value = AttributeValue> {
     let members = 1..5usize;
     let leaf = prop_oneof![
@@ -67,7 +68,7 @@ fn sorted<T>(set: BTreeSet<T>) -> Vec<T> {
     set.into_iter().collect()
 }
 
-/// A value of `levels` levels: lists around a string.
+/// Returns a string wrapped in lists, with a total nesting depth of `levels`.
 pub fn nested(levels: usize) -> AttributeValue {
     let leaf = AttributeValue::S("leaf".to_owned());
     (1..levels).fold(leaf, |inner, _| AttributeValue::L(vec![inner]))

@@ -1,7 +1,7 @@
-//! Frozen encodings: what a release has written, every later one reads, and writes the same.
+//! Frozen encodings. Every release must read and write the same bytes as earlier releases.
 //!
-//! A fixture is lines of `JSON<tab>hex`. A file is never changed once released; a new version of a
-//! format gets a new file, and the old one stays.
+//! Each line of a fixture is `JSON<tab>hex`. Never change a released fixture. Add a new file for a
+//! new format version, and keep the old one.
 
 use kv_model::encoding::item;
 use kv_model::encoding::key::{Part, decode_tuple, tuple};
@@ -86,8 +86,8 @@ fn records_of_version_1() {
             hex::encode(payload)
         ]);
         assert_eq!(described.to_string(), json);
-        let mut again = Vec::new();
-        record.encode_into(&mut again);
-        assert_eq!(hex::encode(again), hex::encode(&bytes));
+        let mut reencoded = Vec::new();
+        record.encode_into(&mut reencoded);
+        assert_eq!(hex::encode(reencoded), hex::encode(&bytes));
     }
 }

@@ -1,4 +1,4 @@
-//! The stored form of items.
+//! Tests for the storage encoding of items.
 
 use kv_model::encoding::{Error, item as encoding};
 use kv_model::json::write_item;
@@ -13,7 +13,7 @@ fn one(value: AttributeValue) -> Item {
 }
 
 #[test]
-fn hostile_encodings_are_refused() {
+fn rejects_malformed_encodings() {
     for (bytes, error) in [
         (&b""[..], Error::Truncated),
         (b"\x02\x00", Error::Format(2)),
@@ -26,11 +26,11 @@ fn hostile_encodings_are_refused() {
         (b"\x01\x01\x01a\x0c", Error::Tag(12)),
         (b"\x01\x02\x01b\x06\x01a\x06", Error::Order),
         (b"\x01\x02\x01a\x06\x01a\x06", Error::Order),
-        // An empty set, a set out of order, a set that goes on after its last member.
+        // An empty set, an unsorted set, and a set with trailing bytes.
         (b"\x01\x01\x01a\x09\x01\0\0\0\x00", Error::Length),
         (b"\x01\x01\x01a\x09\x05\0\0\0\x02\x01b\x01a", Error::Order),
         (b"\x01\x01\x01a\x09\x04\0\0\0\x01\x01b\x00", Error::Trailing),
-        // A size beyond the end.
+        // A size that exceeds the input.
         (b"\x01\x01\x01a\x07\xff\xff\xff\xff\x00", Error::Truncated),
     ] {
         assert_eq!(encoding::decode(bytes), Err(error), "{bytes:02x?}");
@@ -54,7 +54,7 @@ fn depth_is_bounded() {
     );
 }
 
-/// Every ASCII character, in a short text and in both halves of a long one, wide ones beside it.
+/// Covers every ASCII character: alone, at either end of a long string, and among non-ASCII text.
 #[test]
 fn both_json_writers_escape_every_character() {
     for byte in 0..0x80u8 {
@@ -77,8 +77,8 @@ fn both_json_writers_escape_every_character() {
     }
 }
 
-/// Runs every reader over foreign bytes; they must agree.
-fn read_all_ways(bytes: &[u8]) -> Result<(), TestCaseError> {
+/// Runs every reader on arbitrary bytes, and checks that they agree if the bytes are valid.
+fn check_readers_agree(bytes: &[u8]) -> Result<(), TestCaseError> {
     let mut json = Vec::new();
     let transcoded = encoding::write_json(bytes, &mut json);
     let size = encoding::size(bytes);
@@ -99,7 +99,7 @@ proptest! {
     fn items_round_trip_and_readers_agree(item in arbitrary::item()) {
         let bytes = encoding::encode(&item);
         prop_assert_eq!(encoding::decode(&bytes), Ok(item));
-        read_all_ways(&bytes)?;
+        check_readers_agree(&bytes)?;
     }
 
     #[test]
@@ -112,13 +112,13 @@ proptest! {
     }
 
     #[test]
-    fn a_prefix_is_refused(item in arbitrary::item(), cut in any::<prop::sample::Index>()) {
+    fn rejects_truncated_encodings(item in arbitrary::item(), cut in any::<prop::sample::Index>()) {
         let bytes = encoding::encode(&item);
         prop_assert!(encoding::decode(&bytes[..cut.index(bytes.len())]).is_err());
     }
 
     #[test]
-    fn damaged_bytes_never_panic(
+    fn corrupted_bytes_never_panic(
         item in arbitrary::item(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
@@ -126,13 +126,13 @@ proptest! {
         let mut bytes = encoding::encode(&item).to_vec();
         let at = at.index(bytes.len());
         bytes[at] = byte;
-        read_all_ways(&bytes)?;
+        check_readers_agree(&bytes)?;
     }
 
     #[test]
     fn random_bytes_never_panic(tail in prop::collection::vec(prop_oneof![0u8..13, any::<u8>()], 0..60)) {
         let mut bytes = vec![1];
         bytes.extend(tail);
-        read_all_ways(&bytes)?;
+        check_readers_agree(&bytes)?;
     }
 }

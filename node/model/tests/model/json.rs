@@ -1,4 +1,4 @@
-//! Values as the service's JSON.
+//! Tests for reading and writing DynamoDB JSON.
 
 use kv_model::json::{Checked, Error, write_item, write_value};
 use kv_model::value::Error as Invalid;
@@ -88,8 +88,8 @@ fn a_value_has_exactly_one_known_type() {
 }
 
 #[test]
-fn bad_values_are_refused_in_the_services_words() {
-    for (text, words) in [
+fn validation_errors_match_dynamodb() {
+    for (text, message) in [
         (
             r#"{"NULL":"no"}"#,
             "One or more parameter values were invalid: Null attribute value types must have the value of true",
@@ -135,14 +135,14 @@ fn bad_values_are_refused_in_the_services_words() {
             "Number overflow. Attempting to store a number with magnitude larger than supported range",
         ),
     ] {
-        assert_eq!(validation(text), words, "{text}");
+        assert_eq!(validation(text), message, "{text}");
     }
 }
 
 #[test]
-fn other_tokens_are_refused_in_the_services_words() {
+fn serialization_errors_match_dynamodb() {
     const MAP: &str = "Start of structure or map found where not expected";
-    for (text, words) in [
+    for (text, message) in [
         ("23", "Unexpected value type in payload"),
         (
             "[]",
@@ -222,13 +222,13 @@ fn other_tokens_are_refused_in_the_services_words() {
             "Unrecognized collection type java.util.Map<java.lang.String, com.amazonaws.dynamodb.v20120810.AttributeValue>",
         ),
     ] {
-        assert_eq!(serialization(text), words, "{text}");
+        assert_eq!(serialization(text), message, "{text}");
     }
 }
 
-/// The service deserializes the whole request before it validates.
+/// DynamoDB deserializes the whole request before it validates it.
 #[test]
-fn a_wrong_type_anywhere_comes_before_an_invalid_value() {
+fn serialization_errors_take_precedence() {
     assert_eq!(
         serialization(r#"{"L":[{"N":"x"},{},{"S":1}]}"#),
         "NUMBER_VALUE cannot be converted to String"
@@ -258,7 +258,7 @@ fn depth_is_bounded_while_reading() {
 }
 
 #[test]
-fn an_item_is_a_part_of_a_request() {
+fn reads_checked_items() {
     let text = r#"{"id":{"S":"1"},"n":{"N":"2"}}"#;
     let Checked(item) = serde_json::from_str::<Checked<Item>>(text).unwrap();
     let mut out = Vec::new();
@@ -285,7 +285,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_json_never_panics(text in r#"[\[\]{}",:SNBMLOU01.ea \\]{0,80}"#) {
+    fn random_json_never_panics(text in r#"[\[\]{}",:SNBMLOU01.ea \\]{0,80}"#) {
         if let Ok(Checked(Ok(value))) = serde_json::from_str::<Checked<AttributeValue>>(&text) {
             prop_assert_eq!(read(&written(&value)), Ok(value));
         }

@@ -1,4 +1,4 @@
-//! Keys: their order, their ranges, their decoder.
+//! Tests for key ordering, ranges and decoding.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -21,7 +21,7 @@ fn key_value() -> impl Strategy<Value = AttributeValue> {
     ]
 }
 
-/// Two lists of up to four values, of the same types in the same places.
+/// Generates two lists of up to four values, with matching types at each position.
 fn two_tuples() -> impl Strategy<Value = (Vec<AttributeValue>, Vec<AttributeValue>)> {
     let pair = prop_oneof![
         (arbitrary::text(), arbitrary::text())
@@ -41,13 +41,13 @@ fn parts(values: &[AttributeValue]) -> Vec<Part<'_>> {
         .collect()
 }
 
-/// The service's order, spelled out.
+/// A reference implementation of DynamoDB's key order.
 fn compare(a: &AttributeValue, b: &AttributeValue) -> Ordering {
     match (a, b) {
         (AttributeValue::S(a), AttributeValue::S(b)) => a.as_bytes().cmp(b.as_bytes()),
         (AttributeValue::N(a), AttributeValue::N(b)) => a.cmp(b),
         (AttributeValue::B(a), AttributeValue::B(b)) => a.cmp(b),
-        _ => panic!("one attribute of a key has one type"),
+        _ => panic!("values of a key attribute must have the same type"),
     }
 }
 
@@ -59,7 +59,7 @@ fn compare_tuples(a: &[AttributeValue], b: &[AttributeValue]) -> Ordering {
 }
 
 #[test]
-fn hostile_keys_are_refused() {
+fn rejects_malformed_keys() {
     for (bytes, error) in [
         (&b"\x10a"[..], Error::Truncated),
         (b"\x10a\x00", Error::Truncated),
@@ -81,7 +81,7 @@ fn hostile_keys_are_refused() {
 }
 
 #[test]
-fn the_last_table_has_no_end() {
+fn last_table_range_is_unbounded() {
     assert_eq!(table_rows(u64::MAX).end, Bound::Unbounded);
     assert_eq!(token_rows(u64::MAX, 0, None).end, Bound::Unbounded);
 }
@@ -127,9 +127,9 @@ proptest! {
         prop_assert!(!partition_rows(table, token, &partition_key, index ^ 1).contains(&key));
     }
 
-    /// Ranges hold what the condition holds for, whatever parts follow.
+    /// A range contains exactly the keys that satisfy its condition, whatever parts follow.
     #[test]
-    fn sort_ranges_are_their_conditions((low, x) in two_tuples(), equal in any::<bool>(), more in key_value()) {
+    fn sort_ranges_match_their_conditions((low, x) in two_tuples(), equal in any::<bool>(), more in key_value()) {
         let pk = partition_key(&[Part::S("p")]);
         let fixed = if equal { vec![Part::S("f")] } else { vec![] };
         let range = |condition| sort_rows(7, 1, &pk, ITEM_INDEX, &fixed, condition);
@@ -175,11 +175,11 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_never_panic(bytes in prop::collection::vec(
+    fn random_bytes_never_panic(bytes in prop::collection::vec(
         prop_oneof![Just(0u8), Just(1), Just(0x10), Just(0x20), Just(0x30), Just(0xff), any::<u8>()], 0..60)) {
         if let Ok(values) = decode_tuple(&bytes) {
-            let again = tuple(&parts(&values));
-            prop_assert!(bytes == again || bytes == partition_key(&parts(&values)));
+            let reencoded = tuple(&parts(&values));
+            prop_assert!(bytes == reencoded || bytes == partition_key(&parts(&values)));
         }
         if let Ok(key) = RowKey::parse(&bytes) {
             prop_assert_eq!(row_key(key.table, key.token, key.partition_key, key.index, key.sort_key), bytes);

@@ -1,4 +1,4 @@
-//! Examples and properties of the data model, one file a subject.
+//! Example and property tests for the data model, with one module per subject.
 
 mod arbitrary;
 mod fixtures;

@@ -12,9 +12,9 @@ fn number(text: &str) -> Number {
         .unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn refused(text: &str) -> Error {
+fn parse_error(text: &str) -> Error {
     match text.parse::<Number>() {
-        Ok(number) => panic!("{text} was taken for {number}"),
+        Ok(number) => panic!("{text} was parsed as {number}"),
         Err(error) => error,
     }
 }
@@ -61,9 +61,9 @@ fn prints_plain_normalized_digits() {
 }
 
 #[test]
-fn refuses_with_the_words_of_the_service() {
+fn parse_errors_match_dynamodb() {
     assert_eq!(
-        refused("").to_string(),
+        parse_error("").to_string(),
         "The parameter cannot be converted to a numeric value"
     );
     for text in [
@@ -93,7 +93,7 @@ fn refuses_with_the_words_of_the_service() {
         "1e9223372036854775808",
     ] {
         assert_eq!(
-            refused(text).to_string(),
+            parse_error(text).to_string(),
             format!("The parameter cannot be converted to a numeric value: {text}")
         );
     }
@@ -102,7 +102,7 @@ fn refuses_with_the_words_of_the_service() {
         too_many.as_str(),
         "3.14159265358979323846264338327950288419",
     ] {
-        assert_eq!(refused(text), Error::TooManyDigits, "{text}");
+        assert_eq!(parse_error(text), Error::TooManyDigits, "{text}");
     }
     for text in [
         "1e126",
@@ -112,15 +112,15 @@ fn refuses_with_the_words_of_the_service() {
         "1e2147483646",
         "0e126",
     ] {
-        assert_eq!(refused(text), Error::Overflow, "{text}");
+        assert_eq!(parse_error(text), Error::Overflow, "{text}");
     }
     for text in ["1e-131", "0.9e-130", "1e-2147483647", "0e-131"] {
-        assert_eq!(refused(text), Error::Underflow, "{text}");
+        assert_eq!(parse_error(text), Error::Underflow, "{text}");
     }
 }
 
 #[test]
-fn tells_what_decimals_with_exponents_of_32_bits_say() {
+fn reports_big_decimal_errors_for_huge_exponents() {
     let not_numeric = |text: &str| Error::NotNumeric(text.to_owned());
     for (text, range, decimal) in [
         ("1e126", Error::Overflow, Error::Overflow),
@@ -149,14 +149,14 @@ fn tells_what_decimals_with_exponents_of_32_bits_say() {
         ("dog", not_numeric("dog"), not_numeric("dog")),
         ("", Error::Empty, Error::Empty),
     ] {
-        let error = refused(text);
+        let error = parse_error(text);
         assert_eq!(error.to_string(), range.to_string(), "{text}");
         assert_eq!(error.decimal(), &decimal, "{text}");
     }
 }
 
 #[test]
-fn keeps_the_extremes() {
+fn handles_extreme_magnitudes() {
     let largest = number(&format!("9.{}e125", "9".repeat(37)));
     assert_eq!(largest.checked_add(number("1e88")), Err(Error::Overflow));
     assert_eq!((-largest).checked_sub(number("1e88")), Err(Error::Overflow));
@@ -174,7 +174,7 @@ fn keeps_the_extremes() {
 }
 
 #[test]
-fn adds_exactly_or_not_at_all() {
+fn addition_is_exact_or_fails() {
     for (a, b, sum) in [
         ("1", "10000000000000000000000", "10000000000000000000001"),
         ("0.1", "0.2", "0.3"),
@@ -211,9 +211,9 @@ fn adds_exactly_or_not_at_all() {
 }
 
 #[test]
-fn counts_bytes_as_the_service_does() {
+fn sizes_match_dynamodb() {
     for (text, bytes) in [
-        // Measured at the service's 400 KiB limit (paritysuite/dynamodb-conformance).
+        // Measured at DynamoDB's 400 KiB limit (paritysuite/dynamodb-conformance).
         ("0", 1),
         ("1", 2),
         ("12", 2),
@@ -237,7 +237,7 @@ fn counts_bytes_as_the_service_does() {
         ("0.15", 2),
         ("-42", 3),
         ("-0", 1),
-        // Pairs aligned to the point.
+        // Digit pairs are aligned to the decimal point.
         ("120", 3),
         ("0.05", 2),
         ("0.012", 3),
@@ -256,7 +256,7 @@ fn integers_convert() {
     assert_eq!(Number::from(u64::MAX), number(&u64::MAX.to_string()));
 }
 
-/// Compares two plain decimal texts by hand: the rival of `Ord`.
+/// A reference implementation of `Ord` that compares plain decimal strings.
 fn compare_texts(a: &str, b: &str) -> Ordering {
     let (a_negative, b_negative) = (a.starts_with('-'), b.starts_with('-'));
     if a_negative != b_negative {
@@ -308,28 +308,28 @@ proptest! {
     }
 
     #[test]
-    fn sums_undo(a in arbitrary::number(), b in arbitrary::number()) {
+    fn subtraction_inverts_addition(a in arbitrary::number(), b in arbitrary::number()) {
         if let Ok(sum) = a.checked_add(b) {
             prop_assert_eq!(sum.checked_sub(b), Ok(a));
             prop_assert_eq!(b.checked_add(a), Ok(sum));
         }
     }
 
-    /// With a sign it takes the longer way.
+    /// A leading sign bypasses the fast path.
     #[test]
-    fn digits_alone_are_read_as_any_decimal_is(digits in "0{0,3}[0-9]{1,21}0{0,3}") {
+    fn integer_fast_path_matches_general_parser(digits in "0{0,3}[0-9]{1,21}0{0,3}") {
         prop_assert_eq!(number(&digits), number(&format!("+{digits}")));
     }
 
     #[test]
-    fn hostile_text_is_refused_or_taken(text in "[-+0-9.eE]{0,60}") {
+    fn random_text_fails_or_round_trips(text in "[-+0-9.eE]{0,60}") {
         if let Ok(n) = text.parse::<Number>() {
             prop_assert_eq!(number(&n.to_string()), n);
         }
     }
 
     #[test]
-    fn hostile_bytes_decode_canonically(bytes in prop::collection::vec(prop_oneof![0u8..4, any::<u8>()], 0..30)) {
+    fn random_bytes_decode_canonically(bytes in prop::collection::vec(prop_oneof![0u8..4, any::<u8>()], 0..30)) {
         if let Ok((n, rest)) = Number::decode_ordered(&bytes) {
             prop_assert_eq!(&encoded(n)[..], &bytes[..bytes.len() - rest.len()]);
         }

@@ -1,4 +1,4 @@
-//! The header of stored versions.
+//! Tests for the header of stored row versions.
 
 use kv_model::encoding::Error;
 use kv_model::encoding::record::Record;
@@ -11,7 +11,7 @@ fn encoded(record: &Record<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn refuses_what_it_does_not_know() {
+fn rejects_truncated_and_unknown_headers() {
     let live = encoded(&Record {
         clock: 1,
         origin: 0,
@@ -48,7 +48,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_parse_canonically(mut bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+    fn random_bytes_parse_canonically(mut bytes in prop::collection::vec(any::<u8>(), 0..40)) {
         if let Some(format) = bytes.first_mut() {
             *format = 1;
         }

@@ -1,4 +1,4 @@
-//! Keys taken from items and requests.
+//! Tests for extracting keys from items and requests.
 
 use bytes::Bytes;
 use kv_model::encoding::key::{self, Part, RowKey};
@@ -30,7 +30,7 @@ fn item(attributes: &[(&str, AttributeValue)]) -> Item {
 }
 
 #[test]
-fn a_key_is_the_row_it_names() {
+fn extracted_key_matches_its_row_key() {
     let schema = schema(KeyKind::S, Some(KeyKind::N));
     let put = item(&[
         ("id", text("a")),
@@ -50,9 +50,9 @@ fn a_key_is_the_row_it_names() {
 }
 
 #[test]
-fn items_without_a_right_key_are_refused_in_the_services_words() {
+fn rejects_items_with_invalid_keys() {
     let table = schema(KeyKind::S, Some(KeyKind::B));
-    let words = |attributes: &[(&str, AttributeValue)]| {
+    let message = |attributes: &[(&str, AttributeValue)]| {
         table
             .extract_key(&item(attributes))
             .unwrap_err()
@@ -60,31 +60,31 @@ fn items_without_a_right_key_are_refused_in_the_services_words() {
     };
     let bytes = |len: usize| AttributeValue::B(Bytes::from(vec![7; len]));
     assert_eq!(
-        words(&[("at", bytes(1))]),
+        message(&[("at", bytes(1))]),
         "One or more parameter values were invalid: Missing the key id in the item"
     );
     assert_eq!(
-        words(&[("id", number(1)), ("at", bytes(1))]),
+        message(&[("id", number(1)), ("at", bytes(1))]),
         "One or more parameter values were invalid: Type mismatch for key id expected: S actual: N"
     );
     assert_eq!(
-        words(&[("id", text("a")), ("at", AttributeValue::Null)]),
+        message(&[("id", text("a")), ("at", AttributeValue::Null)]),
         "One or more parameter values were invalid: Type mismatch for key at expected: B actual: NULL"
     );
     assert_eq!(
-        words(&[("id", text("")), ("at", bytes(1))]),
+        message(&[("id", text("")), ("at", bytes(1))]),
         "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty string value. Key: id"
     );
     assert_eq!(
-        words(&[("id", text("a")), ("at", bytes(0))]),
+        message(&[("id", text("a")), ("at", bytes(0))]),
         "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty binary value. Key: at"
     );
     assert_eq!(
-        words(&[("id", text(&"x".repeat(2049))), ("at", bytes(1))]),
+        message(&[("id", text(&"x".repeat(2049))), ("at", bytes(1))]),
         "One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of2048 bytes"
     );
     assert_eq!(
-        words(&[("id", text("a")), ("at", bytes(1025))]),
+        message(&[("id", text("a")), ("at", bytes(1025))]),
         "One or more parameter values were invalid: Aggregated size of all range keys has exceeded the size limit of 1024 bytes"
     );
     let longest = item(&[("id", text(&"x".repeat(2048))), ("at", bytes(1024))]);

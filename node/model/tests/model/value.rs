@@ -1,4 +1,4 @@
-//! Sets, sizes and depth.
+//! Tests for sets, sizes and nesting depth.
 
 use bytes::Bytes;
 use kv_model::value::{DEPTH_MAX, Error, ITEM_SIZE_MAX, check_item, item_size};
@@ -17,7 +17,7 @@ fn item(attributes: &[(&str, AttributeValue)]) -> Item {
 }
 
 #[test]
-fn sets_are_sorted_and_refuse_duplicates_in_the_services_words() {
+fn sets_are_sorted_and_reject_duplicates() {
     assert_eq!(
         AttributeValue::string_set(strings(&["b", "", "a"])),
         Ok(AttributeValue::Ss(strings(&["", "a", "b"])))
@@ -57,7 +57,7 @@ fn sets_are_sorted_and_refuse_duplicates_in_the_services_words() {
 
 #[test]
 fn sets_are_never_empty() {
-    for (result, words) in [
+    for (result, message) in [
         (
             AttributeValue::string_set(vec![]),
             "An string set  may not be empty",
@@ -73,7 +73,7 @@ fn sets_are_never_empty() {
     ] {
         assert_eq!(
             result.unwrap_err().to_string(),
-            format!("One or more parameter values were invalid: {words}")
+            format!("One or more parameter values were invalid: {message}")
         );
     }
 }
@@ -141,13 +141,13 @@ fn names_have_1_to_65535_bytes() {
 proptest! {
     #[test]
     fn sets_keep_their_members(mut members in prop::collection::vec(arbitrary::number(), 1..8)) {
-        let made = AttributeValue::number_set(members.clone());
+        let result = AttributeValue::number_set(members.clone());
         members.sort();
         let distinct = members.windows(2).all(|pair| pair[0] != pair[1]);
         if distinct {
-            prop_assert_eq!(made, Ok(AttributeValue::Ns(members)));
+            prop_assert_eq!(result, Ok(AttributeValue::Ns(members)));
         } else {
-            prop_assert_eq!(made, Err(Error::DuplicateNumbers));
+            prop_assert_eq!(result, Err(Error::DuplicateNumbers));
         }
     }
 }

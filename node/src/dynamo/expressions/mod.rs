@@ -270,7 +270,7 @@ impl Wanted {
                 &**twice
             )));
         }
-        let projection = Projection::of_attributes(names.iter().map(|name| name.to_string()));
+        let projection = Projection::from_attributes(names.iter().map(|name| name.to_string()));
         let source = projection.to_source();
         let expression = api::Expression {
             text: source.text,

@@ -73,7 +73,10 @@ impl OfWrite {
         let uses = [sent.update, sent.condition].map(|text| Uses::of(text.unwrap_or_default()));
         let parsed = Self::parse(sent, layer, limits)?;
         if let (Some(form), Meaning::Parsed(trees)) = (form, &parsed.meaning)
-            && trees.condition.iter().all(Condition::is_valid_by_types)
+            && trees
+                .condition
+                .iter()
+                .all(Condition::validity_depends_only_on_types)
         {
             let touched = trees.touched();
             form.remember(Known { touched, uses });
@@ -181,7 +184,7 @@ impl Trees {
 
     fn check_keys(&self, table: &Table) -> Result<(), Error> {
         if let Some(update) = &self.update {
-            update.check_spares_keys(&keys::names(&table.schema))?;
+            update.check_no_key_attributes(&keys::names(&table.schema))?;
             keys::check_index_update(table, update)?;
         }
         match &self.condition {
@@ -245,7 +248,7 @@ mod tests {
             let sent = sent((Some(text), None), "null", values);
             matches!(checked(sent, limits).unwrap().meaning, Meaning::Known(_))
         };
-        let (text, service) = ("SET a = :a", Limits::Service);
+        let (text, service) = ("SET a = :a", Limits::DynamoDb);
         assert!(!is_known(text, r#"{":a":{"N":"1"}}"#, service));
         assert!(is_known(text, r#"{":a":{"N":"2"}}"#, service));
         assert!(!is_known(text, r#"{":a":{"N":"2"}}"#, Limits::None));
@@ -263,9 +266,9 @@ mod tests {
             let maps = pairs.iter().map(|(a, b)| format!(r#"{{":b":{b},":a":{a}}}"#));
             for values in maps.chain(["null".to_owned(), "{}".to_owned()]) {
                 let sent = sent((update, condition), names, &values);
-                let parsed = OfWrite::parse(sent.clone(), Layer::Current, Limits::Service);
+                let parsed = OfWrite::parse(sent.clone(), Layer::Current, Limits::DynamoDb);
                 let wires = |write: OfWrite| (write.update, write.condition);
-                prop_assert_eq!(checked(sent, Limits::Service).map(wires), parsed.map(wires));
+                prop_assert_eq!(checked(sent, Limits::DynamoDb).map(wires), parsed.map(wires));
             }
         });
     }

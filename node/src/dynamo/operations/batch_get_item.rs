@@ -151,7 +151,7 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
             sent.projection_expression.as_deref(),
             sent.attributes_to_get.as_deref(),
             sent.expression_attribute_names.clone(),
-            Limits::Service,
+            Limits::DynamoDb,
         )?;
         let mut seen = HashSet::new();
         if !parsed

@@ -222,7 +222,7 @@ impl Operation {
     fn limits(self) -> Limits {
         match self.is_of_statements() {
             true => Limits::None,
-            false => Limits::Service,
+            false => Limits::DynamoDb,
         }
     }
 

@@ -124,7 +124,7 @@ async fn answer<D: Database>(
         check_condition_keys(filter, &table)?;
         let spared = match filters_keys {
             true => Ok(()),
-            false => filter.check_spares_keys(&target.key_names()),
+            false => filter.check_no_key_attributes(&target.key_names()),
         };
         spared.map_err(|error| match request.query_filter {
             Some(_) => of_query_filter(error),

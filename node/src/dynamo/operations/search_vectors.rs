@@ -182,7 +182,7 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
         request.expression_attribute_names.take(),
         request.expression_attribute_values.take(),
         Layer::Current,
-        Limits::Service,
+        Limits::DynamoDb,
     )?;
     let mut equal = Vec::new();
     let mut filter = None;

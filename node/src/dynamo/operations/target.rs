@@ -259,7 +259,7 @@ impl<'t> Target<'t> {
                 test: condition.range,
             });
         }
-        let many = clauses.bind_many(hash, range)?;
+        let many = clauses.bind_multi(hash, range)?;
         self.sized(Bound {
             hash: many.hash,
             equal: many.equal,
@@ -324,7 +324,7 @@ impl<'t> Target<'t> {
         let [key] = self.range() else {
             return Ok(rows);
         };
-        for test in filter.tests_of(key) {
+        for test in filter.conditions_on(key) {
             let more = Bound {
                 hash: bound.hash.clone(),
                 equal: Vec::new(),

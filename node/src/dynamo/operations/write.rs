@@ -39,7 +39,7 @@ impl Surface {
     /// The limits of its expressions: a statement has one of its own.
     pub(super) fn limits(self) -> Limits {
         match self {
-            Surface::Api => Limits::Service,
+            Surface::Api => Limits::DynamoDb,
             Surface::Statement => Limits::None,
         }
     }

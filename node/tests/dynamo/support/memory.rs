@@ -26,7 +26,7 @@ use kv_core::tables::{
 use kv_core::time::Hybrid;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
-use kv_model::index::{IndexSchema, Place, first_refusal};
+use kv_model::index::{IndexSchema, Place, first_violation};
 use kv_node::config::default_account;
 use kv_node::database::Database;
 use parking_lot::Mutex;
@@ -424,9 +424,9 @@ impl Database for Memory {
         let base = RowKey::parse(&write.row).expect("a row");
         if let Some(new) = &mutation.new {
             let schemas = table.indexes.iter().map(|index| &index.schema);
-            if let Some(reason) = first_refusal(&table.schema, schemas, new) {
+            if let Some(reason) = first_violation(&table.schema, schemas, new) {
                 return Err(Error::Validation(match write.action {
-                    Some(Action::Update(_)) => reason.in_update(),
+                    Some(Action::Update(_)) => reason.update_message(),
                     _ => reason.to_string(),
                 }));
             }

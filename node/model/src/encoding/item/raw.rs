@@ -1,4 +1,4 @@
-//! Encoded values taken apart one level at a time, borrowed and not yet decoded.
+//! Borrowed views of encoded values, parsed one nesting level at a time.
 
 use super::tag;
 use crate::encoding::Error;
@@ -6,7 +6,7 @@ use crate::encoding::reader::Reader;
 use crate::number::OrderedDigits;
 use crate::value::DEPTH_MAX;
 
-/// One encoded value; neither text nor elements are checked yet.
+/// An encoded value. Its strings and elements have not been validated.
 pub(super) enum RawValue<'a> {
     S(&'a [u8]),
     N(OrderedDigits<'a>),
@@ -21,13 +21,13 @@ pub(super) enum RawValue<'a> {
 }
 
 impl<'a> RawValue<'a> {
-    // Inlined, so that the caller's match takes the place of the value: moving it costs more than reading it.
+    // Inlining merges this match with the caller's. Moving the result costs more than parsing it.
     #[inline(always)]
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, Error> {
         Ok(match reader.byte()? {
-            tag::S => Self::S(reader.counted()?),
+            tag::S => Self::S(reader.length_prefixed()?),
             tag::N => Self::N(reader.with(OrderedDigits::read)?),
-            tag::B => Self::B(reader.counted()?),
+            tag::B => Self::B(reader.length_prefixed()?),
             tag::FALSE => Self::Bool(false),
             tag::TRUE => Self::Bool(true),
             tag::NULL => Self::Null,
@@ -41,11 +41,11 @@ impl<'a> RawValue<'a> {
     }
 }
 
-/// Steps over one value.
+/// Skips one value.
 pub(super) fn skip(reader: &mut Reader<'_>) -> Result<(), Error> {
     match reader.byte()? {
         tag::S | tag::B => {
-            reader.counted()?;
+            reader.length_prefixed()?;
         }
         tag::N => {
             reader.with(OrderedDigits::read)?;
@@ -59,7 +59,7 @@ pub(super) fn skip(reader: &mut Reader<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The level of an attribute's own value is 1.
+/// Rejects nesting deeper than [`DEPTH_MAX`]. The value of a top-level attribute is at level 1.
 pub(super) fn check_level(level: usize) -> Result<(), Error> {
     if level > DEPTH_MAX {
         Err(Error::TooDeep)
@@ -74,10 +74,10 @@ fn sized<'a>(reader: &mut Reader<'a>) -> Result<Reader<'a>, Error> {
     reader.take(size).map(Reader::new)
 }
 
-/// The elements of an item, a map, a list or a set.
+/// A cursor over the elements of an item, map, list or set.
 pub(super) struct Container<'a> {
     remaining: usize,
-    name_before: Option<&'a [u8]>,
+    previous_name: Option<&'a [u8]>,
     pub(super) reader: Reader<'a>,
 }
 
@@ -87,12 +87,12 @@ impl<'a> Container<'a> {
         let remaining = reader.varint()?;
         Ok(Self {
             remaining,
-            name_before: None,
+            previous_name: None,
             reader,
         })
     }
 
-    /// A set is never empty.
+    /// Opens a set, and rejects it if it is empty.
     fn open_set(reader: Reader<'a>) -> Result<Self, Error> {
         let set = Self::open(reader)?;
         if set.remaining == 0 {
@@ -105,7 +105,7 @@ impl<'a> Container<'a> {
         self.remaining
     }
 
-    /// Whether there is one more element, which the caller reads.
+    /// Returns whether another element follows. If so, the caller must read it.
     #[inline]
     pub(super) fn next(&mut self) -> bool {
         let more = self.remaining > 0;
@@ -113,18 +113,18 @@ impl<'a> Container<'a> {
         more
     }
 
-    /// An attribute's name, which must come after the one before it; not known to be UTF-8.
+    /// Reads an attribute name, which must sort after the previous one. Does not validate UTF-8.
     #[inline]
     pub(super) fn name(&mut self) -> Result<&'a [u8], Error> {
-        let name = self.reader.counted()?;
-        if self.name_before.is_some_and(|before| before >= name) {
+        let name = self.reader.length_prefixed()?;
+        if self.previous_name.is_some_and(|previous| previous >= name) {
             return Err(Error::Order);
         }
-        self.name_before = Some(name);
+        self.previous_name = Some(name);
         Ok(name)
     }
 
-    /// Checks that nothing comes after the last element.
+    /// Checks that no bytes follow the last element.
     pub(super) fn finish(self) -> Result<(), Error> {
         self.reader.finish()
     }
@@ -148,7 +148,7 @@ impl<'a> Container<'a> {
         Ok(elements)
     }
 
-    /// Reads all members of a set.
+    /// Reads all members of a set, and checks that they are strictly ascending.
     pub(super) fn collect_ascending<T: Ord>(
         self,
         read: impl FnMut(&mut Reader<'a>) -> Result<T, Error>,

@@ -1,4 +1,4 @@
-//! Encoded items to JSON and to sizes without decoding them: what a GetItem does with one.
+//! Computes the JSON and the size of an encoded item without decoding it, as `GetItem` needs.
 
 use super::raw::{Container, RawValue, check_level};
 use crate::encoding::Error;
@@ -7,10 +7,10 @@ use crate::json;
 use crate::number::OrderedDigits;
 use crate::value::{CONTAINER_SIZE, ELEMENT_SIZE};
 
-/// Appends the JSON of an encoded item, the same bytes that [`crate::json::write_item`] appends.
+/// Appends the JSON of an encoded item. The output equals that of [`crate::json::write_item`].
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes; `out` then ends with a part of the item.
+/// Returns an [`Error`] if `bytes` is malformed. `out` may then contain partial output.
 pub fn write_json(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let mut attributes = super::attributes(bytes)?;
     out.reserve(bytes.len() + bytes.len() / 4);
@@ -67,7 +67,7 @@ fn write_value(reader: &mut Reader<'_>, level: usize, out: &mut Vec<u8>) -> Resu
         RawValue::Ss(members) => {
             out.extend_from_slice(b"{\"SS\":");
             write_list(members, out, |reader, out| {
-                Ok(json::write_utf8(reader.counted()?, out)?)
+                Ok(json::write_utf8(reader.length_prefixed()?, out)?)
             })?;
         }
         RawValue::Ns(members) => {
@@ -80,7 +80,7 @@ fn write_value(reader: &mut Reader<'_>, level: usize, out: &mut Vec<u8>) -> Resu
         RawValue::Bs(members) => {
             out.extend_from_slice(b"{\"BS\":");
             write_list(members, out, |reader, out| {
-                json::write_base64(reader.counted()?, out);
+                json::write_base64(reader.length_prefixed()?, out);
                 Ok(())
             })?;
         }
@@ -112,11 +112,11 @@ fn write_list<'a>(
     list.finish()
 }
 
-/// The service's size of an encoded item, the same that [`crate::value::item_size`] counts. Texts
-/// are counted, not looked at.
+/// Returns the size of an encoded item in bytes, by DynamoDB's rules. The result equals that of
+/// [`crate::value::item_size`]. Strings are not validated.
 ///
 /// # Errors
-/// The [`Error`] that says what is wrong with the bytes.
+/// Returns an [`Error`] if `bytes` is malformed.
 pub fn size(bytes: &[u8]) -> Result<usize, Error> {
     let mut attributes = super::attributes(bytes)?;
     let size = size_of_attributes(&mut attributes, 1)?;
@@ -151,7 +151,7 @@ fn size_of_value(reader: &mut Reader<'_>, level: usize) -> Result<usize, Error> 
             overhead + sum(list, |reader| size_of_value(reader, level + 1))?
         }
         RawValue::Ss(members) | RawValue::Bs(members) => {
-            sum(members, |reader| Ok(reader.counted()?.len()))?
+            sum(members, |reader| Ok(reader.length_prefixed()?.len()))?
         }
         RawValue::Ns(members) => sum(members, |reader| {
             Ok(reader.with(OrderedDigits::read)?.size_bytes())

@@ -1,15 +1,15 @@
-//! Ranges of row keys: a table, a span of tokens, a partition key, a condition on sort keys.
+//! Row key ranges for a table, a token range, a partition key or a sort key condition.
 //!
-//! All ends are exclusive or open: since a part is a prefix of no other part, "up to `v`,
-//! inclusive" is "before the successor of `v` as a prefix", which takes in what follows `v` in the
-//! tuple.
+//! End bounds are always exclusive or unbounded. No part is a prefix of another, so "up to and
+//! including `v`" is expressed as "before the prefix successor of `v`". This also covers tuples
+//! that have more parts after `v`.
 
 use std::ops::Bound;
 
 use super::Part;
 use super::row::row_key;
 
-/// Keys from `start` up to `end`; empty when `start` lies behind `end`.
+/// The keys from `start` to `end`. The range is empty if `start` is greater than `end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
     pub start: Bound<Vec<u8>>,
@@ -17,8 +17,8 @@ pub struct Range {
 }
 
 impl Range {
-    /// All keys that begin with `prefix`.
-    fn of_prefix(prefix: Vec<u8>) -> Self {
+    /// Returns the range of all keys that begin with `prefix`.
+    fn with_prefix(prefix: Vec<u8>) -> Self {
         let end = successor(prefix.clone());
         Self {
             start: Bound::Included(prefix),
@@ -41,7 +41,7 @@ impl Range {
     }
 }
 
-/// A condition on the first part of a sort key that is not fixed yet.
+/// A condition on the first part of a sort key that is not fixed by an equality.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortCondition<'a> {
     Equal(Part<'a>),
@@ -49,13 +49,13 @@ pub enum SortCondition<'a> {
     LessOrEqual(Part<'a>),
     Greater(Part<'a>),
     GreaterOrEqual(Part<'a>),
-    /// Both ends included.
+    /// Both bounds are inclusive.
     Between(Part<'a>, Part<'a>),
-    /// For a number, which has no prefixes, equality.
+    /// Equivalent to `Equal` for a number, which has no prefixes.
     BeginsWith(Part<'a>),
 }
 
-/// All rows of all tables.
+/// Returns the range of all rows of all tables.
 pub fn all_rows() -> Range {
     Range {
         start: Bound::Unbounded,
@@ -63,12 +63,13 @@ pub fn all_rows() -> Range {
     }
 }
 
-/// All rows of a table.
+/// Returns the range of all rows of a table.
 pub fn table_rows(table: u64) -> Range {
-    Range::of_prefix(table.to_be_bytes().to_vec())
+    Range::with_prefix(table.to_be_bytes().to_vec())
 }
 
-/// A table's rows with tokens from `start` up to `end`, exclusive; to the last where that is `None`.
+/// Returns the range of a table's rows with tokens in `start..end`, or in `start..` if `end` is
+/// `None`.
 pub fn token_rows(table: u64, start: u128, end: Option<u128>) -> Range {
     let at = |token: u128| {
         let mut key = table.to_be_bytes().to_vec();
@@ -84,13 +85,13 @@ pub fn token_rows(table: u64, start: u128, end: Option<u128>) -> Range {
     }
 }
 
-/// All rows of one partition key in one index.
+/// Returns the range of all rows of one partition key in one index.
 pub fn partition_rows(table: u64, token: u128, partition_key: &[u8], index: u8) -> Range {
-    Range::of_prefix(row_key(table, token, partition_key, index, &[]))
+    Range::with_prefix(row_key(table, token, partition_key, index, &[]))
 }
 
-/// The rows of one partition key whose sort keys begin with the parts `equal` and whose next part
-/// satisfies `condition`.
+/// Returns the range of the rows of one partition key whose sort keys begin with the parts in
+/// `equal` and whose next part satisfies `condition`.
 pub fn sort_rows(
     table: u64,
     token: u128,
@@ -105,9 +106,9 @@ pub fn sort_rows(
         part.encode_into(&mut key);
         key
     };
-    let all = Range::of_prefix(prefix.clone());
+    let all = Range::with_prefix(prefix.clone());
     match condition {
-        SortCondition::Equal(part) => Range::of_prefix(at(part)),
+        SortCondition::Equal(part) => Range::with_prefix(at(part)),
         SortCondition::Less(part) => Range {
             end: Bound::Excluded(at(part)),
             ..all
@@ -130,13 +131,14 @@ pub fn sort_rows(
         },
         SortCondition::BeginsWith(part) => {
             let mut key = prefix.clone();
-            part.encode_open(&mut key);
-            Range::of_prefix(key)
+            part.encode_unterminated(&mut key);
+            Range::with_prefix(key)
         }
     }
 }
 
-/// The end of all keys that begin with `prefix`: the least key above them, if there is one.
+/// Returns the end bound for keys that begin with `prefix`: the smallest key greater than all of
+/// them, or `Unbounded` if there is none.
 fn successor(mut prefix: Vec<u8>) -> Bound<Vec<u8>> {
     while let Some(last) = prefix.last_mut() {
         if *last < u8::MAX {
@@ -148,7 +150,7 @@ fn successor(mut prefix: Vec<u8>) -> Bound<Vec<u8>> {
     Bound::Unbounded
 }
 
-/// Where one range ends the next begins.
+/// Converts the end bound of a range to the start bound of the adjacent range.
 fn as_start(end: Bound<Vec<u8>>) -> Bound<Vec<u8>> {
     match end {
         Bound::Excluded(key) => Bound::Included(key),

@@ -2,10 +2,10 @@
 
 use super::{Error, Reader, skip_partition_tuple};
 
-/// The index of the item itself; local indexes have others.
+/// The index number of the item itself. Local secondary indexes use the other numbers.
 pub const ITEM_INDEX: u8 = 0;
 
-/// Encodes a row's key from an encoded partition key and an encoded sort tuple (empty if none).
+/// Builds a row key from an encoded partition key and an encoded sort tuple, which may be empty.
 pub fn row_key(
     table: u64,
     token: u128,
@@ -22,23 +22,23 @@ pub fn row_key(
     key
 }
 
-/// A row's key in parts, borrowed from its bytes.
+/// A parsed row key that borrows from its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowKey<'a> {
     pub table: u64,
     pub token: u128,
-    /// As [`super::partition_key`] encodes it, its end included.
+    /// Encoded by [`super::partition_key`], including the terminator.
     pub partition_key: &'a [u8],
     pub index: u8,
-    /// As [`super::tuple`] encodes it; not checked.
+    /// Encoded by [`super::tuple`]. Parsing does not validate it.
     pub sort_key: &'a [u8],
 }
 
 impl<'a> RowKey<'a> {
-    /// Takes a key apart.
+    /// Splits a row key into its fields.
     ///
     /// # Errors
-    /// The [`Error`] that says what is wrong with the bytes before the sort key.
+    /// Returns an [`Error`] if the bytes before the sort key are malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(bytes);
         let table = u64::from_be_bytes(reader.array()?);

@@ -1,4 +1,4 @@
-//! The fields of an `AttributeValue`, one for each type.
+//! Visitors for the fields of an `AttributeValue`, one per type.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,12 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{Found, MapSeed, Problems, ValueListSeed, refuse};
+use super::{FirstError, Found, MapSeed, ValueListSeed, reject};
 use crate::json::{Error, Scalar, TypeError};
 use crate::number::Number;
 use crate::value::{AttributeValue, Error as Invalid};
 
-/// The name of a type.
+/// A type tag, such as `S` or `BOOL`.
 #[derive(Clone, Copy)]
 pub(super) enum Tag {
     S,
@@ -28,7 +28,7 @@ pub(super) enum Tag {
     Bs,
 }
 
-/// Reads the name of a type; an unknown one is `None`, which the service ignores.
+/// Reads a type tag. Returns `None` for an unknown field, which DynamoDB ignores.
 pub(super) struct TagSeed;
 
 impl<'de> DeserializeSeed<'de> for TagSeed {
@@ -43,7 +43,7 @@ impl Visitor<'_> for TagSeed {
     type Value = Option<Tag>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a type's name")
+        f.write_str("a type name")
     }
 
     #[inline(always)]
@@ -65,79 +65,79 @@ impl Visitor<'_> for TagSeed {
 }
 
 impl Tag {
-    /// Reads the value under this name into `place`; answers whether there was one.
+    /// Reads the value of this field into `out`. Returns whether it was valid and not null.
     pub(super) fn read<'de, A: MapAccess<'de>>(
         self,
         map: &mut A,
-        problems: &mut Problems,
+        errors: &mut FirstError,
         level: usize,
-        place: &mut AttributeValue,
+        out: &mut AttributeValue,
     ) -> Result<bool, A::Error> {
         let level = level + 1;
         let value = match self {
-            Self::S => return text(map, problems, |text| *place = AttributeValue::S(text)),
-            Self::N => return text(map, problems, |number| *place = AttributeValue::N(number)),
-            Self::B => return text(map, problems, |bytes| *place = AttributeValue::B(bytes)),
+            Self::S => return text(map, errors, |text| *out = AttributeValue::S(text)),
+            Self::N => return text(map, errors, |number| *out = AttributeValue::N(number)),
+            Self::B => return text(map, errors, |bytes| *out = AttributeValue::B(bytes)),
             Self::Bool => map
-                .next_value_seed(FlagSeed { problems })?
+                .next_value_seed(BoolSeed { errors })?
                 .map(AttributeValue::Bool),
-            Self::Null => match map.next_value_seed(FlagSeed {
-                problems: &mut *problems,
+            Self::Null => match map.next_value_seed(BoolSeed {
+                errors: &mut *errors,
             })? {
                 Some(true) => Some(AttributeValue::Null),
                 Some(false) => {
-                    problems.note(Invalid::NullNotTrue);
+                    errors.record(Invalid::NullNotTrue);
                     None
                 }
                 None => None,
             },
             Self::M => map
-                .next_value_seed(MapSeed { problems, level })?
+                .next_value_seed(MapSeed { errors, level })?
                 .map(AttributeValue::map),
             Self::L => map
-                .next_value_seed(ValueListSeed { problems, level })?
+                .next_value_seed(ValueListSeed { errors, level })?
                 .map(AttributeValue::L),
-            Self::Ss => set(map, problems, AttributeValue::string_set)?,
-            Self::Ns => set(map, problems, AttributeValue::number_set)?,
-            Self::Bs => set(map, problems, AttributeValue::binary_set)?,
+            Self::Ss => set(map, errors, AttributeValue::string_set)?,
+            Self::Ns => set(map, errors, AttributeValue::number_set)?,
+            Self::Bs => set(map, errors, AttributeValue::binary_set)?,
         };
-        Ok(value.map(|value| *place = value).is_some())
+        Ok(value.map(|value| *out = value).is_some())
     }
 }
 
-/// Reads what a string carries and has it kept; answers whether there was anything.
+/// Parses a JSON string and passes the result to `store`. Returns whether there was a result.
 fn text<'de, A: MapAccess<'de>, T: FromText>(
     map: &mut A,
-    problems: &mut Problems,
-    keep: impl FnOnce(T),
+    errors: &mut FirstError,
+    store: impl FnOnce(T),
 ) -> Result<bool, A::Error> {
-    let read = map.next_value_seed(TextSeed::new(problems, keep))?;
+    let read = map.next_value_seed(TextSeed::new(errors, store))?;
     Ok(read.is_some())
 }
 
-/// Reads the members of a set and makes it.
+/// Reads the members of a set and builds it with `make`.
 fn set<'de, A: MapAccess<'de>, T: FromText>(
     map: &mut A,
-    problems: &mut Problems,
+    errors: &mut FirstError,
     make: fn(Vec<T>) -> Result<AttributeValue, Invalid>,
 ) -> Result<Option<AttributeValue>, A::Error> {
-    let Some(members) = map.next_value_seed(TextListSeed::new(&mut *problems))? else {
+    let Some(members) = map.next_value_seed(TextListSeed::new(&mut *errors))? else {
         return Ok(None);
     };
-    Ok(make(members).map_err(|error| problems.note(error)).ok())
+    Ok(make(members).map_err(|error| errors.record(error)).ok())
 }
 
-/// What JSON carries in a string.
+/// A type that is represented as a JSON string.
 trait FromText: Sized {
-    /// What the service reads it into.
+    /// The Java class that DynamoDB's error messages name for this type.
     const CLASS: &'static str = "class java.lang.String";
-    /// What to say of a null in a set.
+    /// The error for a null set member.
     const NULL_IN_SET: Invalid;
 
-    /// Hands what it reads to `keep`.
-    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error>;
+    /// Parses `text` and passes the result to `store`.
+    fn read(text: &str, store: impl FnOnce(Self)) -> Result<(), Error>;
 
-    /// What the service says of another scalar.
+    /// Returns DynamoDB's error for a scalar that is not a string.
     fn not_text(found: Scalar) -> TypeError {
         TypeError::Text(found)
     }
@@ -147,8 +147,8 @@ impl FromText for String {
     const NULL_IN_SET: Invalid = Invalid::NullInStringSet;
 
     #[inline]
-    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
-        keep(text.to_owned());
+    fn read(text: &str, store: impl FnOnce(Self)) -> Result<(), Error> {
+        store(text.to_owned());
         Ok(())
     }
 }
@@ -157,10 +157,10 @@ impl FromText for Number {
     const NULL_IN_SET: Invalid = Invalid::NullInNumberSet;
 
     #[inline]
-    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
-        match Number::of_digits(text) {
-            Some(number) => keep(number),
-            None => keep(text.parse().map_err(Invalid::Number)?),
+    fn read(text: &str, store: impl FnOnce(Self)) -> Result<(), Error> {
+        match Number::parse_digits(text) {
+            Some(number) => store(number),
+            None => store(text.parse().map_err(Invalid::Number)?),
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl FromText for Bytes {
     const CLASS: &'static str = "class java.nio.ByteBuffer";
     const NULL_IN_SET: Invalid = Invalid::NullInBinarySet;
 
-    fn read(text: &str, keep: impl FnOnce(Self)) -> Result<(), Error> {
+    fn read(text: &str, store: impl FnOnce(Self)) -> Result<(), Error> {
         if !text.len().is_multiple_of(4) {
             return Err(TypeError::Base64Length(text.len()).into());
         }
@@ -181,7 +181,7 @@ impl FromText for Bytes {
             }
             _ => TypeError::Base64Last,
         })?;
-        keep(decoded.into());
+        store(decoded.into());
         Ok(())
     }
 
@@ -190,7 +190,7 @@ impl FromText for Bytes {
     }
 }
 
-/// What the service says of another token where a list stands.
+/// Returns DynamoDB's error for an unexpected token in place of a list.
 pub(super) fn not_a_list(found: Found) -> TypeError {
     match found {
         Found::Map => TypeError::Map,
@@ -198,25 +198,25 @@ pub(super) fn not_a_list(found: Found) -> TypeError {
     }
 }
 
-/// A string, and what is read from it: text, a number or base64.
+/// Reads a JSON string as text, a number or base64.
 struct TextSeed<'p, T, K> {
-    problems: &'p mut Problems,
-    keep: K,
+    errors: &'p mut FirstError,
+    store: K,
     read: PhantomData<T>,
 }
 
 impl<'p, T: FromText, K: FnOnce(T)> TextSeed<'p, T, K> {
-    fn new(problems: &'p mut Problems, keep: K) -> Self {
+    fn new(errors: &'p mut FirstError, store: K) -> Self {
         let read = PhantomData;
         Self {
-            problems,
-            keep,
+            errors,
+            store,
             read,
         }
     }
 
     fn mismatch(self, found: Found) {
-        self.problems.note(match found {
+        self.errors.record(match found {
             Found::Scalar(scalar) => T::not_text(scalar),
             Found::List => TypeError::List(T::CLASS),
             Found::Map => TypeError::Map,
@@ -241,22 +241,22 @@ impl<'de, T: FromText, K: FnOnce(T)> Visitor<'de> for TextSeed<'_, T, K> {
 
     #[inline]
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(T::read(text, self.keep)
-            .map_err(|error| self.problems.note(error))
+        Ok(T::read(text, self.store)
+            .map_err(|error| self.errors.record(error))
             .ok())
     }
 
-    refuse!(boolean, number, list, map, null);
+    reject!(boolean, number, list, map, null);
 }
 
-/// A boolean; the service takes some strings for one.
-struct FlagSeed<'p> {
-    problems: &'p mut Problems,
+/// Reads a boolean. Like DynamoDB, it also accepts strings such as `"true"`, `"no"` and `"1"`.
+struct BoolSeed<'p> {
+    errors: &'p mut FirstError,
 }
 
-impl FlagSeed<'_> {
+impl BoolSeed<'_> {
     fn mismatch(self, found: Found) {
-        self.problems.note(match found {
+        self.errors.record(match found {
             Found::Scalar(scalar) => TypeError::Flag(scalar),
             Found::List => TypeError::List("class java.lang.Boolean"),
             Found::Map => TypeError::Map,
@@ -264,7 +264,7 @@ impl FlagSeed<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for FlagSeed<'_> {
+impl<'de> DeserializeSeed<'de> for BoolSeed<'_> {
     type Value = Option<bool>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -272,7 +272,7 @@ impl<'de> DeserializeSeed<'de> for FlagSeed<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for FlagSeed<'_> {
+impl<'de> Visitor<'de> for BoolSeed<'_> {
     type Value = Option<bool>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -291,27 +291,27 @@ impl<'de> Visitor<'de> for FlagSeed<'_> {
         if is(["false", "no", "0"]) {
             return Ok(Some(false));
         }
-        self.problems.note(TypeError::FlagText);
+        self.errors.record(TypeError::FlagText);
         Ok(None)
     }
 
-    refuse!(number, list, map, null);
+    reject!(number, list, map, null);
 }
 
-/// The members of a set.
+/// Reads the members of a set.
 struct TextListSeed<'p, T> {
-    problems: &'p mut Problems,
+    errors: &'p mut FirstError,
     read: PhantomData<T>,
 }
 
 impl<'p, T> TextListSeed<'p, T> {
-    fn new(problems: &'p mut Problems) -> Self {
+    fn new(errors: &'p mut FirstError) -> Self {
         let read = PhantomData;
-        Self { problems, read }
+        Self { errors, read }
     }
 
     fn mismatch(self, found: Found) {
-        self.problems.note(not_a_list(found));
+        self.errors.record(not_a_list(found));
     }
 }
 
@@ -330,24 +330,25 @@ impl<'de, T: FromText> Visitor<'de> for TextListSeed<'_, T> {
         f.write_str("a list of strings")
     }
 
-    /// Yields `None` if a member was wrong: whether the others repeat is then beside the point.
+    /// Returns `None` if a member is invalid, which makes the check for duplicates unnecessary.
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut members = Vec::new();
-        let mut all_right = true;
+        let mut all_valid = true;
         loop {
-            let seed = TextSeed::new(&mut *self.problems, |member| members.push(member));
+            let seed = TextSeed::new(&mut *self.errors, |member| members.push(member));
             match list.next_element_seed(seed)? {
                 Some(Some(())) => {}
                 Some(None) => {
-                    // What else was wrong with it was noted before, and the first note counts.
-                    self.problems.note(T::NULL_IN_SET);
-                    all_right = false;
+                    // If the member was invalid rather than null, its earlier error takes
+                    // precedence.
+                    self.errors.record(T::NULL_IN_SET);
+                    all_valid = false;
                 }
                 None => break,
             }
         }
-        Ok(all_right.then_some(members))
+        Ok(all_valid.then_some(members))
     }
 
-    refuse!(boolean, number, text, map, null);
+    reject!(boolean, number, text, map, null);
 }

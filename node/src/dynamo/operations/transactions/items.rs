@@ -270,7 +270,7 @@ pub fn prepare_write<'a>(
         keys::check_indexes(table, &encoded)?;
     }
     if let Some((update, _)) = &update {
-        let spared = update.check_spares_keys(&keys::names(&table.schema));
+        let spared = update.check_no_key_attributes(&keys::names(&table.schema));
         spared.map_err(Error::from)?;
         keys::check_index_update(table, update)?;
     }

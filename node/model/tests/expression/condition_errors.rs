@@ -1,12 +1,12 @@
-//! Refused conditions in the service's words. Most cases are those that dynalite recorded from it.
+//! Error messages for invalid conditions. Most cases were recorded from DynamoDB by dynalite.
 
 use kv_model::AttributeValue;
 use kv_model::expression::{Kind, parse_condition};
 
 use super::{b, bs, l, m, message, n, ns, placeholders, s, ss};
 
-/// What the service says about a filter, without the expression's name.
-fn refused(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> String {
+/// Returns the error message for a filter, without the `Invalid FilterExpression: ` prefix.
+fn error_message(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> String {
     let mut placeholders = placeholders(names, values);
     let message = message(parse_condition(Kind::Filter, text, &mut placeholders));
     let stripped = message.strip_prefix("Invalid FilterExpression: ");
@@ -17,14 +17,14 @@ fn refused(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]
 
 #[test]
 fn errors_name_the_expression() {
-    let refused = |kind| message(parse_condition(kind, " ", &mut placeholders(&[], &[])));
+    let error_message = |kind| message(parse_condition(kind, " ", &mut placeholders(&[], &[])));
     let tail = ": The expression can not be empty;";
     assert_eq!(
-        refused(Kind::Condition),
+        error_message(Kind::Condition),
         format!("Invalid ConditionExpression{tail}")
     );
     assert_eq!(
-        refused(Kind::Filter),
+        error_message(Kind::Filter),
         format!("Invalid FilterExpression{tail}")
     );
 }
@@ -89,7 +89,7 @@ fn syntax_errors() {
     ];
     for (text, token, near) in cases {
         let expected = format!("Syntax error; token: \"{token}\", near: \"{near}\"");
-        assert_eq!(refused(text, &[], &[]), expected, "{text}");
+        assert_eq!(error_message(text, &[], &[]), expected, "{text}");
     }
 }
 
@@ -107,7 +107,7 @@ fn redundant_parentheses_come_before_unknown_functions() {
         "((a)) = b",
     ] {
         assert_eq!(
-            refused(text, &[], &[]),
+            error_message(text, &[], &[]),
             "The expression has redundant parentheses;",
             "{text}"
         );
@@ -143,10 +143,10 @@ fn unknown_misplaced_and_misused_functions() {
     ];
     for (text, name) in unknown {
         let expected = format!("Invalid function name; function: {name}");
-        assert_eq!(refused(text, &[], &[]), expected, "{text}");
+        assert_eq!(error_message(text, &[], &[]), expected, "{text}");
     }
     assert_eq!(
-        refused("if_not_exists(a, b) = size(c)", &[], &[]),
+        error_message("if_not_exists(a, b) = size(c)", &[], &[]),
         "The function is not allowed in a condition expression; function: if_not_exists"
     );
     let misused = [
@@ -171,7 +171,7 @@ fn unknown_misplaced_and_misused_functions() {
         let expected = format!(
             "The function is not allowed to be used this way in an expression; function: {name}"
         );
-        assert_eq!(refused(text, &[], &[]), expected, "{text}");
+        assert_eq!(error_message(text, &[], &[]), expected, "{text}");
     }
 }
 
@@ -184,12 +184,12 @@ fn reserved_words_come_before_placeholders() {
         ("size(Size) = :a", "Size"),
     ] {
         let expected = format!("Attribute name is a reserved keyword; reserved keyword: {word}");
-        assert_eq!(refused(text, &[], &[]), expected);
+        assert_eq!(error_message(text, &[], &[]), expected);
     }
 }
 
 #[test]
-fn undefined_placeholders_in_the_order_of_the_text() {
+fn reports_first_undefined_placeholder() {
     for (text, name) in [
         (
             "attribute_exists(#Pictures.RearView, :a) and a=a",
@@ -204,7 +204,7 @@ fn undefined_placeholders_in_the_order_of_the_text() {
         let expected = format!(
             "An expression attribute name used in the document path is not defined; attribute name: {name}"
         );
-        assert_eq!(refused(text, &[("#b", "b")], &[]), expected);
+        assert_eq!(error_message(text, &[("#b", "b")], &[]), expected);
     }
     for (text, name) in [
         ("begins_with(:hello, #a, #b)", ":hello"),
@@ -215,29 +215,32 @@ fn undefined_placeholders_in_the_order_of_the_text() {
         let expected = format!(
             "An expression attribute value used in expression is not defined; attribute value: {name}"
         );
-        assert_eq!(refused(text, &[("#b", "b")], &[]), expected);
+        assert_eq!(error_message(text, &[("#b", "b")], &[]), expected);
     }
 }
 
 #[test]
-fn conditions_are_checked_one_after_the_other() {
+fn conditions_are_checked_in_order() {
     let values = [(":n", n("1"))];
     let undefined =
         "An expression attribute value used in expression is not defined; attribute value: :x";
     let operand = "Incorrect operand type for operator or function; operator or function: begins_with, operand type: N";
     assert_eq!(
-        refused("a = :x AND begins_with(b, :n)", &[], &values),
+        error_message("a = :x AND begins_with(b, :n)", &[], &values),
         undefined
     );
     assert_eq!(
-        refused("begins_with(b, :n) AND a = :x", &[], &values),
+        error_message("begins_with(b, :n) AND a = :x", &[], &values),
         operand
     );
-    assert_eq!(refused("begins_with(:n, :x)", &[], &values), undefined);
+    assert_eq!(
+        error_message("begins_with(:n, :x)", &[], &values),
+        undefined
+    );
 }
 
 #[test]
-fn numbers_of_operands() {
+fn rejects_wrong_operand_counts() {
     for (text, function, count) in [
         ("attribute_exists(things, a) and a=a", "attribute_exists", 2),
         ("attribute_not_exists(things, b)", "attribute_not_exists", 2),
@@ -251,7 +254,7 @@ fn numbers_of_operands() {
         let expected = format!(
             "Incorrect number of operands for operator or function; operator or function: {function}, number of operands: {count}"
         );
-        assert_eq!(refused(text, &[], &[]), expected);
+        assert_eq!(error_message(text, &[], &[]), expected);
     }
 }
 
@@ -292,10 +295,10 @@ fn types_of_constant_operands() {
             &[],
         ),
     ];
-    for (text, operator, fitting) in texts {
+    for (text, operator, allowed) in texts {
         for (name, value) in one_of_each_type() {
             let values = [(":a", value)];
-            if fitting.contains(&name) {
+            if allowed.contains(&name) {
                 let mut placeholders = placeholders(&[], &values);
                 let parsed = parse_condition(Kind::Filter, text, &mut placeholders);
                 assert!(parsed.is_ok(), "{text} with {name}");
@@ -309,14 +312,14 @@ fn types_of_constant_operands() {
             let expected = format!(
                 "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {found}"
             );
-            assert_eq!(refused(text, &[], &values), expected, "{text}");
+            assert_eq!(error_message(text, &[], &values), expected, "{text}");
         }
     }
     let size = "Incorrect operand type for operator or function; operator or function: size, operand type: N";
     let values = [(":a", n("1"))];
-    assert_eq!(refused("size(size(a)) > :a", &[], &values), size);
+    assert_eq!(error_message("size(size(a)) > :a", &[], &values), size);
     assert_eq!(
-        refused("attribute_not_exists(size(:a))", &[], &values),
+        error_message("attribute_not_exists(size(:a))", &[], &values),
         size
     );
 }
@@ -331,20 +334,20 @@ fn the_second_operand_of_attribute_type() {
             "Incorrect operand type for operator or function; operator or function: attribute_type, operand type: {found}"
         );
         assert_eq!(
-            refused("attribute_type(a, :a)", &[], &[(":a", value)]),
+            error_message("attribute_type(a, :a)", &[], &[(":a", value)]),
             expected
         );
     }
-    let path = refused("attribute_type(ab.bc[1].a, SS)", &[], &[]);
+    let path = error_message("attribute_type(ab.bc[1].a, SS)", &[], &[]);
     assert!(path.ends_with("attribute_type, operand type: {S,SS,N,NS,B,BS,BOOL,NULL,L,M,HD,DOUBLE,FLOAT,HDS,FS,DOUBLESET,DICT,DECIMAL,INT,DECIMALSET,INTSET}"), "{path}");
     assert_eq!(
-        refused("attribute_type(a, :a)", &[], &[(":a", s("STRING"))]),
+        error_message("attribute_type(a, :a)", &[], &[(":a", s("STRING"))]),
         "Invalid attribute type name found; type: STRING, valid types: {S,SS,N,NS,B,BS,BOOL,NULL,L,M}"
     );
 }
 
 #[test]
-fn values_where_paths_must_stand() {
+fn rejects_values_where_paths_are_required() {
     for (text, function) in [
         ("attribute_exists(:a) and a=a", "attribute_exists"),
         ("attribute_not_exists(size(:a))", "attribute_not_exists"),
@@ -353,12 +356,12 @@ fn values_where_paths_must_stand() {
         let expected = format!(
             "Operator or function requires a document path; operator or function: {function}"
         );
-        assert_eq!(refused(text, &[], &[(":a", s("1"))]), expected);
+        assert_eq!(error_message(text, &[], &[(":a", s("1"))]), expected);
     }
 }
 
 #[test]
-fn operands_that_are_the_same_path() {
+fn rejects_identical_path_operands() {
     for (text, operator, path) in [
         ("a = a AND #a = b AND :views > a", "=", "[a]"),
         ("#a <> a", "<>", "[a]"),
@@ -385,7 +388,7 @@ fn operands_that_are_the_same_path() {
         let expected = format!(
             "The first operand must be distinct from the remaining operands for this operator or function; operator: {operator}, first operand: {path}"
         );
-        assert_eq!(refused(text, &[("#a", "a")], &[]), expected);
+        assert_eq!(error_message(text, &[("#a", "a")], &[]), expected);
     }
     let mut same_value = placeholders(&[], &[(":a", n("1"))]);
     assert!(parse_condition(Kind::Filter, ":a = :a", &mut same_value).is_ok());
@@ -428,15 +431,18 @@ fn bounds_of_between() {
         let expected = format!(
             "The BETWEEN operator requires {requires}; lower bound operand: AttributeValue: {{{low}}}, upper bound operand: AttributeValue: {{{high}}}"
         );
-        assert_eq!(refused("a between :l and :u", &[], &values), expected);
+        assert_eq!(error_message("a between :l and :u", &[], &values), expected);
     }
 }
 
 #[test]
-fn list_indexes_have_a_range() {
+fn rejects_out_of_range_list_indexes() {
     for index in ["4294967295", "99999999999999999999"] {
         let expected = format!("List index is not within the allowable range; index: [{index}]");
-        assert_eq!(refused(&format!("a[{index}] = b"), &[], &[]), expected);
+        assert_eq!(
+            error_message(&format!("a[{index}] = b"), &[], &[]),
+            expected
+        );
     }
     let mut none = placeholders(&[], &[]);
     assert!(parse_condition(Kind::Filter, "a[4294967294] = b[007]", &mut none).is_ok());

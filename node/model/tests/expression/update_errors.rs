@@ -1,12 +1,13 @@
-//! Refused updates and projections in the service's words. Most cases are those that dynalite recorded.
+//! Error messages for invalid updates and projections. Most cases were recorded from DynamoDB by
+//! dynalite.
 
 use kv_model::AttributeValue;
 use kv_model::expression::{parse_projection, parse_update};
 
 use super::{b, bs, l, m, message, n, ns, placeholders, s, ss};
 
-/// What the service says about an update, without the expression's name.
-fn refused(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> String {
+/// Returns the error message for an update, without the `Invalid UpdateExpression: ` prefix.
+fn error_message(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]) -> String {
     let message = message(parse_update(text, &mut placeholders(names, values)));
     let stripped = message.strip_prefix("Invalid UpdateExpression: ");
     stripped
@@ -14,7 +15,7 @@ fn refused(text: &str, names: &[(&str, &str)], values: &[(&str, AttributeValue)]
         .to_owned()
 }
 
-fn refused_projection(text: &str, names: &[(&str, &str)]) -> String {
+fn projection_error(text: &str, names: &[(&str, &str)]) -> String {
     let message = message(parse_projection(text, &mut placeholders(names, &[])));
     let stripped = message.strip_prefix("Invalid ProjectionExpression: ");
     stripped
@@ -74,7 +75,7 @@ fn syntax_errors() {
     ];
     for (text, token, near) in cases {
         let expected = format!("Syntax error; token: \"{token}\", near: \"{near}\"");
-        assert_eq!(refused(text, &[], &[]), expected, "{text}");
+        assert_eq!(error_message(text, &[], &[]), expected, "{text}");
     }
     for (text, token, near) in [
         ("a.b.", "<EOF>", "."),
@@ -89,7 +90,7 @@ fn syntax_errors() {
         ("whatever(a)", "(", "whatever(a"),
     ] {
         let expected = format!("Syntax error; token: \"{token}\", near: \"{near}\"");
-        assert_eq!(refused_projection(text, &[]), expected, "{text}");
+        assert_eq!(projection_error(text, &[]), expected, "{text}");
     }
 }
 
@@ -108,7 +109,7 @@ fn parentheses_around_values() {
     }
     for text in ["set a = ((b + :a))", "set a = ((:a))", "set a = f(((b)))"] {
         let expected = "The expression has redundant parentheses;";
-        assert_eq!(refused(text, &[], &values), expected, "{text}");
+        assert_eq!(error_message(text, &[], &values), expected, "{text}");
     }
 }
 
@@ -121,27 +122,27 @@ fn reserved_words_come_first() {
         ("set a.and = :a", "and"),
     ] {
         let expected = format!("Attribute name is a reserved keyword; reserved keyword: {word}");
-        assert_eq!(refused(text, &[], &[]), expected);
+        assert_eq!(error_message(text, &[], &[]), expected);
     }
     assert_eq!(
-        refused("remove a[4294967295]", &[], &[]),
+        error_message("remove a[4294967295]", &[], &[]),
         "List index is not within the allowable range; index: [4294967295]"
     );
     let projected = "Attribute name is a reserved keyword; reserved keyword: abORt";
-    assert_eq!(refused_projection("#a, a.abORt", &[]), projected);
+    assert_eq!(projection_error("#a, a.abORt", &[]), projected);
 }
 
 #[test]
 fn functions_come_before_sections() {
     assert_eq!(
-        refused("set #c = if_not_exist(:c) set c = d", &[], &[]),
+        error_message("set #c = if_not_exist(:c) set c = d", &[], &[]),
         "Invalid function name; function: if_not_exist"
     );
     for name in ["contains", "size"] {
         let expected =
             format!("The function is not allowed in an update expression; function: {name}");
         assert_eq!(
-            refused(&format!("SET #r = {name}(s, :needle)"), &[], &[]),
+            error_message(&format!("SET #r = {name}(s, :needle)"), &[], &[]),
             expected
         );
     }
@@ -151,12 +152,12 @@ fn functions_come_before_sections() {
         "SET r = list_append(list_append(l, :a), :b)",
         "SET r = if_not_exists(r, list_append(l, :a))",
     ] {
-        assert_eq!(refused(text, &[], &[]), misused);
+        assert_eq!(error_message(text, &[], &[]), misused);
     }
 }
 
 #[test]
-fn sections_come_once_before_placeholders_are_looked_up() {
+fn repeated_sections_come_before_placeholders() {
     for (text, section) in [
         ("set a = #c set c = :d", "SET"),
         ("remove #d set a = b remove e", "REMOVE"),
@@ -165,7 +166,7 @@ fn sections_come_once_before_placeholders_are_looked_up() {
     ] {
         let expected =
             format!("The \"{section}\" section can only be used once in an update expression;");
-        assert_eq!(refused(text, &[], &[]), expected);
+        assert_eq!(error_message(text, &[], &[]), expected);
     }
 }
 
@@ -176,11 +177,17 @@ fn undefined_names_come_before_undefined_values() {
         "An expression attribute name used in the document path is not defined; attribute name: #c";
     let value =
         "An expression attribute value used in expression is not defined; attribute value: :c";
-    assert_eq!(refused("SET #c = if_not_exists(:c)", &names, &[]), name);
-    assert_eq!(refused("SET #a = :c, b = #c", &names, &[]), name);
-    assert_eq!(refused("SET #a = if_not_exists(:c)", &names, &[]), value);
-    assert_eq!(refused("SET a = b, a = :c", &names, &[]), value);
-    assert_eq!(refused_projection("a,b,a,#c", &names), name);
+    assert_eq!(
+        error_message("SET #c = if_not_exists(:c)", &names, &[]),
+        name
+    );
+    assert_eq!(error_message("SET #a = :c, b = #c", &names, &[]), name);
+    assert_eq!(
+        error_message("SET #a = if_not_exists(:c)", &names, &[]),
+        value
+    );
+    assert_eq!(error_message("SET a = b, a = :c", &names, &[]), value);
+    assert_eq!(projection_error("a,b,a,#c", &names), name);
 }
 
 #[test]
@@ -204,17 +211,17 @@ fn overlapping_paths() {
         ("remove a, #c, a, #d", "[a]", "[a]"),
         ("remove i, h, g, f, e, d, c, b, a, a.b, i", "[a]", "[a, b]"),
     ] {
-        assert_eq!(refused(text, &names, &[]), overlap(one, two), "{text}");
+        assert_eq!(
+            error_message(text, &names, &[]),
+            overlap(one, two),
+            "{text}"
+        );
     }
     for (text, one, two) in [
         ("b[1], b.a, #a.b, a", "[a, b]", "[a]"),
         ("a, #a[1]", "[a]", "[a, [1]]"),
     ] {
-        assert_eq!(
-            refused_projection(text, &names),
-            overlap(one, two),
-            "{text}"
-        );
+        assert_eq!(projection_error(text, &names), overlap(one, two), "{text}");
     }
 }
 
@@ -239,18 +246,18 @@ fn conflicting_paths() {
             "[d, a]",
         ),
     ] {
-        assert_eq!(refused(text, &names, &[]), conflict(one, two), "{text}");
+        assert_eq!(
+            error_message(text, &names, &[]),
+            conflict(one, two),
+            "{text}"
+        );
     }
     for (text, one, two) in [
         ("a.b, #a[1], #b", "[a, b]", "[a, [1]]"),
         ("a.b[1], #a[1], #b", "[a, b, [1]]", "[a, [1]]"),
         ("a[3].b, #a.#b.b", "[a, [3], b]", "[a, [3], b]"),
     ] {
-        assert_eq!(
-            refused_projection(text, &names),
-            conflict(one, two),
-            "{text}"
-        );
+        assert_eq!(projection_error(text, &names), conflict(one, two), "{text}");
     }
 }
 
@@ -272,14 +279,14 @@ fn operands_of_add_and_delete_come_before_those_of_functions() {
     for (value, found) in scalars {
         let values = [(":a", value)];
         let text = "set b = list_append(:a, a), c = if_not_exists(a) add a.b :a";
-        assert_eq!(refused(text, &[], &values), message("ADD", found));
+        assert_eq!(error_message(text, &[], &values), message("ADD", found));
         assert_eq!(
-            refused("delete a.b :a", &[], &values),
+            error_message("delete a.b :a", &[], &values),
             message("DELETE", found)
         );
     }
     assert_eq!(
-        refused("delete a.b :a", &[], &[(":a", n("1"))]),
+        error_message("delete a.b :a", &[], &[(":a", n("1"))]),
         message("DELETE", "NUMBER")
     );
     for value in [ss(&["a"]), ns(&["1"]), bs(&[b"a"])] {
@@ -299,7 +306,7 @@ fn operands_of_functions() {
         let expected = format!(
             "Incorrect number of operands for operator or function; operator or function: {function}, number of operands: {count}"
         );
-        assert_eq!(refused(text, &[], &[(":a", n("1"))]), expected);
+        assert_eq!(error_message(text, &[], &[(":a", n("1"))]), expected);
     }
     for text in [
         "set a = if_not_exists(:a, c)",
@@ -307,7 +314,7 @@ fn operands_of_functions() {
     ] {
         let expected =
             "Operator or function requires a document path; operator or function: if_not_exists";
-        assert_eq!(refused(text, &[], &[(":a", n("1"))]), expected);
+        assert_eq!(error_message(text, &[], &[(":a", n("1"))]), expected);
     }
     let all = [
         ("S", s("a")),
@@ -321,7 +328,7 @@ fn operands_of_functions() {
         ("M", m(&[])),
         ("L", l(&[])),
     ];
-    for (operator, text, fitting) in [
+    for (operator, text, allowed) in [
         ("list_append", "set a = list_append(:a, a)", "L"),
         ("list_append", "set a = list_append(a, :a)", "L"),
         ("+", "set a = a + :a", "N"),
@@ -330,7 +337,7 @@ fn operands_of_functions() {
     ] {
         for (found, value) in &all {
             let values = [(":a", value.clone())];
-            if *found == fitting {
+            if *found == allowed {
                 let parsed = parse_update(text, &mut placeholders(&[], &values));
                 assert!(parsed.is_ok(), "{text} with {found}");
                 continue;
@@ -338,7 +345,7 @@ fn operands_of_functions() {
             let expected = format!(
                 "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {found}"
             );
-            assert_eq!(refused(text, &[], &values), expected);
+            assert_eq!(error_message(text, &[], &values), expected);
         }
     }
 }
@@ -355,9 +362,9 @@ fn key_attributes_cannot_be_updated() {
     ] {
         let update = parse_update(text, &mut placeholders(&[], &values)).expect("valid");
         assert_eq!(
-            message(update.check_spares_keys(&["x", "a"])),
+            message(update.check_no_key_attributes(&["x", "a"])),
             "One or more parameter values were invalid: Cannot update attribute a. This attribute is part of the key"
         );
-        assert!(update.check_spares_keys(&["x"]).is_ok());
+        assert!(update.check_no_key_attributes(&["x"]).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! Checks on the names in a text that parsed: functions, reserved words, list indexes.
+//! Checks for function names, reserved words and list indexes in a syntactically valid expression.
 
 use super::Kind;
 use super::error::Reason;
@@ -6,10 +6,10 @@ use super::function::Function;
 use super::lexer::{Token, TokenKind};
 use super::reserved::is_reserved;
 
-/// The largest list index that the service takes.
+/// The largest list index that DynamoDB accepts.
 const MAX_INDEX: u32 = u32::MAX - 1;
 
-/// Refuses unknown functions and, after these, functions of another kind of expression.
+/// Rejects unknown functions first, then functions that this kind of expression does not allow.
 pub(super) fn check_functions(tokens: &[Token<'_>], kind: Kind) -> Result<(), Reason> {
     let mut misplaced = None;
     for name in calls(tokens) {
@@ -38,7 +38,7 @@ pub(super) fn check_functions(tokens: &[Token<'_>], kind: Kind) -> Result<(), Re
     })
 }
 
-/// The names that stand before an opening parenthesis.
+/// Returns the names that are followed by an opening parenthesis.
 fn calls<'s>(tokens: &[Token<'s>]) -> impl Iterator<Item = &'s str> {
     tokens.windows(2).filter_map(|pair| match pair {
         [name, next] if name.kind == TokenKind::Name && next.kind == TokenKind::Open => {
@@ -48,7 +48,7 @@ fn calls<'s>(tokens: &[Token<'s>]) -> impl Iterator<Item = &'s str> {
     })
 }
 
-/// Refuses attribute names that need a placeholder, and list indexes that no list has.
+/// Rejects attribute names that are reserved words, and list indexes that are out of range.
 pub(super) fn check_names(tokens: &[Token<'_>]) -> Result<(), Reason> {
     for (i, token) in tokens.iter().enumerate() {
         let is_call = || {
@@ -71,7 +71,7 @@ pub(super) fn check_names(tokens: &[Token<'_>]) -> Result<(), Reason> {
     Ok(())
 }
 
-/// The number that `digits` say, if it can be a list's index.
+/// Parses a list index and checks its range.
 pub(super) fn list_index(digits: &str) -> Result<u32, Reason> {
     match digits.parse::<u32>() {
         Ok(index) if index <= MAX_INDEX => Ok(index),

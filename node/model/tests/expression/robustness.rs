@@ -1,4 +1,4 @@
-//! Noise, half-right texts and texts made to cost: nothing panics, and everything ends soon.
+//! Checks that random, malformed and expensive expressions cause no panics and finish quickly.
 
 use std::time::{Duration, Instant};
 
@@ -22,9 +22,9 @@ fn some_placeholders() -> Placeholders {
     placeholders(&names, &values)
 }
 
-/// Parses `text` as everything that it could be, and uses what comes out.
+/// Parses `text` as every kind of expression, and evaluates the results.
 fn exercise(text: &str) {
-    let of = item(&[
+    let subject = item(&[
         ("a", l(&[n("1"), s("x")])),
         ("b", ss(&["x"])),
         ("c", n("3")),
@@ -33,7 +33,7 @@ fn exercise(text: &str) {
     let parsed = parse_condition(Kind::Condition, text, &mut used);
     check_span(text, &parsed);
     if let Ok(condition) = parsed {
-        condition.matches(Some(&of));
+        condition.matches(Some(&subject));
         condition.matches(None);
     }
     let parsed = parse_key_condition(text, &mut used);
@@ -44,18 +44,18 @@ fn exercise(text: &str) {
     let parsed = parse_update(text, &mut used);
     check_span(text, &parsed);
     if let Ok(update) = parsed {
-        let _ = update.apply(Some(&of), &Item::new());
+        let _ = update.apply(Some(&subject), &Item::new());
         let _ = update.apply(None, &Item::new());
     }
     let parsed = parse_projection(text, &mut used);
     check_span(text, &parsed);
     if let Ok(projection) = parsed {
-        projection.apply(&of);
+        projection.apply(&subject);
     }
     let _ = used.check_all_used();
 }
 
-/// A syntax error points at the token that it names.
+/// Checks that the span of a syntax error matches the token in its message.
 fn check_span<T>(text: &str, parsed: &Result<T, Error>) {
     if let Err(Error::Invalid {
         reason: Reason::Syntax { token, near, span },
@@ -72,7 +72,7 @@ fn check_span<T>(text: &str, parsed: &Result<T, Error>) {
     }
 }
 
-fn scrap() -> impl Strategy<Value = &'static str> {
+fn fragment() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec![
         "a",
         "b",
@@ -139,19 +139,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
     #[test]
-    fn any_text(text in any::<String>()) {
+    fn arbitrary_text(text in any::<String>()) {
         exercise(&text);
     }
 
     #[test]
-    fn scraps_of_expressions(scraps in prop::collection::vec(scrap(), 0..14), gap in "[ \t\n]?") {
-        exercise(&scraps.join(&gap));
-        exercise(&format!("SET {}", scraps.join(&gap)));
+    fn random_token_sequences(fragments in prop::collection::vec(fragment(), 0..14), gap in "[ \t\n]?") {
+        exercise(&fragments.join(&gap));
+        exercise(&format!("SET {}", fragments.join(&gap)));
     }
 }
 
 #[test]
-fn truncated_and_damaged_texts() {
+fn truncated_and_corrupted_expressions() {
     let texts = [
         "NOT (a = :a OR contains(b[0].#a, :b)) AND size(c) BETWEEN :a AND #b.c",
         "SET a[1] = if_not_exists(a[0], :a) + :a, b = list_append(:d, d) REMOVE c ADD e :c",
@@ -166,9 +166,9 @@ fn truncated_and_damaged_texts() {
     }
 }
 
-/// What takes the longest for its size; each must stay far below what a request may take.
+/// The most expensive inputs for their size must take far less than a request's time limit.
 #[test]
-fn costly_texts_end_soon() {
+fn expensive_expressions_finish_quickly() {
     let fill = |part: &str| part.repeat(MAX_BYTES / part.len());
     let paths = |count: usize| -> String {
         let paths: Vec<_> = (0..count).map(|i| format!("a{i:x}")).collect();
@@ -202,15 +202,15 @@ fn costly_texts_end_soon() {
 }
 
 #[test]
-fn costly_values_end_soon() {
+fn expensive_values_finish_quickly() {
     let started = Instant::now();
     // A search that restarts at every byte would take 10^10 steps.
-    let (hay, needle) = (b(&[0; 400_000]), b(&[vec![0; 100_000], vec![1]].concat()));
+    let (haystack, needle) = (b(&[0; 400_000]), b(&[vec![0; 100_000], vec![1]].concat()));
     let mut used = placeholders(&[], &[(":v", needle)]);
     let filter = parse_condition(Kind::Filter, "contains(a, :v)", &mut used).expect("valid");
-    assert!(!filter.matches(Some(&item(&[("a", hay)]))));
+    assert!(!filter.matches(Some(&item(&[("a", haystack)]))));
 
-    // Removing elements one by one would move the list as often.
+    // Removing elements one by one would shift the list once per element.
     let elements = 100_000;
     let list = AttributeValue::L(vec![AttributeValue::Null; elements]);
     let removed: Vec<_> = (0..500).map(|i| format!("a[{i}]")).collect();
@@ -218,7 +218,7 @@ fn costly_values_end_soon() {
     let update = parse_update(&text, &mut placeholders(&[], &[])).expect("valid");
     let new = update
         .apply(Some(&item(&[("a", list)])), &Item::new())
-        .expect("fits");
+        .expect("valid");
     assert!(matches!(new.get("a"), Some(AttributeValue::L(left)) if left.len() == elements - 500));
     let took = started.elapsed();
     assert!(took < Duration::from_secs(5), "{took:?}");
