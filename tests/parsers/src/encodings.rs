@@ -1,4 +1,4 @@
-//! Bytes on disk: what decodes encodes to the same bytes again.
+//! Targets for the storage encodings. Decoding followed by encoding must reproduce the input.
 
 use kv_model::encoding::key::{self, Part, RowKey};
 use kv_model::encoding::{item as encoding, record::Record};
@@ -12,7 +12,8 @@ pub fn item(bytes: &[u8]) {
         return;
     };
     assert_eq!(encoding::encode(&item), bytes);
-    // What was never a request may hold what no request can, such as empty names; its JSON is read all the same.
+    // Stored items may contain data that requests cannot, such as empty names. Both JSON writers
+    // must still agree.
     let mut written = Vec::new();
     kv_model::json::write_item(&item, &mut written);
     assert_eq!(json, written);
@@ -24,7 +25,7 @@ pub fn key(bytes: &[u8]) {
     if let Ok(values) = key::decode_tuple(bytes) {
         let parts: Vec<Part<'_>> = values.iter().filter_map(Part::new).collect();
         assert_eq!(parts.len(), values.len());
-        assert_eq!(key::tuple(&parts), key::without_end(bytes));
+        assert_eq!(key::tuple(&parts), key::strip_terminator(bytes));
     }
     if let Ok(row) = RowKey::parse(bytes) {
         let RowKey {
@@ -48,9 +49,9 @@ pub fn record(bytes: &[u8]) {
     let Ok(record) = Record::parse(bytes) else {
         return;
     };
-    let mut again = Vec::new();
-    record.encode_into(&mut again);
-    assert_eq!(again, bytes);
+    let mut round_tripped = Vec::new();
+    record.encode_into(&mut round_tripped);
+    assert_eq!(round_tripped, bytes);
     if !record.tombstone && !record.intent && !record.siblings {
         item(record.payload);
     }

@@ -1,4 +1,5 @@
-//! Expressions: what parses prints to a text that parses to the same tree, and evaluates without panic.
+//! Targets for expressions. A parsed expression must evaluate without panicking, and printing and
+//! reparsing it must give the same tree.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ fn string(text: &str) -> AttributeValue {
     AttributeValue::S(text.into())
 }
 
-/// What the placeholders in a corpus stand for.
+/// Returns the placeholders that the corpus inputs use.
 fn placeholders() -> Placeholders {
     let names = [
         ("#a", "a"),
@@ -44,8 +45,8 @@ fn placeholders() -> Placeholders {
         (":u", AttributeValue::Null),
         (":y", AttributeValue::B(vec![0, 255].into())),
     ];
-    let names = names.map(|(name, of)| (name.to_owned(), of.to_owned()));
-    let values = values.map(|(name, of)| (name.to_owned(), of));
+    let names = names.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let values = values.map(|(name, value)| (name.to_owned(), value));
     Placeholders::new(Some(BTreeMap::from(names)), Some(BTreeMap::from(values)))
         .expect("these placeholders are valid")
 }
@@ -60,8 +61,8 @@ fn item() -> Item {
     ])
 }
 
-/// Parses what was printed; `None` where placeholders made it longer than an expression may be.
-fn again<T>(
+/// Parses a printed expression. Returns `None` if its placeholders made it exceed the size limit.
+fn reparse<T>(
     source: &Source,
     parse: impl FnOnce(&str, &mut Placeholders) -> Result<T, Error>,
 ) -> Option<T> {
@@ -84,12 +85,12 @@ pub fn condition(bytes: &[u8]) {
         };
         let matches = condition.matches(Some(&item()));
         condition.matches(None);
-        let _ = condition.check_spares_keys(&["a", "c"]);
-        if let Some(again) = again(&condition.to_source(), |text, p| {
+        let _ = condition.check_no_key_attributes(&["a", "c"]);
+        if let Some(round_tripped) = reparse(&condition.to_source(), |text, p| {
             parse_condition(kind, text, p)
         }) {
-            assert_eq!(again, condition);
-            assert_eq!(again.matches(Some(&item())), matches);
+            assert_eq!(round_tripped, condition);
+            assert_eq!(round_tripped.matches(Some(&item())), matches);
         }
     }
 }
@@ -99,8 +100,8 @@ pub fn key_condition(bytes: &[u8]) {
     let Ok(condition) = parse_key_condition(text, &mut placeholders()) else {
         return;
     };
-    if let Some(again) = again(&condition.to_source(), parse_key_condition) {
-        assert_eq!(again, condition);
+    if let Some(round_tripped) = reparse(&condition.to_source(), parse_key_condition) {
+        assert_eq!(round_tripped, condition);
     }
     let Ok(clauses) = condition.clauses() else {
         return;
@@ -113,7 +114,7 @@ pub fn key_condition(bytes: &[u8]) {
     let _ = clauses.clone().bind(&key("a", N), Some(&key("c", S)));
     let hash = [key("a", N), key("b", S)];
     let range = [key("c", S), key("m", N)];
-    let _ = clauses.bind_many(&hash, &range);
+    let _ = clauses.bind_multi(&hash, &range);
 }
 
 pub fn update(bytes: &[u8]) {
@@ -127,12 +128,12 @@ pub fn update(bytes: &[u8]) {
             update.project(&new);
         }
     }
-    let _ = update.check_spares_keys(&["k", "a"]);
-    if let Some(again) = again(&update.to_source(), parse_update) {
-        // Printing gathers what belongs to one section; order within each stays.
-        assert_eq!(again.to_source(), update.to_source());
+    let _ = update.check_no_key_attributes(&["k", "a"]);
+    if let Some(round_tripped) = reparse(&update.to_source(), parse_update) {
+        // Printing groups actions by section, but keeps their order within each section.
+        assert_eq!(round_tripped.to_source(), update.to_source());
         assert_eq!(
-            again.apply(Some(&item()), &key),
+            round_tripped.apply(Some(&item()), &key),
             update.apply(Some(&item()), &key)
         );
     }
@@ -144,7 +145,7 @@ pub fn projection(bytes: &[u8]) {
         return;
     };
     projection.apply(&item());
-    if let Some(again) = again(&projection.to_source(), parse_projection) {
-        assert_eq!(again, projection);
+    if let Some(round_tripped) = reparse(&projection.to_source(), parse_projection) {
+        assert_eq!(round_tripped, projection);
     }
 }

@@ -1,16 +1,24 @@
-//! Every parser of foreign bytes, each as a function that takes any bytes: the bodies of the fuzz targets in `tests/fuzz`
-//! and of the replay of their corpora in `tests/corpora.rs`.
+//! Fuzz target bodies for every parser of untrusted input. Each target is a function that accepts
+//! arbitrary bytes. The fuzzers in `tests/fuzz` and the corpus replay in `tests/corpora.rs` call
+//! them.
 //!
-//! A target panics if the parser does, or if one of its laws is broken: what was parsed and written again is the same. It also
-//! panics if it allocates more than a constant plus a multiple of the input's size.
+//! - `expressions`, `statements`, `policies`: expressions, PartiQL and resource-based policies.
+//! - `requests`, `json`: HTTP request bodies, signatures and DynamoDB JSON.
+//! - `messages`: protobuf messages from peers, Raft logs and gRPC clients.
+//! - `encodings`, `logs`: items, keys, records and files on disk.
+//! - `dynamo`, `kv`, `storage`: parsers included from the kv-node sources.
 //!
-//! Parsers that live in kv-node are compiled from its sources (`dynamo`, `kv`, `storage`), since the crate itself links
-//! RocksDB, which no fuzzer should have to build. So they can't come to need sockets or files without failing here.
+//! A target panics if its parser panics or violates an invariant, such as a round trip. It also
+//! panics if it allocates more than a constant plus a multiple of the input size.
+//!
+//! The kv-node parsers are included as source files because that crate links RocksDB, which the
+//! fuzzers should not have to build. As a side effect, this crate stops compiling if those parsers
+//! start to depend on the node's network or file code.
 
 #[allow(
     dead_code,
     unused_imports,
-    reason = "whole files of kv-node, of which a target calls the parser alone"
+    reason = "whole kv-node files are included, but the targets call only their parsers"
 )]
 mod dynamo;
 mod encodings;
@@ -18,7 +26,7 @@ mod expressions;
 mod json;
 #[allow(
     dead_code,
-    reason = "whole files of kv-node, of which a target calls the parser alone"
+    reason = "whole kv-node files are included, but the targets call only their parsers"
 )]
 mod kv;
 mod logs;
@@ -28,14 +36,14 @@ mod requests;
 mod statements;
 #[allow(
     dead_code,
-    reason = "whole files of kv-node, of which a target calls the parser alone"
+    reason = "whole kv-node files are included, but the targets call only their parsers"
 )]
 mod storage;
 
-/// A parser, with the laws that it keeps.
+/// A parser and the checks of its invariants.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Also that of the fuzz target and of the folder of its corpus.
+    /// The name of the target, which is also the name of its fuzzer and its corpus directory.
     pub name: &'static str,
     parse: fn(&[u8]),
 }
@@ -50,7 +58,7 @@ impl Target {
     /// Runs the parser.
     ///
     /// # Panics
-    /// The parser panics, breaks a law or uses too much memory.
+    /// Panics if the parser panics, violates an invariant or uses too much memory.
     pub fn run(&self, bytes: &[u8]) {
         let peak = allocation_counter::measure(|| (self.parse)(bytes)).bytes_max;
         let allowed = CONSTANT_BYTES + BYTES_PER_INPUT_BYTE * bytes.len() as u64;
@@ -91,8 +99,8 @@ pub static TARGETS: &[Target] = &[
 /// Runs the target `name`.
 ///
 /// # Panics
-/// There is no such target, or it found a mistake.
+/// Panics if there is no such target, or if the target finds a bug.
 pub fn run(name: &str, bytes: &[u8]) {
     let target = TARGETS.iter().find(|target| target.name == name);
-    target.expect("a target of that name").run(bytes);
+    target.expect("the target exists").run(bytes);
 }

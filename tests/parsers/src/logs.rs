@@ -1,4 +1,4 @@
-//! What a node finds on its disk when it starts.
+//! Targets for the files that a node reads from disk at startup.
 
 use kv_core::store::memory;
 
@@ -7,7 +7,8 @@ use crate::storage::job::Job;
 use crate::storage::log::judge::{Found, inspect_file};
 use crate::storage::log::{record, synced};
 
-/// A file's sequence number (a byte), then its bytes. What is whole up to a bad batch is whole as a file of its own.
+/// The input is a one-byte sequence number, followed by a log file. Truncating the file before its
+/// first corrupt batch must give a valid file.
 pub fn log_file(bytes: &[u8]) {
     let Some((seq, file)) = bytes.split_first() else {
         return;
@@ -16,7 +17,7 @@ pub fn log_file(bytes: &[u8]) {
     record::batch(file, seq);
     match inspect_file(file, seq) {
         Found::Bad { at, .. } => {
-            let at = usize::try_from(at).expect("a place in the file");
+            let at = usize::try_from(at).expect("the offset fits in usize");
             assert!(record::FILE_HEADER_BYTES <= at && at < file.len());
             assert_eq!(inspect_file(&file[..at], seq), Found::Whole);
         }
@@ -25,16 +26,17 @@ pub fn log_file(bytes: &[u8]) {
     }
 }
 
-/// An append in the log that keeps everything in memory.
+/// The input is one append record of the in-memory store's log.
 pub fn log_record(bytes: &[u8]) {
     let Ok(writes) = memory::decode(bytes) else {
         return;
     };
-    let encoded = memory::encode(&writes).expect("what was decoded encodes");
+    let encoded = memory::encode(&writes).expect("decoded writes can be encoded");
     assert_eq!(memory::decode(&encoded), Ok(writes));
 }
 
-/// A byte says which: the side file of the log, the identity, an install that was decided.
+/// The first byte selects the format: the log's sync marker file, the node identity, or a pending
+/// snapshot install.
 pub fn disk_record(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else {
         return;

@@ -1,7 +1,8 @@
-//! Protobuf: between nodes, in logs and metadata, and from gRPC clients.
+//! Targets for protobuf messages from peers, Raft logs, metadata and gRPC clients.
 //!
-//! Floats may be NaN, which is not itself, and what was decoded may have been spelt longer: so the law is that what is encoded
-//! anew decodes and encodes to the same bytes.
+//! Decoded messages cannot be compared, because NaN is not equal to itself, and the input may be a
+//! non-canonical encoding. The invariant is therefore that a re-encoded message decodes and encodes
+//! to the same bytes.
 
 use bytes::Bytes;
 use kv_core::meta::MetaState;
@@ -12,11 +13,11 @@ use kv_core::wire::{self, BeatFrame, Frame, RaftFrame, Target};
 use kv_proto::{admin, kv, peer};
 use prost::Message;
 
-fn settles<M: Message + Default>(bytes: &Bytes) -> Option<M> {
+fn check_stable_encoding<M: Message + Default>(bytes: &Bytes) -> Option<M> {
     let message = M::decode(bytes.clone()).ok()?;
     let encoded = Bytes::from(message.encode_to_vec());
-    let again = M::decode(encoded.clone()).expect("what was encoded decodes");
-    assert_eq!(again.encode_to_vec(), encoded);
+    let round_tripped = M::decode(encoded.clone()).expect("the encoded message can be decoded");
+    assert_eq!(round_tripped.encode_to_vec(), encoded);
     Some(message)
 }
 
@@ -32,7 +33,7 @@ pub fn frame(bytes: &[u8]) {
         Ok(Frame::One { wall_ms, kind }) => {
             let encoded = wire::encode(version, target, wall_ms, kind);
             let Ok(Frame::One { wall_ms, kind }) = wire::decode(&encoded, |_| true) else {
-                panic!("what was encoded is no such frame");
+                panic!("the frame changed its type in a round trip");
             };
             assert_eq!(wire::encode(version, target, wall_ms, kind), encoded);
         }
@@ -43,12 +44,13 @@ pub fn frame(bytes: &[u8]) {
                 frame.push(m.group, m.sent_at, m.echo, &m.message);
             }
             let Ok(Frame::Raft {
-                messages: again, ..
+                messages: round_tripped,
+                ..
             }) = wire::decode(&frame.finish(version), |_| true)
             else {
-                panic!("what was encoded is no such frame");
+                panic!("the frame changed its type in a round trip");
             };
-            assert_eq!(again, messages);
+            assert_eq!(round_tripped, messages);
         }
         Ok(Frame::Beats { wall_ms, beats }) => {
             let mut frame = BeatFrame::new(wall_ms, beats.sent_at, beats.echo);
@@ -59,30 +61,32 @@ pub fn frame(bytes: &[u8]) {
     }
 }
 
-/// An entry of a partition's log, and the rows that partitions keep.
+/// The input is an entry of a partition's Raft log, or one of the rows that a partition stores.
 pub fn command(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Some(command) = Command::decode_entry(&bytes) {
         let encoded = command.encode_entry();
-        let again = Command::decode_entry(&encoded).expect("what was encoded decodes");
-        assert_eq!(again.encode_entry(), encoded);
+        let round_tripped =
+            Command::decode_entry(&encoded).expect("the encoded message can be decoded");
+        assert_eq!(round_tripped.encode_entry(), encoded);
     }
-    if let Some(state) = settles::<ReplicaState>(&bytes) {
+    if let Some(state) = check_stable_encoding::<ReplicaState>(&bytes) {
         let mut copy = state.clone();
         copy.set_conf_state(&state.conf_state());
         assert_eq!(copy, state);
         kv_core::partition::command::content(&state);
     }
-    settles::<Change>(&bytes);
-    settles::<Remembered>(&bytes);
-    settles::<Outcome>(&bytes);
+    check_stable_encoding::<Change>(&bytes);
+    check_stable_encoding::<Remembered>(&bytes);
+    check_stable_encoding::<Outcome>(&bytes);
 }
 
-/// Rows of metadata, as a node takes them over from whoever leads the group, and what is made of them.
+/// The input is a metadata request, or metadata rows as a node receives them from the leader. The
+/// rows are applied and the resulting state is queried.
 pub fn metadata(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    settles::<MetaRequest>(&bytes);
-    let Some(events) = settles::<MetaEvents>(&bytes) else {
+    check_stable_encoding::<MetaRequest>(&bytes);
+    let Some(events) = check_stable_encoding::<MetaEvents>(&bytes) else {
         return;
     };
     let mut state = MetaState::default();
@@ -97,35 +101,35 @@ pub fn metadata(bytes: &[u8]) {
     for name in state.table_names("a", Some("b")) {
         state.table_named("a", name);
     }
-    let mut again = MetaState::default();
+    let mut round_tripped = MetaState::default();
     for row in state.rows() {
-        again
+        round_tripped
             .put_row(&row.key, row.value)
-            .expect("a row that was written is read");
+            .expect("an exported row can be imported");
     }
-    assert_eq!(again.rows().len(), state.rows().len());
+    assert_eq!(round_tripped.rows().len(), state.rows().len());
     kv_core::meta::View::default().next(state, None);
 }
 
-/// A byte says which message, then that.
+/// The first byte selects the message type, and the rest is the message.
 pub fn grpc(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else {
         return;
     };
     let bytes = Bytes::copy_from_slice(bytes);
     let item = match which % 10 {
-        0 => settles::<kv::GetRequest>(&bytes).and_then(|request| request.key),
-        1 => settles::<kv::PutRequest>(&bytes).and_then(|request| request.item),
-        2 => settles::<kv::UpdateRequest>(&bytes).and_then(|request| request.key),
-        3 => settles::<kv::DeleteRequest>(&bytes).and_then(|request| request.key),
+        0 => check_stable_encoding::<kv::GetRequest>(&bytes).and_then(|request| request.key),
+        1 => check_stable_encoding::<kv::PutRequest>(&bytes).and_then(|request| request.item),
+        2 => check_stable_encoding::<kv::UpdateRequest>(&bytes).and_then(|request| request.key),
+        3 => check_stable_encoding::<kv::DeleteRequest>(&bytes).and_then(|request| request.key),
         4 => {
-            settles::<kv::TransactWriteRequest>(&bytes);
-            settles::<kv::TransactGetRequest>(&bytes);
-            settles::<kv::BatchRequest>(&bytes).and(None)
+            check_stable_encoding::<kv::TransactWriteRequest>(&bytes);
+            check_stable_encoding::<kv::TransactGetRequest>(&bytes);
+            check_stable_encoding::<kv::BatchRequest>(&bytes).and(None)
         }
-        5 => settles::<kv::QueryRequest>(&bytes).and(None),
-        6 => settles::<kv::ScanRequest>(&bytes).and(None),
-        7 => settles::<kv::Item>(&bytes),
+        5 => check_stable_encoding::<kv::QueryRequest>(&bytes).and(None),
+        6 => check_stable_encoding::<kv::ScanRequest>(&bytes).and(None),
+        7 => check_stable_encoding::<kv::Item>(&bytes),
         8 => {
             admin_messages(&bytes);
             None
@@ -136,32 +140,33 @@ pub fn grpc(bytes: &[u8]) {
         }
     };
     let Some(item) = item else { return };
-    let json = crate::kv::json_of(&item);
-    serde_json::from_slice::<serde_json::Value>(&json).expect("an item's JSON is JSON");
+    let json = crate::kv::to_json(&item);
+    serde_json::from_slice::<serde_json::Value>(&json).expect("the output is valid JSON");
     let parsed = serde_json::from_slice::<kv_model::json::Checked<kv_model::Item>>(&json);
     if let Ok(kv_model::json::Checked(Ok(item))) = parsed {
-        crate::json::same(&item);
-        let message = crate::kv::message_of(item.clone());
-        let json = crate::kv::json_of(&message);
-        let again = serde_json::from_slice::<kv_model::json::Checked<kv_model::Item>>(&json);
-        assert_eq!(again.expect("JSON").0, Ok(item));
+        crate::json::check_round_trips(&item);
+        let message = crate::kv::to_message(item.clone());
+        let json = crate::kv::to_json(&message);
+        let round_tripped =
+            serde_json::from_slice::<kv_model::json::Checked<kv_model::Item>>(&json);
+        assert_eq!(round_tripped.expect("JSON").0, Ok(item));
     }
 }
 
 fn admin_messages(bytes: &Bytes) {
-    settles::<admin::BootstrapRequest>(bytes);
-    settles::<admin::ReserveNodeRequest>(bytes);
-    settles::<admin::DescribeNodeRequest>(bytes);
-    settles::<admin::ChangeRingRequest>(bytes);
-    settles::<admin::ConfigureRequest>(bytes);
-    settles::<admin::AskPermitRequest>(bytes);
-    settles::<admin::SplitRequest>(bytes);
-    settles::<admin::GetClusterReply>(bytes);
-    settles::<admin::GetTopReply>(bytes);
+    check_stable_encoding::<admin::BootstrapRequest>(bytes);
+    check_stable_encoding::<admin::ReserveNodeRequest>(bytes);
+    check_stable_encoding::<admin::DescribeNodeRequest>(bytes);
+    check_stable_encoding::<admin::ChangeRingRequest>(bytes);
+    check_stable_encoding::<admin::ConfigureRequest>(bytes);
+    check_stable_encoding::<admin::AskPermitRequest>(bytes);
+    check_stable_encoding::<admin::SplitRequest>(bytes);
+    check_stable_encoding::<admin::GetClusterReply>(bytes);
+    check_stable_encoding::<admin::GetTopReply>(bytes);
 }
 
 fn peer_messages(bytes: &Bytes) {
-    settles::<peer::Frame>(bytes);
-    settles::<peer::Hello>(bytes);
-    settles::<peer::Welcome>(bytes);
+    check_stable_encoding::<peer::Frame>(bytes);
+    check_stable_encoding::<peer::Hello>(bytes);
+    check_stable_encoding::<peer::Welcome>(bytes);
 }

@@ -1,4 +1,4 @@
-//! Resource-based policies: what is read can be asked, and says the same whatever space is around it.
+//! The target for resource-based policies. A parsed policy must evaluate without panicking.
 
 use crate::dynamo::policy::document::{Document, Kind};
 use crate::dynamo::policy::evaluate::Asked;
@@ -21,9 +21,10 @@ pub fn policy(bytes: &[u8]) {
                     resource,
                 };
                 let verdict = document.verdict(&asked);
-                // Space around a document means nothing.
-                let padded = Document::parse(text.trim(), kind).map(|same| same.verdict(&asked));
-                assert_eq!(padded, Ok(verdict));
+                // Surrounding whitespace must not change the result.
+                let trimmed =
+                    Document::parse(text.trim(), kind).map(|trimmed| trimmed.verdict(&asked));
+                assert_eq!(trimmed, Ok(verdict));
             }
         }
     }

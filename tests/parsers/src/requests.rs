@@ -1,4 +1,4 @@
-//! What comes over HTTP: bodies against the shapes of operations, and signatures.
+//! Targets for HTTP requests: body validation and signature verification.
 
 use http::Request;
 
@@ -27,30 +27,32 @@ fn input_of(operation: &str) -> Option<&'static Structure> {
     })
 }
 
-/// A line with the operation, then the body. A refusal is an answer that is JSON, and never much larger than the request.
+/// The input is a line with the operation name, followed by the body. An error response must be
+/// valid JSON and must not be much larger than the request.
 pub fn shape(bytes: &[u8]) {
     let end = bytes.iter().position(|byte| *byte == b'\n');
     let (name, body) = bytes.split_at(end.unwrap_or(bytes.len()));
     let Some(input) = std::str::from_utf8(name).ok().and_then(input_of) else {
         return;
     };
-    // Nothing is left to mend in what was mended.
-    let mended = input::with_whole_characters(body);
-    assert!(mended.is_none_or(|body| input::with_whole_characters(&body).is_none()));
+    // Repairing a body must be idempotent.
+    let repaired = input::with_whole_characters(body);
+    assert!(repaired.is_none_or(|body| input::with_whole_characters(&body).is_none()));
     if let Err(error) = input::check(input, body) {
-        let mut answer = Vec::new();
-        error.write(&mut answer);
-        let parsed = serde_json::from_slice::<serde_json::Value>(&answer);
-        assert!(parsed.is_ok_and(|answer| answer.is_object()));
-        assert!(answer.len() <= 16 * bytes.len() + 64 * 1024);
+        let mut response = Vec::new();
+        error.write(&mut response);
+        let parsed = serde_json::from_slice::<serde_json::Value>(&response);
+        assert!(parsed.is_ok_and(|response| response.is_object()));
+        assert!(response.len() <= 16 * bytes.len() + 64 * 1024);
     }
 }
 
-/// When the signatures of the corpus were made: 2026-01-01 00:00 UTC.
+/// The time at which the corpus requests were signed: 2026-01-01 00:00 UTC.
 const NOW: i64 = 1_767_225_600;
 const ID: &str = "AKIDEXAMPLE";
 
-/// `METHOD URI`, lines `name: value`, an empty line, the body. Whoever is let in bears the one key that there is.
+/// The input is `METHOD URI`, `name: value` header lines, an empty line and the body. An accepted
+/// request must use the only configured access key.
 pub fn signature(bytes: &[u8]) {
     let Some(request) = request(bytes) else {
         return;
@@ -64,18 +66,18 @@ pub fn signature(bytes: &[u8]) {
     let strict = Authority::new(vec![key], "000000000000".into(), "us-east-1".into(), true);
     match strict.verify(&parts, body, NOW) {
         Ok(principal) => assert_eq!(principal.access_key, ID),
-        Err(error) => refused(&error),
+        Err(error) => check_error_response(&error),
     }
     let lax = Authority::new(Vec::new(), "000000000000".into(), "us-east-1".into(), true);
     if let Err(error) = lax.verify(&parts, body, NOW) {
-        refused(&error);
+        check_error_response(&error);
     }
 }
 
-fn refused(error: &Error) {
-    let mut answer = Vec::new();
-    error.write(&mut answer);
-    assert!(serde_json::from_slice::<serde_json::Value>(&answer).is_ok());
+fn check_error_response(error: &Error) {
+    let mut response = Vec::new();
+    error.write(&mut response);
+    assert!(serde_json::from_slice::<serde_json::Value>(&response).is_ok());
 }
 
 fn request(bytes: &[u8]) -> Option<Request<&[u8]>> {

@@ -1,11 +1,12 @@
-//! PartiQL: a statement is planned into requests that are JSON and whose expressions parse or are refused.
+//! The target for PartiQL. The planned requests must be valid JSON, and their expressions must pass
+//! the expression targets.
 
 use serde_json::Value;
 
 use crate::dynamo::partiql::plan::{self, Keys, Reading, Wish};
 use crate::dynamo::partiql::{Statement, parse};
 
-/// Longest statement that the check of the request lets through, characters.
+/// The maximum statement length that request validation accepts, in characters.
 const STATEMENT_LEN_MAX: usize = 8192;
 
 pub fn statement(bytes: &[u8]) {
@@ -18,12 +19,12 @@ pub fn statement(bytes: &[u8]) {
     let all = ["{\"N\":\"7\"}", "{\"S\":\"x\"}", "{\"SS\":[\"a\"]}"];
     for count in 0..=all.len() {
         if let Ok(statement) = parse(text, &all[..count]) {
-            planned(&statement);
+            check_plan(&statement);
         }
     }
 }
 
-fn planned(statement: &Statement) {
+fn check_plan(statement: &Statement) {
     let keys = Keys {
         hash: vec!["pk".into()],
         range: vec!["sk".into()],
@@ -35,12 +36,12 @@ fn planned(statement: &Statement) {
     let body = match statement {
         Statement::Select(select) => {
             if let Some(body) = plan::get(select, &keys, &wish) {
-                is_json(&body);
+                check_request(&body);
             }
             match plan::reading(select, &keys) {
                 Ok(Reading::Queries(values)) => {
                     for value in values {
-                        is_json(&plan::query(select, &keys, value.as_deref(), &wish));
+                        check_request(&plan::query(select, &keys, value.as_deref(), &wish));
                     }
                     return;
                 }
@@ -62,11 +63,11 @@ fn planned(statement: &Statement) {
         } => plan::delete(table, condition, *returning, &keys, &wish),
     };
     if let Ok(body) = body {
-        is_json(&body);
+        check_request(&body);
     }
 }
 
-fn is_json(body: &str) {
+fn check_request(body: &str) {
     let parsed: Result<Value, _> = serde_json::from_str(body);
     let parsed = parsed.unwrap_or_else(|error| panic!("{body}: {error}"));
     for (member, run) in [

@@ -1,5 +1,5 @@
-//! Every file of the corpora, and thousands of inputs that seeded accidents make of them, through the bodies of the fuzz
-//! targets: nothing panics, no law is broken, and an input takes neither long nor much memory.
+//! Runs the fuzz targets on every corpus file and on thousands of seeded mutations of them. No
+//! input may cause a panic, violate an invariant, or exceed the time and memory limits.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,24 +11,24 @@ use rand_chacha::ChaCha8Rng;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Inputs made for each target.
-const ACCIDENTS: usize = 4000;
-/// The longest that is made, bytes.
+/// The number of mutated inputs per target.
+const MUTANTS_PER_TARGET: usize = 4000;
+/// The maximum length of a mutated input in bytes.
 const LEN_MAX: usize = 16 * 1024;
-/// Processor time that one input may take; ordinary ones take microseconds.
+/// The CPU time limit per input. Ordinary inputs take microseconds.
 const CPU_MAX: Duration = Duration::from_secs(2);
-/// Address space that the process may have: an allocation by what an input claims ends it.
+/// The address space limit in bytes. An allocation sized by an untrusted length aborts the process.
 const MEMORY_MAX: u64 = 2 << 30;
-/// All corpora together, bytes.
+/// The maximum total size of all corpora in bytes.
 const CORPORA_MAX: u64 = 300 * 1024;
 
-/// As it is where this runs: clones share what is compiled.
+/// Returns the corpus directory. It is resolved at run time, because checkouts can share binaries.
 fn corpora() -> PathBuf {
-    let manifest = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this");
+    let manifest = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
     PathBuf::from(manifest).join("../fuzz/corpus")
 }
 
-/// Files by name, so that each run makes the same inputs.
+/// Returns a target's corpus sorted by file name, so that every run generates the same inputs.
 fn corpus(target: &Target) -> BTreeMap<String, Vec<u8>> {
     let folder = corpora().join(target.name);
     let listed = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
@@ -46,7 +46,7 @@ fn corpus(target: &Target) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-fn cpu() -> Duration {
+fn cpu_time() -> Duration {
     let spent = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(
         spent.tv_sec.unsigned_abs(),
@@ -55,38 +55,39 @@ fn cpu() -> Duration {
 }
 
 fn run(target: &Target, input: &[u8], from: &str) {
-    let begin = cpu();
+    let begin = cpu_time();
     let caught = std::panic::catch_unwind(|| target.run(input));
-    let took = cpu() - begin;
+    let took = cpu_time() - begin;
     assert!(
         caught.is_ok(),
-        "{}: an input made of {from} panics: {}",
+        "{}: an input derived from {from} panics: {}",
         target.name,
-        shown(input)
+        escaped(input)
     );
     assert!(
         took < CPU_MAX,
-        "{}: an input made of {from} takes {took:?}: {}",
+        "{}: an input derived from {from} takes {took:?}: {}",
         target.name,
-        shown(input)
+        escaped(input)
     );
 }
 
-fn shown(input: &[u8]) -> String {
+fn escaped(input: &[u8]) -> String {
     input.escape_ascii().to_string()
 }
 
-/// One accident: a bit, a byte, a cut, a piece twice, a piece of another input.
-fn damage(input: &mut Vec<u8>, other: &[u8], random: &mut ChaCha8Rng) {
+/// Applies one random mutation: changes a bit or byte, truncates, repeats a slice, or inserts
+/// random bytes or a slice of another input.
+fn mutate(input: &mut Vec<u8>, other: &[u8], random: &mut ChaCha8Rng) {
     let at = |len: usize, random: &mut ChaCha8Rng| random.random_range(0..=len);
     match random.random_range(0..8) {
         0 if !input.is_empty() => {
-            let place = random.random_range(0..input.len());
-            input[place] ^= 1 << random.random_range(0..8);
+            let offset = random.random_range(0..input.len());
+            input[offset] ^= 1 << random.random_range(0..8);
         }
         1 if !input.is_empty() => {
-            let place = random.random_range(0..input.len());
-            input[place] = *[0, 1, 0x7f, 0x80, 0xff, b'"', b'(', b'{', b' ']
+            let offset = random.random_range(0..input.len());
+            input[offset] = *[0, 1, 0x7f, 0x80, 0xff, b'"', b'(', b'{', b' ']
                 .get(random.random_range(0..9))
                 .unwrap_or(&0);
         }
@@ -95,46 +96,46 @@ fn damage(input: &mut Vec<u8>, other: &[u8], random: &mut ChaCha8Rng) {
         4 => {
             let (a, b) = (at(input.len(), random), at(input.len(), random));
             let piece = input[a.min(b)..a.max(b)].to_vec();
-            let place = at(input.len(), random);
-            input.splice(place..place, piece);
+            let offset = at(input.len(), random);
+            input.splice(offset..offset, piece);
         }
-        // Many copies of a short piece show what grows faster than the input.
+        // Many copies of a short slice reveal superlinear costs.
         6 => {
-            let place = at(input.len(), random);
-            let end = input.len().min(place + random.random_range(1..24));
-            let copies = input[place..end].repeat(random.random_range(2..400));
-            input.splice(place..place, copies);
+            let offset = at(input.len(), random);
+            let end = input.len().min(offset + random.random_range(1..24));
+            let copies = input[offset..end].repeat(random.random_range(2..400));
+            input.splice(offset..offset, copies);
         }
         5 => {
             let (a, b) = (at(other.len(), random), at(other.len(), random));
-            let place = at(input.len(), random);
-            let end = at(input.len(), random).max(place);
-            input.splice(place..end, other[a.min(b)..a.max(b)].to_vec());
+            let offset = at(input.len(), random);
+            let end = at(input.len(), random).max(offset);
+            input.splice(offset..end, other[a.min(b)..a.max(b)].to_vec());
         }
         _ => {
             let piece: Vec<u8> = (0..random.random_range(1..9))
                 .map(|_| random.random())
                 .collect();
-            let place = at(input.len(), random);
-            input.splice(place..place, piece);
+            let offset = at(input.len(), random);
+            input.splice(offset..offset, piece);
         }
     }
     input.truncate(LEN_MAX);
 }
 
 #[test]
-fn corpora_and_accidents_of_them_do_no_harm() {
+fn corpora_and_mutated_inputs_pass() {
     let before = getrlimit(Resource::As);
     let bound = Rlimit {
         current: Some(MEMORY_MAX),
         ..before
     };
-    setrlimit(Resource::As, bound).expect("a lower bound is allowed");
+    setrlimit(Resource::As, bound).expect("the limit can be lowered");
     for (number, target) in TARGETS.iter().enumerate() {
         let files = corpus(target);
         assert!(
             files.len() >= 3,
-            "{}: a corpus of {}",
+            "{}: the corpus has only {} files",
             target.name,
             files.len()
         );
@@ -143,12 +144,12 @@ fn corpora_and_accidents_of_them_do_no_harm() {
         }
         let files: Vec<(&String, &Vec<u8>)> = files.iter().collect();
         let mut random = ChaCha8Rng::seed_from_u64(number as u64);
-        for count in 0..ACCIDENTS {
+        for count in 0..MUTANTS_PER_TARGET {
             let (name, bytes) = files[count % files.len()];
             let mut input = bytes.clone();
             for _ in 0..random.random_range(1..5) {
                 let other = files[random.random_range(0..files.len())].1;
-                damage(&mut input, other, &mut random);
+                mutate(&mut input, other, &mut random);
             }
             run(target, &input, name);
         }
@@ -156,7 +157,7 @@ fn corpora_and_accidents_of_them_do_no_harm() {
 }
 
 #[test]
-fn each_target_has_a_corpus_and_a_fuzz_target_and_they_are_small() {
+fn corpora_are_small_and_match_fuzz_targets() {
     let mut bytes = 0;
     for folder in std::fs::read_dir(corpora()).expect("corpora") {
         let folder = folder.expect("a folder");

@@ -1,4 +1,4 @@
-//! Parsers of the DynamoDB API, from kv-node's sources.
+//! The parsers of the DynamoDB API, included from the kv-node sources.
 
 #[path = "../../../../node/src/dynamo/auth/mod.rs"]
 pub mod auth;

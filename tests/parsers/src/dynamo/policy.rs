@@ -1,4 +1,4 @@
-//! Policies, from kv-node's sources.
+//! The policy parser and evaluator, included from the kv-node sources.
 
 #[path = "../../../../node/src/dynamo/policy/document.rs"]
 pub mod document;

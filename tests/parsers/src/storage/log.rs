@@ -1,4 +1,4 @@
-//! Files of the log.
+//! The log file parsers, included from the kv-node sources.
 
 #[path = "../../../../node/src/storage/log/judge.rs"]
 pub mod judge;

@@ -1,4 +1,4 @@
-//! Parsers of files, from kv-node's sources.
+//! The file parsers, included from the kv-node sources.
 
 #[path = "../../../../node/src/storage/identity.rs"]
 pub mod identity;
