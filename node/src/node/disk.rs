@@ -51,7 +51,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
         (None, None) => (new_cluster_of_one(), 1),
     };
     dir.claim(cluster, node)?;
-    let grown = dir.grow_incarnation()?;
+    let grown = dir.next_incarnation()?;
     let (counter, nonce) = grown.map_or((1, 0), |g| (g.counter, g.nonce));
     Ok(Opened {
         version: dir.version(),

@@ -42,7 +42,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
     let marking = parking_lot::Mutex::new(());
     Arc::new(move |version| {
         let _alone = marking.lock();
-        DataDir::mark(&dir, version).map_err(|error| match error {
+        DataDir::raise_version(&dir, version).map_err(|error| match error {
             OpenError::Full(_) => FatalError::Full(error.to_string()),
             OpenError::DamagedIdentity(_) | OpenError::LostIdentity(_) => {
                 FatalError::Corrupt(error.to_string())
@@ -61,6 +61,6 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
 }
 
 pub(super) fn heed(mailboxes: &Mailboxes, mode: WriteMode) {
-    mailboxes.refuse_writes(mode.refuses_writes());
-    mailboxes.refuse_entries(mode.refuses_entries());
+    mailboxes.refuse_writes(mode.rejects_writes());
+    mailboxes.refuse_entries(mode.rejects_entries());
 }

@@ -1,13 +1,19 @@
-//! A node's data directory: one process at a time, one cluster, one node.
+//! A node's data directory. It belongs to one node of one cluster, and one process uses it at a
+//! time.
 //!
 //! ```text
-//!   LOCK       held with flock as long as the process lives
-//!   identity   who the directory belongs to (identity.rs)
-//!   engine/    RocksDB          staging/   content that is not installed yet
-//!   log/       raft-engine      ballast    space to give up when the disk is full
-//!   retired    why this identity must never take part again; only where corruption was found, or that it is an old copy
+//!   LOCK       locked with flock for the lifetime of the process
+//!   identity   the cluster and node that own the directory (identity.rs)
+//!   engine/    RocksDB
+//!   staging/   staged data that is not installed yet
+//!   log/       raft-engine
+//!   ballast    reserved space that is released when the disk is full
+//!   retired    why this node must never rejoin; exists only if the directory was found to be
+//!              corrupt or an outdated copy
 //! ```
-//! Invariant: nothing in the directory is touched before the lock is held and the identity has been found to be the expected one.
+//!
+//! Invariant: nothing in the directory is modified until the lock is held and the identity is
+//! verified.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -21,17 +27,17 @@ use kv_core::version;
 use super::identity::{FORMAT, Identity, Incarnation, Malformed};
 use super::sync_dir;
 
-/// The note that a directory's identity never takes part again.
+/// The name of the marker file that permanently bars the node from its cluster.
 const RETIRED: &str = "retired";
 
-/// Why a directory can't be used; each says what to do.
+/// Why a data directory cannot be used. Each message tells the administrator what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("{} is in use by another process: stop that one, or give this one a --data-dir of its own", .0.display())]
+    #[error("{} is in use by another process: stop that process, or choose another --data-dir", .0.display())]
     Locked(PathBuf),
-    #[error("no permission for {}: make it belong to the user that runs the node, or choose another --data-dir", .0.display())]
+    #[error("no permission for {}: change its owner to the user that runs the node, or choose another --data-dir", .0.display())]
     Permission(PathBuf),
-    #[error("{} belongs to cluster {found}, not to {expected}: choose another --data-dir, or empty it if its data are not needed", .dir.display())]
+    #[error("{} belongs to cluster {found}, not to {expected}: choose another --data-dir, or empty it if its data is not needed", .dir.display())]
     OtherCluster {
         dir: PathBuf,
         found: Uuid,
@@ -43,19 +49,19 @@ pub enum OpenError {
         found: u64,
         expected: u64,
     },
-    #[error("{} belongs to a cluster that was raised to version {found}, and this build can write version {FORMAT} at most: it has touched nothing, run the newer build again", .dir.display())]
+    #[error("{} belongs to a cluster that was raised to version {found}, and this build can write version {FORMAT} at most: run the newer build again; the directory was not modified", .dir.display())]
     NewerFormat { dir: PathBuf, found: u32 },
-    #[error("the identity in {} is damaged: replace this node by a new one, its data are rebuilt from its peers", .0.display())]
+    #[error("the identity in {} is damaged: replace this node with a new one; its data will be rebuilt from its peers", .0.display())]
     DamagedIdentity(PathBuf),
     #[error("{} has data but no identity: restore its file `identity`, or empty it to start a new node", .0.display())]
     LostIdentity(PathBuf),
     #[error("the node of {} is retired: {why}", .dir.display())]
     Retired { dir: PathBuf, why: String },
-    #[error("the file system of {} is read-only: see in the kernel's log whether its disk fails, or mount it for writing", .0.display())]
+    #[error("the file system of {} is read-only: check the kernel log for disk errors, or remount it read-write", .0.display())]
     ReadOnly(PathBuf),
-    #[error("no space left for {}: free some on its file system", .0.display())]
+    #[error("no space left for {}: free up space on its file system", .0.display())]
     Full(PathBuf),
-    #[error("{} can't be used: {source}; check the path and the disk", .path.display())]
+    #[error("cannot use {}: {source}; check the path and the disk", .path.display())]
     Io { path: PathBuf, source: io::Error },
 }
 
@@ -75,24 +81,27 @@ impl OpenError {
     }
 }
 
-/// A directory that this process holds alone.
+/// A data directory on which this process holds an exclusive lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     identity: Option<Identity>,
-    /// Locked until it is closed.
+    /// Closing this file releases the lock.
     _lock: File,
 }
 
 impl DataDir {
-    /// Makes the directory where it is missing, locks it and reads its identity. With `expect` an identity that is there must be
-    /// that of (cluster, node).
+    /// Creates the directory if necessary, locks it and reads its identity.
+    ///
+    /// # Errors
+    /// Fails if the directory is locked, retired, damaged or inaccessible, or if `expect` is a
+    /// (cluster, node) pair and the directory has a different identity.
     pub fn open(
         path: impl Into<PathBuf>,
         expect: Option<(Uuid, u64)>,
     ) -> Result<DataDir, OpenError> {
         let path = path.into();
-        make_dir(&path).map_err(OpenError::io(&path))?;
+        create_dir_synced(&path).map_err(OpenError::io(&path))?;
         let lock = lock(&path)?;
         let identity = read_identity(&path)?;
         if let (Some(found), Some((cluster, node))) = (identity, expect) {
@@ -127,20 +136,26 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Notes in the directory at `path`, durably, that its identity never takes part again: its disk lost what it had promised.
+    /// Durably marks the node of the directory at `path` as retired, because its disk lost
+    /// acknowledged data. The directory can never be opened again.
     ///
     /// # Errors
-    /// The note can't be written.
+    /// Fails if the marker file cannot be written.
     pub fn retire(path: &Path, why: &str) -> io::Result<()> {
-        replace(&path.join(RETIRED), why.as_bytes())
+        replace_atomically(&path.join(RETIRED), why.as_bytes())
     }
 
-    /// None: the directory is new and nobody's yet.
+    /// Returns `None` if the directory is new and not assigned to a node yet.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
-    /// Gives a new directory to a node, in its incarnation 0. The directory of a node stays that node's.
+    /// Assigns a new directory to a node, with incarnation 0. Does nothing if the directory already
+    /// belongs to that node.
+    ///
+    /// # Errors
+    /// Fails if the directory belongs to another cluster or node, or the identity cannot be
+    /// written.
     pub fn claim(&mut self, cluster: Uuid, node: u64) -> Result<Identity, OpenError> {
         match self.identity {
             Some(found) if found.cluster != cluster => Err(OpenError::OtherCluster {
@@ -163,9 +178,9 @@ impl DataDir {
         }
     }
 
-    /// Begins a new life: the counter grows by one, the nonce is drawn anew; durable when this returns. None if the directory is
-    /// nobody's yet.
-    pub fn grow_incarnation(&mut self) -> Result<Option<Incarnation>, OpenError> {
+    /// Durably starts a new incarnation, with the next counter and a new random nonce. Returns
+    /// `None` if the directory is not assigned to a node yet.
+    pub fn next_incarnation(&mut self) -> Result<Option<Incarnation>, OpenError> {
         let Some(identity) = self.identity else {
             return Ok(None);
         };
@@ -181,23 +196,24 @@ impl DataDir {
         Ok(Some(incarnation))
     }
 
-    /// The version of the cluster that the directory is marked with.
+    /// Returns the cluster version that is recorded in the directory.
     pub fn version(&self) -> u32 {
         self.identity
             .map_or(version::FIRST, |identity| identity.format)
     }
 
-    /// Marks the directory at `path`, which this process holds, with a version of the cluster: durable when this returns. Builds that can't write
-    /// that version refuse it from then on.
-    pub fn mark(path: &Path, version: u32) -> Result<(), OpenError> {
+    /// Durably raises the cluster version that is recorded in the directory at `path`, which this
+    /// process must have locked. From then on, builds that cannot write `version` reject the
+    /// directory.
+    pub fn raise_version(path: &Path, version: u32) -> Result<(), OpenError> {
         match read_identity(path)? {
             Some(identity) if identity.format < version => {
-                let place = path.join("identity");
+                let file_path = path.join("identity");
                 let marked = Identity {
                     format: version,
                     ..identity
                 };
-                replace(&place, &marked.encode()).map_err(OpenError::io(&place))
+                replace_atomically(&file_path, &marked.encode()).map_err(OpenError::io(&file_path))
             }
             Some(_) => Ok(()),
             None => Err(OpenError::LostIdentity(path.to_owned())),
@@ -225,15 +241,15 @@ impl DataDir {
     }
 
     fn write(&mut self, identity: Identity) -> Result<Identity, OpenError> {
-        let place = self.path.join("identity");
-        replace(&place, &identity.encode()).map_err(OpenError::io(&place))?;
+        let file_path = self.path.join("identity");
+        replace_atomically(&file_path, &identity.encode()).map_err(OpenError::io(&file_path))?;
         self.identity = Some(identity);
         Ok(identity)
     }
 }
 
-/// Makes a directory and the way to it durable.
-fn make_dir(path: &Path) -> io::Result<()> {
+/// Creates a directory if necessary, and syncs its parent.
+fn create_dir_synced(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -245,26 +261,26 @@ fn make_dir(path: &Path) -> io::Result<()> {
 }
 
 fn lock(path: &Path) -> Result<File, OpenError> {
-    let place = path.join("LOCK");
+    let file_path = path.join("LOCK");
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
         .write(true)
-        .open(&place)
-        .map_err(OpenError::io(&place))?;
+        .open(&file_path)
+        .map_err(OpenError::io(&file_path))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::Locked(path.to_owned())),
-        Err(error) => Err(OpenError::io(&place)(error.into())),
+        Err(error) => Err(OpenError::io(&file_path)(error.into())),
     }
 }
 
 fn read_identity(path: &Path) -> Result<Option<Identity>, OpenError> {
-    let place = path.join("identity");
-    let bytes = match fs::read(&place) {
+    let file_path = path.join("identity");
+    let bytes = match fs::read(&file_path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(OpenError::io(&place)(error)),
+        Err(error) => return Err(OpenError::io(&file_path)(error)),
     };
     match Identity::decode(&bytes) {
         Ok(identity) => Ok(Some(identity)),
@@ -276,14 +292,14 @@ fn read_identity(path: &Path) -> Result<Option<Identity>, OpenError> {
     }
 }
 
-/// Replaces a file so that a crash leaves the old one or the new one.
-fn replace(place: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = place.with_extension("new");
-    let mut file = File::create(&aside)?;
+/// Replaces a file atomically: a crash leaves either the old or the new contents.
+fn replace_atomically(file_path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp_path = file_path.with_extension("new");
+    let mut file = File::create(&temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&aside, place)?;
-    sync_dir(place.parent().unwrap_or(Path::new(".")))
+    fs::rename(&temp_path, file_path)?;
+    sync_dir(file_path.parent().unwrap_or(Path::new(".")))
 }
 
 #[cfg(test)]
@@ -293,7 +309,7 @@ mod tests {
     const CLUSTER: Uuid = Uuid::from_u128(0xfeed);
 
     #[test]
-    fn a_retired_identity_never_opens_again() {
+    fn retired_directory_cannot_be_opened() {
         let dir = tempfile::tempdir().unwrap();
         drop(claimed(dir.path()));
         DataDir::retire(dir.path(), "a bad block").unwrap();
@@ -310,20 +326,20 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_marked_with_versions_that_only_grow() {
+    fn recorded_version_only_increases() {
         let dir = tempfile::tempdir().unwrap();
         let mut data = claimed(dir.path());
-        data.grow_incarnation().unwrap();
+        data.next_incarnation().unwrap();
         assert_eq!(data.version(), version::FIRST);
         for mark in [FORMAT, version::FIRST] {
-            DataDir::mark(dir.path(), mark).unwrap();
+            DataDir::raise_version(dir.path(), mark).unwrap();
         }
         drop(data);
         let mut data = DataDir::open(dir.path(), Some((CLUSTER, 3))).unwrap();
         assert_eq!(data.version(), FORMAT);
-        data.grow_incarnation().unwrap();
-        assert_eq!(data.version(), FORMAT, "a start keeps the mark");
-        DataDir::mark(dir.path(), FORMAT + 1).unwrap();
+        data.next_incarnation().unwrap();
+        assert_eq!(data.version(), FORMAT, "a restart keeps the version");
+        DataDir::raise_version(dir.path(), FORMAT + 1).unwrap();
         drop(data);
         let before = fs::read(dir.path().join("identity")).unwrap();
         let error = DataDir::open(dir.path(), Some((CLUSTER, 3))).unwrap_err();
@@ -336,24 +352,24 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_lasts_and_its_incarnation_grows() {
+    fn identity_persists_and_incarnation_increases() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
         let mut data = DataDir::open(&path, Some((CLUSTER, 3))).unwrap();
         assert_eq!(data.identity(), None);
-        assert_eq!(data.grow_incarnation().unwrap(), None);
+        assert_eq!(data.next_incarnation().unwrap(), None);
         data.claim(CLUSTER, 3).unwrap();
-        let first = data.grow_incarnation().unwrap().unwrap();
+        let first = data.next_incarnation().unwrap().unwrap();
         drop(data);
         let mut data = DataDir::open(&path, Some((CLUSTER, 3))).unwrap();
         assert_eq!(data.identity().unwrap().incarnation, first);
-        let second = data.grow_incarnation().unwrap().unwrap();
+        let second = data.next_incarnation().unwrap().unwrap();
         assert_eq!((first.counter, second.counter), (1, 2));
         assert_ne!(first.nonce, second.nonce);
     }
 
     #[test]
-    fn a_second_process_is_kept_out() {
+    fn lock_excludes_second_process() {
         let dir = tempfile::tempdir().unwrap();
         let held = claimed(dir.path());
         assert!(matches!(
@@ -365,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_others_is_refused_with_advice() {
+    fn rejects_foreign_or_damaged_identity() {
         let dir = tempfile::tempdir().unwrap();
         drop(claimed(dir.path()));
         let other = DataDir::open(dir.path(), Some((Uuid::nil(), 3))).unwrap_err();
@@ -389,22 +405,22 @@ mod tests {
                 .is_err()
         );
 
-        let place = dir.path().join("identity");
-        let mut bytes = fs::read(&place).unwrap();
+        let file_path = dir.path().join("identity");
+        let mut bytes = fs::read(&file_path).unwrap();
         bytes[8] = 9;
-        fs::write(&place, &bytes).unwrap();
+        fs::write(&file_path, &bytes).unwrap();
         assert!(matches!(
             DataDir::open(dir.path(), None),
             Err(OpenError::NewerFormat { found: 9, .. })
         ));
-        fs::write(&place, &bytes[..20]).unwrap();
+        fs::write(&file_path, &bytes[..20]).unwrap();
         bytes[8] = 1;
-        fs::write(&place, &bytes[..20]).unwrap();
+        fs::write(&file_path, &bytes[..20]).unwrap();
         assert!(matches!(
             DataDir::open(dir.path(), None),
             Err(OpenError::DamagedIdentity(_))
         ));
-        fs::remove_file(&place).unwrap();
+        fs::remove_file(&file_path).unwrap();
         DataDir::open(dir.path(), None).unwrap();
         fs::create_dir(dir.path().join("log")).unwrap();
         assert!(matches!(
@@ -414,16 +430,16 @@ mod tests {
     }
 
     #[test]
-    fn a_read_only_file_system_is_no_want_of_permission() {
-        let refused = |kind: io::ErrorKind| OpenError::io(Path::new("/data"))(kind.into());
-        let error = refused(io::ErrorKind::ReadOnlyFilesystem);
+    fn distinguishes_read_only_from_permission_denied() {
+        let error_of = |kind: io::ErrorKind| OpenError::io(Path::new("/data"))(kind.into());
+        let error = error_of(io::ErrorKind::ReadOnlyFilesystem);
         assert!(matches!(error, OpenError::ReadOnly(_)), "{error}");
-        let error = refused(io::ErrorKind::PermissionDenied);
+        let error = error_of(io::ErrorKind::PermissionDenied);
         assert!(matches!(error, OpenError::Permission(_)), "{error}");
     }
 
     #[test]
-    fn a_path_that_is_no_directory_says_so() {
+    fn rejects_path_that_is_not_a_directory() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();

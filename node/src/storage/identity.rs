@@ -1,45 +1,49 @@
-//! Who a data directory belongs to: the file `identity`.
+//! The `identity` file, which records the cluster and node that own a data directory.
 //!
 //! ```text
-//!   magic "RINGKVID": 8 │ format: u32 │ cluster: 16 │ node: u64 │ incarnation counter: u64 │ nonce: u64 │ CRC-32 of all before: u32
+//!   magic "RINGKVID": 8 │ format: u32 │ cluster: 16 │ node: u64 │
+//!   incarnation counter: u64 │ nonce: u64 │ CRC-32 of the preceding bytes: u32
 //! ```
-//! Little endian, 56 bytes. The file is replaced as a whole (written aside, synced, renamed, directory synced), so it is
-//! always one identity or the other.
 //!
-//! The format is the version of the cluster that the whole directory is marked with ([`kv_core::version`]): it grows before anything of that version is
-//! written, and one above [`FORMAT`] is a newer build's and is left alone.
+//! The file has 56 bytes, and integers are little endian. It is replaced atomically (write a
+//! temporary file, sync, rename, sync the directory).
+//!
+//! `format` is the cluster version ([`kv_core::version`]) of the whole directory. It is raised
+//! before any data of that version is written. A directory with a format above [`FORMAT`] was
+//! written by a newer build and is not modified.
 
 use uuid::Uuid;
 
-/// The newest format of the whole data directory that this binary reads.
+/// The newest data directory format that this binary can read.
 pub const FORMAT: u32 = kv_core::version::NEWEST;
 
 const MAGIC: &[u8; 8] = b"RINGKVID";
 const BYTES: usize = 56;
 
-/// Cluster and node of a directory, and which of its lives this is (DESIGN §5).
+/// The cluster, node and incarnation of a data directory (DESIGN §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// What may be found in the directory.
+    /// The newest format that data in the directory may have.
     pub format: u32,
     pub cluster: Uuid,
     pub node: u64,
     pub incarnation: Incarnation,
 }
 
-/// Grows at each start. A lower counter, or an equal one with another nonce, is a disk that went back in time.
+/// Identifies one start of a node. The counter increases at each start. A lower counter, or an
+/// equal counter with a different nonce, shows that the disk was rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Incarnation {
     pub counter: u64,
     pub nonce: u64,
 }
 
-/// The bytes are no identity that this binary can use.
+/// Why an identity cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     #[error("format {0} of a newer version")]
     Newer(u32),
-    #[error("it is damaged")]
+    #[error("damaged identity")]
     Damaged,
 }
 
@@ -59,7 +63,7 @@ impl Identity {
 
     pub fn decode(bytes: &[u8]) -> Result<Identity, Malformed> {
         let body = bytes.strip_prefix(MAGIC).ok_or(Malformed::Damaged)?;
-        // The format comes before the check of the rest: a newer one may be longer.
+        // Check the format first, because a newer format may have a different length.
         let format = body
             .first_chunk()
             .map(|b| u32::from_le_bytes(*b))
@@ -97,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Frozen: format 1 as it was first released.
+    /// Format 1 as first released. Do not change.
     const FIXTURE: &str = "52494e474b56494401000000000102030405060708090a0b0c0d0e0f07000000000000000300000000000000efbeadde00000000";
 
     fn identity() -> Identity {
@@ -123,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_newer_formats_are_told_apart() {
+    fn distinguishes_damage_from_newer_format() {
         let bytes = identity().encode();
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes;
@@ -143,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_judged(bytes: Vec<u8>) {
+        fn decode_never_panics(bytes: Vec<u8>) {
             let _ = Identity::decode(&bytes);
         }
     }

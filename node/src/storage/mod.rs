@@ -1,8 +1,12 @@
-//! The disk of a node: `DESIGN.md` beside this file has the picture, the formats and the invariants.
+//! A node's on-disk storage. `DESIGN.md` in this folder describes the formats and invariants.
 //!
-//! ```text
-//!   DataDir ── identity, lock        RocksStore ── engine/, staging/        EngineLog ── log/        SpaceMonitor ── ballast
-//! ```
+//! - [`data_dir`]: the data directory and its lock.
+//! - [`identity`]: the file that records which node owns the directory.
+//! - [`log`]: the Raft logs, in raft-engine (`log/`).
+//! - [`rocks`]: the storage engine, RocksDB (`engine/` and `staging/`).
+//! - [`space`]: free space monitoring and the ballast file.
+//! - [`buffers`]: write buffer sizes.
+//! - [`memory_dir`]: a temporary data directory for development.
 
 pub mod buffers;
 pub mod data_dir;
@@ -25,16 +29,17 @@ use std::path::Path;
 
 use kv_core::store::Error;
 
-/// Maps what the file system answers, told apart by whether freeing space would help.
-pub(crate) fn io_error(doing: &str, path: &Path, error: &io::Error) -> Error {
-    let text = format!("{doing} {}: {error}", path.display());
+/// Converts a file system error to [`Error::Full`] if freeing space would help, and otherwise to
+/// [`Error::Failed`].
+pub(crate) fn io_error(action: &str, path: &Path, error: &io::Error) -> Error {
+    let text = format!("{action} {}: {error}", path.display());
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full(text),
         _ => Error::Failed(text),
     }
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

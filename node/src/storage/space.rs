@@ -1,11 +1,16 @@
-//! What happens before a disk is full: user writes stop early, and a ballast file gives its space to what recovery needs.
+//! Free space monitoring. User writes stop before the disk is full, and a ballast file reserves
+//! space for recovery.
 //!
 //! ```text
-//!   free space   ├──────────── normal ────────────┤ low: refuse user writes ┤ critical: ballast released, no entries ┤ full
-//!                                                  max(2 %, 256 MiB)          a quarter of that
+//!   free space                               mode
+//!   at least the reserve, max(2 %, 256 MiB)  normal
+//!   below the reserve                        user writes are rejected
+//!   below a quarter of the reserve           the ballast is released; Raft entries are rejected too
 //! ```
-//! Invariant: while the ballast is away neither users' writes nor, as a follower, their entries are taken, so the space it gave goes
-//! to flushes, truncation and metadata only. It is taken back first, and writes are let in again once there is space beside it.
+//!
+//! Invariant: while the ballast is released, the node accepts neither user writes nor, as a
+//! follower, their Raft entries. The released space is therefore used only for flushes, log
+//! truncation and metadata. The ballast is allocated again before writes resume.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -17,12 +22,13 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 use super::io_error;
 
-/// Thresholds in bytes and shares of the file system.
+/// Free space thresholds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SpaceConfig {
-    /// User writes are refused below the larger of these two.
+    /// The minimum reserve. User writes are rejected when less than the reserve is free.
     pub reserve_bytes: u64,
-    /// Of the total, 0 to 1.
+    /// The reserve as a fraction (0 to 1) of the file system's size, if that is more than
+    /// `reserve_bytes`.
     pub reserve_share: f64,
     pub ballast_bytes: u64,
 }
@@ -38,46 +44,50 @@ impl Default for SpaceConfig {
 }
 
 impl SpaceConfig {
-    /// Free bytes below which user writes are refused.
+    /// Returns the number of free bytes below which user writes are rejected, on a file system of
+    /// `total` bytes.
     pub fn reserve(&self, total: u64) -> u64 {
         self.reserve_bytes
             .max((total as f64 * self.reserve_share) as u64)
     }
 }
 
-/// What the disk has room for.
+/// Which writes the node accepts, given its free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
     Normal,
-    /// Only what frees space or keeps the cluster going: flushes, truncation, metadata, deletes of whole partitions.
-    RefuseUserWrites,
-    /// The ballast is away: the node takes no entries of partitions from their leaders either. What it has is still applied.
+    /// Allows only writes that free space or keep the cluster running: flushes, log truncation,
+    /// metadata, and deletion of whole partitions.
+    RejectUserWrites,
+    /// The ballast is released. The node also rejects Raft entries from partition leaders, but
+    /// still applies the entries that it has.
     RecoverOnly,
 }
 
 impl WriteMode {
-    pub fn refuses_writes(self) -> bool {
+    pub fn rejects_writes(self) -> bool {
         self != WriteMode::Normal
     }
 
-    pub fn refuses_entries(self) -> bool {
+    pub fn rejects_entries(self) -> bool {
         self == WriteMode::RecoverOnly
     }
 }
 
-/// The largest that a file system was seen to be, bytes; 0 before the first look.
+/// The largest observed size of a file system, in bytes, or 0 before the first observation.
 #[derive(Debug, Default)]
 pub struct VolumeSize(u64);
 
 impl VolumeSize {
-    /// Whether it was made larger since the last look: by a hundredth at least, as file systems that share a pool waver.
+    /// Returns whether the volume has grown by more than 1 %. Smaller changes are ignored, because
+    /// the size of file systems that share a pool fluctuates.
     pub fn has_grown(&mut self, total: u64) -> bool {
         let is_larger = total > self.0 + self.0 / 100;
         is_larger && std::mem::replace(&mut self.0, total) > 0
     }
 }
 
-/// Watches the file system of a data directory and owns its ballast.
+/// Monitors the file system of a data directory and owns its ballast file.
 #[derive(Debug)]
 pub struct SpaceMonitor {
     dir: PathBuf,
@@ -93,7 +103,7 @@ struct State {
 }
 
 impl SpaceMonitor {
-    /// Takes the ballast if there is room for it.
+    /// Starts monitoring `dir`, and allocates the ballast if there is enough space.
     pub fn open(dir: impl Into<PathBuf>, config: SpaceConfig) -> Result<SpaceMonitor> {
         let dir = dir.into();
         let ballast = dir.join("ballast");
@@ -109,7 +119,7 @@ impl SpaceMonitor {
             config,
             state,
         };
-        // That of a start with other buffers would count as neither free nor held.
+        // A ballast left by a run with other buffer sizes would count as neither free nor held.
         if found.is_some() && !held {
             monitor.release(&mut monitor.state.lock())?;
         }
@@ -117,25 +127,25 @@ impl SpaceMonitor {
         Ok(monitor)
     }
 
-    /// Measures, releases or takes the ballast, and says what may be written now. To be called every second or so, and by
-    /// whoever was answered [`Error::Full`](kv_core::store::Error::Full).
+    /// Measures the free space, releases or allocates the ballast, and returns the new mode. Call
+    /// this about once per second, and after any [`Error::Full`](kv_core::store::Error::Full).
     pub fn check(&self) -> Result<WriteMode> {
         let mut state = self.state.lock();
         let space = self.space()?;
-        let (next, step) = judge(&self.config, space, state.ballast_held);
-        match step {
-            Step::Keep => {}
-            Step::Release => self.release(&mut state)?,
-            Step::Take => self.take(&mut state)?,
+        let (next, action) = decide(&self.config, space, state.ballast_held);
+        match action {
+            BallastAction::Keep => {}
+            BallastAction::Release => self.release(&mut state)?,
+            BallastAction::Allocate => self.allocate(&mut state)?,
         }
         if next != state.mode {
-            tracing::warn!(free = space.free, total = space.total, mode = ?next, "free space of the data directory");
+            tracing::warn!(free = space.free, total = space.total, mode = ?next, "the write mode changed because of the data directory's free space");
         }
         state.mode = next;
         Ok(next)
     }
 
-    /// What the last check found.
+    /// Returns the mode as of the last check.
     pub fn mode(&self) -> WriteMode {
         self.state.lock().mode
     }
@@ -144,7 +154,7 @@ impl SpaceMonitor {
         file_system_space(&self.dir)
     }
 
-    /// Gives the ballast's space up at once: something that must succeed ran into a full disk.
+    /// Releases the ballast immediately. Call this when an essential write has hit a full disk.
     pub fn release_ballast(&self) -> Result<()> {
         let mut state = self.state.lock();
         self.release(&mut state)?;
@@ -163,9 +173,9 @@ impl SpaceMonitor {
         Ok(())
     }
 
-    /// The space is allocated, not only promised: a sparse file would be no ballast.
-    fn take(&self, state: &mut State) -> Result<()> {
-        let taken = OpenOptions::new()
+    /// Allocates the ballast's blocks. A sparse file would not reserve any space.
+    fn allocate(&self, state: &mut State) -> Result<()> {
+        let allocated = OpenOptions::new()
             .create(true)
             .truncate(true)
             .write(true)
@@ -174,13 +184,13 @@ impl SpaceMonitor {
                 fallocate(&file, FallocateFlags::empty(), 0, self.config.ballast_bytes)?;
                 file.sync_all()
             });
-        match taken {
+        match allocated {
             Ok(()) => state.ballast_held = true,
             Err(error) => {
-                // Part of it would be worse than nothing: it takes space and is not known to.
+                // A partial ballast would use space without being accounted for.
                 let _ = fs::remove_file(&self.ballast);
                 if error.kind() != io::ErrorKind::StorageFull {
-                    return Err(io_error("taking", &self.ballast, &error));
+                    return Err(io_error("allocating", &self.ballast, &error));
                 }
             }
         }
@@ -189,38 +199,39 @@ impl SpaceMonitor {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum BallastAction {
     Keep,
     Release,
-    Take,
+    Allocate,
 }
 
-/// The policy, without the disk.
-fn judge(config: &SpaceConfig, space: Space, ballast_held: bool) -> (WriteMode, Step) {
+/// Decides the write mode and what to do with the ballast. Performs no I/O.
+fn decide(config: &SpaceConfig, space: Space, ballast_held: bool) -> (WriteMode, BallastAction) {
     let reserve = config.reserve(space.total);
     let critical = reserve / 4;
     if ballast_held || config.ballast_bytes == 0 {
         return if space.free < critical && ballast_held {
-            (WriteMode::RecoverOnly, Step::Release)
+            (WriteMode::RecoverOnly, BallastAction::Release)
         } else if space.free < critical {
-            (WriteMode::RecoverOnly, Step::Keep)
+            (WriteMode::RecoverOnly, BallastAction::Keep)
         } else if space.free < reserve {
-            (WriteMode::RefuseUserWrites, Step::Keep)
+            (WriteMode::RejectUserWrites, BallastAction::Keep)
         } else {
-            (WriteMode::Normal, Step::Keep)
+            (WriteMode::Normal, BallastAction::Keep)
         };
     }
-    // Twice the critical bytes beside it, so that it is not released again at once.
+    // Require twice the critical space on top of the ballast, so that it is not released again
+    // immediately.
     if space.free < config.ballast_bytes + 2 * critical {
-        (WriteMode::RecoverOnly, Step::Keep)
+        (WriteMode::RecoverOnly, BallastAction::Keep)
     } else if space.free < reserve + config.ballast_bytes {
-        (WriteMode::RefuseUserWrites, Step::Take)
+        (WriteMode::RejectUserWrites, BallastAction::Allocate)
     } else {
-        (WriteMode::Normal, Step::Take)
+        (WriteMode::Normal, BallastAction::Allocate)
     }
 }
 
-/// Bytes that an unprivileged process may use, and of the whole file system.
+/// Returns the bytes available to an unprivileged process and the size of the file system.
 pub fn file_system_space(dir: &Path) -> Result<Space> {
     let stat = statvfs(dir).map_err(|error| io_error("measuring", dir, &error.into()))?;
     Ok(Space {
@@ -234,14 +245,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_that_wavers_has_not_grown() {
+    fn small_size_changes_are_not_growth() {
         let mut size = VolumeSize::default();
         let grown = [1000, 1010, 700, 1000, 1500, 1500].map(|total| size.has_grown(total));
         assert_eq!(grown, [false, false, false, false, true, false]);
     }
 
     #[test]
-    fn a_ballast_of_another_size_is_given_back_though_there_is_no_room_for_the_new_one() {
+    fn releases_ballast_of_other_size_even_if_new_one_does_not_fit() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = dir.path().join("ballast");
         fs::write(&ballast, [0; 4096]).unwrap();
@@ -254,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_as_a_table() {
-        use Step::*;
+    fn decision_table() {
+        use BallastAction::*;
         use WriteMode::*;
         let config = SpaceConfig {
             reserve_bytes: 400,
@@ -265,21 +276,21 @@ mod tests {
         for (free, total, held, expected) in [
             (5000, 10_000, true, (Normal, Keep)),
             (400, 10_000, true, (Normal, Keep)),
-            (399, 10_000, true, (RefuseUserWrites, Keep)),
-            (100, 10_000, true, (RefuseUserWrites, Keep)),
+            (399, 10_000, true, (RejectUserWrites, Keep)),
+            (100, 10_000, true, (RejectUserWrites, Keep)),
             (99, 10_000, true, (RecoverOnly, Release)),
             (0, 10_000, true, (RecoverOnly, Release)),
             (199, 10_000, false, (RecoverOnly, Keep)),
             (299, 10_000, false, (RecoverOnly, Keep)),
-            (300, 10_000, false, (RefuseUserWrites, Take)),
-            (499, 10_000, false, (RefuseUserWrites, Take)),
-            (500, 10_000, false, (Normal, Take)),
-            // 2 % of the total is more than the least.
-            (1999, 100_000, true, (RefuseUserWrites, Keep)),
+            (300, 10_000, false, (RejectUserWrites, Allocate)),
+            (499, 10_000, false, (RejectUserWrites, Allocate)),
+            (500, 10_000, false, (Normal, Allocate)),
+            // Here 2 % of the total exceeds the minimum reserve.
+            (1999, 100_000, true, (RejectUserWrites, Keep)),
             (2000, 100_000, true, (Normal, Keep)),
         ] {
             assert_eq!(
-                judge(&config, Space { free, total }, held),
+                decide(&config, Space { free, total }, held),
                 expected,
                 "{free} of {total}, held: {held}"
             );
@@ -287,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ballast_takes_real_space_and_comes_back() {
+    fn ballast_allocates_blocks_and_is_restored() {
         let dir = tempfile::tempdir().unwrap();
         let config = SpaceConfig {
             reserve_bytes: 0,
@@ -316,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_below_the_reserve_refuses_user_writes() {
+    fn rejects_user_writes_below_reserve() {
         let dir = tempfile::tempdir().unwrap();
         let config = SpaceConfig {
             reserve_bytes: u64::MAX / 4,

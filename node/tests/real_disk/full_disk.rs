@@ -1,4 +1,5 @@
-//! A disk that fills up: typed errors, nothing half applied, and the ballast gets the engine and the log going again.
+//! Tests on a full disk: errors are typed, nothing is partially applied, and releasing the ballast
+//! lets the engine and the log continue.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -30,7 +31,7 @@ const STORE: RocksConfig = RocksConfig {
     staged_file_bytes: 1 << 20,
 };
 
-/// Takes all space that is left.
+/// Uses up all remaining space.
 fn fill(dir: &Path) {
     let mut file = File::create(dir.join("filler")).expect("a file");
     for step in [1 << 20, 4096] {
@@ -39,16 +40,16 @@ fn fill(dir: &Path) {
     file.sync_all().expect("sync");
 }
 
-/// The file system gives a removed file's space back in its own time: whatever still holds the file open, if only a process that
-/// another test is just starting, holds its space.
-fn comes(what: &str, mut holds: impl FnMut() -> bool) {
-    until(what, || match holds() {
+/// Waits for a condition. The space of a removed file is not freed while any process has the file
+/// open, even a child that another test is just starting.
+fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+    retry(what, || match holds() {
         true => Ok(()),
         false => Err(Error::Full("not yet".into())),
     });
 }
 
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, Error>) -> T {
+fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T, Error>) -> T {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         match attempt() {
@@ -69,20 +70,20 @@ fn user_writes_stop_before_the_disk_is_full() {
     assert!(held.exists());
     fill(&disk.path());
     assert_eq!(monitor.check().expect("check"), WriteMode::RecoverOnly);
-    assert!(!held.exists(), "the ballast is given up");
-    comes("the ballast's space", || {
+    assert!(!held.exists(), "the ballast is released");
+    wait_for("the ballast's space", || {
         monitor.space().expect("space").free >= SPACE.ballast_bytes
     });
     fs::remove_file(disk.path().join("filler")).expect("remove");
-    comes("normal writes", || {
+    wait_for("normal writes", || {
         monitor.check().expect("check") == WriteMode::Normal
     });
-    assert!(held.exists(), "the ballast is taken back");
+    assert!(held.exists(), "the ballast is allocated again");
 }
 
 #[test]
 #[ignore = "needs root; `make test` runs it"]
-fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
+fn flush_succeeds_after_ballast_is_released() {
     let disk = Disk::new(96 << 20);
     let monitor = SpaceMonitor::open(disk.path(), SPACE).expect("monitor");
     let store = RocksStore::open(
@@ -97,7 +98,7 @@ fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
     fill(&disk.path());
     let mut choices = Choices::new(1);
     let mut kept = 1;
-    let refused = loop {
+    let rejected = loop {
         let mut batch = Batch::default();
         let noise: Vec<u8> = (0..32 << 10)
             .flat_map(|_| choices.draw().to_le_bytes())
@@ -109,19 +110,19 @@ fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
         }
         assert!(kept < 500, "the disk is not full");
     };
-    assert!(matches!(refused, Error::Full(_)), "{refused:?}");
+    assert!(matches!(rejected, Error::Full(_)), "{rejected:?}");
     let flushed = store.flush();
     assert!(matches!(flushed, Err(Error::Full(_))), "{flushed:?}");
     assert!(
         store.get(Keyspace::Data, b"000").expect("get").is_some(),
-        "reads go on"
+        "reads still work"
     );
     monitor.release_ballast().expect("release");
-    until("flush", || store.flush());
+    retry("flush", || store.flush());
     let mut batch = Batch::default();
     batch.put(Keyspace::Data, "later", "");
-    until("write", || store.write(&batch));
-    until("flush", || store.flush());
+    retry("write", || store.write(&batch));
+    retry("flush", || store.flush());
     drop(store);
     let store = RocksStore::open(
         disk.path().join("engine"),
@@ -133,13 +134,13 @@ fn a_flush_that_finds_no_space_works_once_the_ballast_is_released() {
     assert_eq!(
         found.len(),
         kept + 1,
-        "what was written is there, what was refused is not"
+        "accepted writes are present and rejected ones are not"
     );
 }
 
 #[test]
 #[ignore = "needs root; `make test` runs it"]
-fn a_log_that_finds_no_space_takes_nothing_and_goes_on_afterwards() {
+fn log_rejects_append_on_full_disk_and_recovers() {
     let disk = Disk::new(96 << 20);
     let monitor = SpaceMonitor::open(disk.path(), SPACE).expect("monitor");
     let log = EngineLog::open(disk.path().join("log"), &LOG).expect("open");
@@ -154,16 +155,16 @@ fn a_log_that_finds_no_space_takes_nothing_and_goes_on_afterwards() {
     };
     append(1).expect("append");
     fill(&disk.path());
-    // What was written ahead takes some more.
+    // The preallocated blocks still accept some appends.
     let mut last = 1;
-    let refused = loop {
+    let rejected = loop {
         match append(last + 1) {
             Ok(()) => last += 1,
             Err(error) => break error,
         }
         assert!(last < 10_000, "the disk is not full");
     };
-    assert!(matches!(refused, Error::Full(_)), "{refused:?}");
+    assert!(matches!(rejected, Error::Full(_)), "{rejected:?}");
     let found = log.recover().expect("recover");
     assert_eq!(found[0].entries.len() as u64, last);
     monitor.release_ballast().expect("release");

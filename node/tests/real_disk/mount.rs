@@ -1,4 +1,4 @@
-//! A small ext4 file system of its own on a loop device, whose plug can be pulled. Needs root.
+//! A small ext4 file system on a loop device, with simulated power failures. Requires root.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// Mounted until it is dropped, also by a panic.
+/// A mounted file system. It is unmounted on drop, including during a panic.
 pub struct Disk {
     home: TempDir,
     mounted: bool,
@@ -43,12 +43,12 @@ impl Disk {
         self.home.path().join("image")
     }
 
-    /// Writes nothing any more, not even its journal: what is not on the image now is lost.
+    /// Stops all writes, including those to the journal. Data that is not yet in the image is lost.
     pub fn cut_power(&self) {
         shutdown(&self.path());
     }
 
-    /// The image as the next start finds it. Nobody may use it any more.
+    /// Remounts the image, as after a reboot. No file on it may be open.
     pub fn power_on(&mut self) {
         self.unmount();
         self.mount();
@@ -85,7 +85,8 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.mounted {
-            // Lazily: a panic may have left files open. The loop device goes with the last of them.
+            // Unmount lazily, because a panic may have left files open. The loop device is released
+            // when the last one is closed.
             let _ = Command::new("umount").arg("-l").arg(self.path()).output();
         }
     }
@@ -105,10 +106,11 @@ fn run(command: &mut Command) {
 #[allow(unsafe_code)]
 fn shutdown(mount: &Path) {
     use rustix::ioctl::{Setter, ioctl, opcode};
-    /// `FS_IOC_SHUTDOWN`, linux/fs.h.
+    /// `FS_IOC_SHUTDOWN` from linux/fs.h.
     const SHUTDOWN: rustix::ioctl::Opcode = opcode::read::<u32>(b'X', 125);
     const NO_LOG_FLUSH: u32 = 2;
     let root = File::open(mount).expect("the mount point");
-    // SAFETY: FS_IOC_SHUTDOWN reads one u32 through the pointer that Setter passes, and writes nothing.
+    // SAFETY: FS_IOC_SHUTDOWN reads one u32 through the pointer that Setter passes, and writes
+    // nothing.
     unsafe { ioctl(&root, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }.expect("FS_IOC_SHUTDOWN");
 }

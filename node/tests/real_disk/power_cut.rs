@@ -1,7 +1,11 @@
-//! Power cuts on a real file system: a child process works on a disk of its own, the disk's plug is pulled at some moment, and what is
-//! found afterwards must be what the in-memory model allows. Without fsync it must not be: the test can fail.
+//! Tests power failures on a real file system.
 //!
-//! The child is this test binary again. It says `done N` after each step; its steps follow from the seed, so the parent knows them too.
+//! A child process writes to its own disk until the power is cut. The recovered state must be one
+//! that the in-memory model allows. A control run without fsync must violate the model, which shows
+//! that the test can fail.
+//!
+//! The child is this test binary. It prints `done N` after each step. The steps are derived from
+//! the seed, so the parent can replay them on the model.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -15,7 +19,7 @@ use kv_core::store::{Batch, Keyspace, LogStore, LogWrite, RecoveredLog, Result, 
 use kv_node::storage::{EngineLog, LogConfig, RocksConfig, RocksStore};
 
 const DISK_BYTES: u64 = 256 << 20;
-/// So many steps that no child reaches the end.
+/// Large enough that no child finishes.
 const STEPS_MAX: u64 = 1_000_000;
 
 const LOG: LogConfig = LogConfig {
@@ -38,7 +42,8 @@ fn open_store(disk: &Path) -> Result<RocksStore> {
     RocksStore::open(disk.join("engine"), disk.join("staging"), &STORE)
 }
 
-/// A log that lies about syncs. It gives no files back either, since that syncs all that came before.
+/// A log that ignores sync requests. It does not purge either, because a purge syncs all earlier
+/// appends.
 #[derive(Debug)]
 struct Unsynced(EngineLog);
 
@@ -115,7 +120,7 @@ fn work_on_store(store: &impl Store, seed: u64) {
 
 fn done(step: u64) {
     let mut out = std::io::stdout().lock();
-    // The parent has what it wanted when it closes the pipe.
+    // The parent closes the pipe when it needs no more steps.
     if writeln!(out, "done {step}")
         .and_then(|()| out.flush())
         .is_err()
@@ -124,7 +129,7 @@ fn done(step: u64) {
     }
 }
 
-/// Not a test by itself: what the children run.
+/// The entry point of the child process. Does nothing when run as an ordinary test.
 #[test]
 fn child() {
     let Ok(work) = std::env::var("POWER_CUT_WORK") else {
@@ -150,16 +155,17 @@ impl Drop for Worker {
     }
 }
 
-/// How far a child came.
+/// How many steps a child completed.
 struct Progress {
-    /// Steps that were done before the power was cut: what they synced is there afterwards.
+    /// The steps completed before the power was cut. The data that they synced must survive.
     before: u64,
-    /// Steps that the child thought were done. Those since the cut prove nothing: a sync that meets the cut half-way may end without an error
-    /// though it wrote nothing (seen with ext4 under load). A machine whose power is cut tells nobody.
-    in_all: u64,
+    /// All steps that the child reported. Those after the cut prove nothing: a sync that overlaps
+    /// the cut may succeed without writing anything (observed with ext4 under load). A real machine
+    /// would not have acknowledged them.
+    total: u64,
 }
 
-/// Lets a child work until `steps` are done, cuts the power and says how many were done.
+/// Runs a child until it has completed `steps` steps, cuts the power, and remounts the disk.
 fn cut_after(disk: &mut Disk, kind: &str, seed: u64, steps: u64) -> Progress {
     let child = Command::new(std::env::current_exe().expect("this binary"))
         .args([
@@ -187,29 +193,30 @@ fn cut_after(disk: &mut Disk, kind: &str, seed: u64, steps: u64) -> Progress {
         .find(|step| *step >= steps)
         .unwrap_or_else(|| panic!("the child of seed {seed} ended early"));
     disk.cut_power();
-    // Whatever it does now fails; the kill only hurries it.
+    // All of the child's I/O now fails. Killing it only saves time.
     worker.0.kill().expect("kill");
-    let in_all = finished.last().unwrap_or(before);
+    let total = finished.last().unwrap_or(before);
     drop(worker);
     disk.power_on();
-    Progress { before, in_all }
+    Progress { before, total }
 }
 
-/// Whether the log that is found is one that the appends allow; the step under way at the cut may be there or not.
+/// Checks that the recovered log is consistent with the appends. The step in progress at the cut
+/// may or may not be present.
 fn log_survived(kind: &str, seed: u64, steps: u64) -> std::result::Result<(), String> {
     let mut disk = Disk::new(DISK_BYTES);
-    let Progress { before, in_all } = cut_after(&mut disk, kind, seed, steps);
+    let Progress { before, total } = cut_after(&mut disk, kind, seed, steps);
     let log = open_log(&disk.path()).map_err(|error| error.to_string())?;
     let found = log.recover().map_err(|error| error.to_string())?;
     let (mut model, mut choices) = (log::Model::default(), Choices::new(seed));
-    for step in 1..=in_all + 1 {
+    for step in 1..=total + 1 {
         if let LogStep::Append(writes, sync) = log_step(&mut model, &mut choices) {
             model.append(writes, sync && step <= before);
         }
     }
     if !model.crash(&found) {
         return Err(format!(
-            "{before} steps were done before the cut and {in_all} in all, but {} logs are found that no prefix of them gives",
+            "{before} steps were done before the cut and {total} in total, but the {} recovered logs match no prefix of them",
             found.len()
         ));
     }
@@ -219,11 +226,11 @@ fn log_survived(kind: &str, seed: u64, steps: u64) -> std::result::Result<(), St
 
 fn store_survived(seed: u64, steps: u64) -> std::result::Result<(), String> {
     let mut disk = Disk::new(DISK_BYTES);
-    let Progress { before, in_all } = cut_after(&mut disk, "store", seed, steps);
+    let Progress { before, total } = cut_after(&mut disk, "store", seed, steps);
     let store = open_store(&disk.path()).map_err(|error| error.to_string())?;
     let mut model = store::Model::default();
     let mut choices = Choices::new(seed);
-    for step in 1..=in_all + 1 {
+    for step in 1..=total + 1 {
         match store_step(&mut choices) {
             StoreStep::Write(batch) => model.write(batch),
             StoreStep::Flush if step <= before => model.flush(),
@@ -240,7 +247,7 @@ fn store_survived(seed: u64, steps: u64) -> std::result::Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "{before} steps were done before the cut and {in_all} in all, no moment after the last flush had what is found"
+            "{before} steps were done before the cut and {total} in total, but the recovered data matches no state since the last flush"
         ))
     }
 }
@@ -265,11 +272,12 @@ fn flushed_and_installed_content_survives() {
     }
 }
 
-/// The proof that a missing fsync would be seen.
+/// Shows that these tests would detect a missing fsync.
 #[test]
 #[ignore = "needs root; `make test` runs it"]
 fn without_fsync_appends_are_lost() {
-    // One cut may come when no append that should have been synced is younger than what the engine synced by itself.
+    // Try several seeds, because a cut may happen just after raft-engine has synced everything on
+    // its own.
     assert!(
         (0..8).any(|seed| log_survived("log-unsynced", seed, 50).is_err()),
         "nothing was lost without fsync, so the tests here prove nothing"

@@ -4,7 +4,7 @@ use kv_core::store::memory;
 
 use crate::storage::identity::Identity;
 use crate::storage::job::Job;
-use crate::storage::log::judge::{Found, inspect_file};
+use crate::storage::log::verify::{FileStatus, verify_file};
 use crate::storage::log::{record, synced};
 
 /// The input is a one-byte sequence number, followed by a log file. Truncating the file before its
@@ -15,14 +15,14 @@ pub fn log_file(bytes: &[u8]) {
     };
     let seq = u64::from(*seq);
     record::batch(file, seq);
-    match inspect_file(file, seq) {
-        Found::Bad { at, .. } => {
+    match verify_file(file, seq) {
+        FileStatus::InvalidBatch { at, .. } => {
             let at = usize::try_from(at).expect("the offset fits in usize");
             assert!(record::FILE_HEADER_BYTES <= at && at < file.len());
-            assert_eq!(inspect_file(&file[..at], seq), Found::Whole);
+            assert_eq!(verify_file(&file[..at], seq), FileStatus::Valid);
         }
-        Found::Whole => assert!(record::has_header(file)),
-        Found::NoHeader => assert!(!record::has_header(file)),
+        FileStatus::Valid => assert!(record::has_header(file)),
+        FileStatus::NoHeader => assert!(!record::has_header(file)),
     }
 }
 

@@ -1,11 +1,20 @@
-//! What the state machines need of a disk: [`Store`], the engine that holds applied state, and [`LogStore`], the raft logs.
+//! The storage interfaces of the state machines: [`Store`], the engine that holds applied state,
+//! and [`LogStore`], the Raft logs.
 //!
 //! ```text
-//!   proposals ──► LogStore.append(sync) ──► committed ──► Store.write ──► (much later) Store.flush ──► LogStore truncates below
+//!   proposals ─► LogStore::append (sync) ─► committed ─► Store::write ─►
+//!   (much later) Store::flush ─► the log is truncated
 //! ```
-//! The log is the write-ahead log of the engine: what a crash takes from the engine back to its last flush is replayed
-//! from the log. So the invariant of both traits together: **a log is truncated only below an applied index that a
-//! finished flush has made durable.** [`suite`] checks every implementation against the in-memory models, crashes included.
+//!
+//! The Raft log is the engine's write-ahead log. A crash reverts the engine as far as its last
+//! flush, and the lost writes are replayed from the log. The two traits therefore share one
+//! invariant: **a log is truncated only below an applied index that a completed flush has made
+//! durable.**
+//!
+//! - [`memory`]: in-memory implementations for simulation.
+//! - [`span`]: the rules for applying a [`LogWrite`].
+//! - `suite` (with the feature `suite`): conformance tests that check any implementation against a
+//!   model, including crashes.
 
 pub mod memory;
 pub mod span;
@@ -20,14 +29,16 @@ use raft::eraftpb::{Entry, HardState};
 
 use crate::ids::ReplicaId;
 
-/// A family of keys with an order of its own. All are flushed together, atomically.
+/// A column family: an independently ordered set of keys. All column families are flushed together,
+/// atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Keyspace {
-    /// Items and local index entries: `table | token | partition key | index | sort keys`.
+    /// Items and local secondary index entries, keyed by `table | token | partition key | index |
+    /// sort keys`.
     Data,
-    /// Change records: `partition | seq`.
+    /// Change records, keyed by `partition | seq`.
     ChangeLog,
-    /// State of replicas: applied index, epoch, members, request ids.
+    /// Replica state: applied index, epoch, members and request IDs.
     State,
     /// Records of the metadata group.
     Meta,
@@ -42,26 +53,28 @@ impl Keyspace {
     ];
 }
 
-/// Why storage can't go on.
+/// A storage error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system has no space. Nothing of the call was applied.
+    /// The file system is full. The call had no effect.
     #[error("no space left: {0}")]
     Full(String),
-    /// Bytes on disk are not what was written. The replicas over `range` (or, if none, the whole node) must be retired.
+    /// The data on disk differs from what was written. `place` names the damaged file or component.
+    /// The node must be retired.
     #[error("corrupt data in {place}: {detail}")]
     Corrupt { place: String, detail: String },
-    /// The disk refuses: the state of what was being written is unknown, the process must not go on using it.
+    /// An I/O operation failed. The state of the write is unknown, so the process must stop using
+    /// the disk.
     #[error("storage failed: {0}")]
     Failed(String),
-    /// Only from [`Store::cached`].
-    #[error("what was asked for is not in memory")]
+    /// The data is not in memory. Only reads through [`Store::cached`] return this.
+    #[error("the requested data is not in memory")]
     NotCached,
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// `[start, end)` of one keyspace; an empty `end` has no upper bound.
+/// The keys `[start, end)` of one column family. An empty `end` means no upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     pub keyspace: Keyspace,
@@ -69,7 +82,7 @@ pub struct KeyRange {
     pub end: Bytes,
 }
 
-/// One change of a [`Batch`].
+/// One operation in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Put {
@@ -84,10 +97,10 @@ pub enum Op {
     DeleteRange(KeyRange),
 }
 
-/// Of an engine's own for each change.
+/// The engine's approximate memory overhead per operation, in bytes.
 const OP_BYTES: usize = 64;
 
-/// Changes that are applied together or not at all, in order.
+/// Operations that are applied atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     pub ops: Vec<Op>,
@@ -117,7 +130,7 @@ impl Batch {
         self.ops.is_empty()
     }
 
-    /// About what an engine takes to keep it in memory.
+    /// Returns the approximate number of bytes that the batch occupies in an engine's memory.
     pub fn bytes(&self) -> usize {
         let content = |op: &Op| match op {
             Op::Put { key, value, .. } => key.len() + value.len(),
@@ -128,114 +141,132 @@ impl Batch {
     }
 }
 
-/// Called for each pair of a scan; returns whether to go on.
+/// Called with each key and value of a scan. Returns whether to continue.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
-/// Reads at one moment ([`Snapshot`]) or of the latest state ([`Store`]).
+/// Reads from a point in time ([`Snapshot`]) or from the latest state ([`Store`]).
 pub trait Reader {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>>;
 
-    /// Visits the pairs of `range` in order of keys, or backwards, until the visitor returns false.
+    /// Visits the pairs in `range` in ascending key order, or descending if `reverse` is set, until
+    /// the visitor returns false.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()>;
 }
 
-/// A view of the store at one moment; later writes don't show.
+/// A point-in-time view of the store. Later writes are not visible.
 pub trait Snapshot: Reader + Send {}
 
-/// Free and total bytes of the file system below a store.
+/// The free and total bytes of a store's file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     pub free: u64,
     pub total: u64,
 }
 
-/// The engine: ordered pairs in four keyspaces. Keys are shorter than 32 KiB.
+/// The storage engine: ordered key-value pairs in four column families. Keys must be shorter than
+/// 32 KiB.
 pub trait Store: Reader + Send + Sync + fmt::Debug {
-    /// Reads what is in memory and waits for no disk: for anything else the answer is [`Error::NotCached`], also in the middle of a scan.
+    /// Returns a reader that never waits for the disk. It returns [`Error::NotCached`] for data
+    /// that is not in memory, even in the middle of a scan.
     fn cached(&self) -> &dyn Reader;
 
-    /// Applies a batch. Later reads see it; a crash forgets it unless a [`flush`](Store::flush) that began later has ended.
-    /// After a crash the store is at one moment between the last finished flush and the crash, over all keyspaces.
+    /// Applies a batch atomically. Later reads see it, but it is guaranteed durable only once a
+    /// subsequent [`flush`](Store::flush) has completed.
+    ///
+    /// After a crash, all column families reflect the same point in time, between the last
+    /// completed flush and the crash.
     fn write(&self, batch: &Batch) -> Result<()>;
 
-    /// As [`write`](Store::write), unless the engine holds writers back at present: then nothing is written, and the answer is false.
+    /// Like [`write`](Store::write), but if the engine is stalling writes, writes nothing and
+    /// returns false.
     fn write_at_once(&self, batch: &Batch) -> Result<bool> {
         self.write(batch).map(|()| true)
     }
 
-    /// Makes durable all that was written before the call.
+    /// Makes all earlier writes durable.
     fn flush(&self) -> Result<()>;
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>>;
 
-    /// A consistent, durable copy of the whole store in a new directory (hard links where the engine can).
+    /// Creates a consistent, durable copy of the whole store in a new directory, using hard links
+    /// where possible.
     fn checkpoint(&self, dir: &Path) -> Result<()>;
 
-    /// Appends sorted pairs to the staged content `stage`, which is made at its first use. Staged content is not visible.
-    /// Keys of one keyspace arrive in ascending order; any others are refused with the whole call, or sorted. Staging what is not installed is dropped
-    /// by a restart.
+    /// Appends pairs to the staging area with the ID `stage`, which is created on first use. Staged
+    /// data is invisible, and a restart discards it unless it has been installed.
+    ///
+    /// The keys of each column family should arrive in ascending order. Otherwise, an
+    /// implementation either sorts them or rejects the whole call.
     fn stage(&self, stage: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> Result<()>;
 
-    /// Replaces the content of `clear` by what was staged (nothing was, if `stage` is unknown) and applies `batch`: all of it is
-    /// durable when this returns, and after a crash in the middle it is wholly there or not at all once the store is open again.
-    /// The caller knows that no other replica overlaps `clear`.
+    /// Replaces the contents of the ranges in `clear` with the staged data (none, if `stage` is
+    /// unknown), and applies `batch`.
+    ///
+    /// The change is durable when this returns. After a crash during the call, the reopened store
+    /// has either all of the change or none of it. The caller must ensure that no other replica
+    /// overlaps `clear`.
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()>;
 
-    /// Forgets staged content.
+    /// Discards staged data.
     fn unstage(&self, stage: u64) -> Result<()>;
 
-    /// About how many bytes the range takes; what is not flushed yet may be left out.
+    /// Returns the approximate size of the range in bytes. Unflushed data may be omitted.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64>;
 
-    /// At most `count` keys that cut the range into pieces of about equal size.
+    /// Returns at most `count` keys that split the range into parts of about equal size.
     fn split_sample(&self, range: &KeyRange, count: usize) -> Result<Vec<Bytes>>;
 
     fn space(&self) -> Result<Space>;
 }
 
-/// The base of a log whose replica has left its group: its id has voted and must never be used again.
+/// The log base that marks a replica as removed from its group (a replica tombstone). Its ID has
+/// voted and must never be reused.
 pub const LEFT: (u64, u64) = (1 << 62, 0);
-/// The same of a replica of a partition that was called off before it was told anything.
+/// Like [`LEFT`], for a partition replica that was cancelled before it received anything.
 pub const DISMISSED: (u64, u64) = (1 << 62, 1);
 
-/// What one append does to one replica's log, in this order: reset, entries, hard state, truncation; `remove` stands alone.
+/// The changes that one append makes to one replica's log. They apply in this order: reset,
+/// entries, hard state, truncation. `remove` is not combined with the others.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogWrite {
     pub replica: ReplicaId,
-    /// Drop all entries: the log starts anew behind a snapshot of this (index, term).
+    /// Drops all entries, and restarts the log after a snapshot at this (index, term).
     pub reset: Option<(u64, u64)>,
-    /// Consecutive entries; those at and above the first one's index that are there already are replaced.
+    /// Consecutive entries. They replace all existing entries at or above the first one's index.
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
-    /// Entries up to and with this (index, term) may go: they are below the durable index.
+    /// Allows the entries up to and including this (index, term) to be dropped. They must be below
+    /// the durable index.
     pub truncate: Option<(u64, u64)>,
-    /// Forget the replica wholly.
+    /// Deletes the replica's log and hard state.
     pub remove: bool,
 }
 
-/// One replica's log as found at a start.
+/// One replica's log, as recovered at startup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecoveredLog {
     pub replica: ReplicaId,
     pub hard_state: HardState,
-    /// (index, term) just before the first entry: of the last truncation or reset, (0, 0) at first.
+    /// The (index, term) just before the first entry: that of the last truncation or reset, and
+    /// initially (0, 0).
     pub base: (u64, u64),
-    /// Consecutive entries from `base.0 + 1`.
+    /// Consecutive entries, starting at index `base.0 + 1`.
     pub entries: Vec<Entry>,
 }
 
-/// The raft logs of all replicas of a node.
+/// The Raft logs of all replicas on a node.
 pub trait LogStore: Send + Sync + fmt::Debug {
-    /// Appends; with `sync` all of this and of every earlier call is on stable storage when it returns.
-    /// Safe to be called from several threads.
+    /// Appends the writes. With `sync`, these and all earlier writes are durable when the call
+    /// returns. May be called concurrently.
     fn append(&self, writes: &[LogWrite], sync: bool) -> Result<()>;
 
-    /// All logs, by replica id.
+    /// Returns all logs, sorted by replica ID.
     fn recover(&self) -> Result<Vec<RecoveredLog>>;
 
-    /// Gives back disk space of what was truncated. Replicas returned have old entries that keep much space: they want a flush.
+    /// Reclaims the disk space of truncated entries. Returns the replicas that should be flushed,
+    /// because their old entries prevent much space from being reclaimed.
     fn purge(&self) -> Result<Vec<ReplicaId>>;
 
-    /// Bytes on disk.
+    /// Returns the size on disk, in bytes.
     fn bytes(&self) -> u64;
 }

@@ -1,7 +1,8 @@
-//! Which indexes a log holds, and what an append makes of them: the rules of [`LogWrite`] in one place.
+//! Tracks the index range of each log, and implements the rules of [`LogWrite`].
 //!
-//! Invariant: a log is `base` and the consecutive entries from `base.0 + 1` to `last`. A write that would leave a gap, or
-//! change what is at or below the base, is refused before anything of its append reaches a disk.
+//! Invariant: a log consists of `base` and the consecutive entries from `base.0 + 1` to `last`. A
+//! write that would leave a gap, or change an entry at or below the base, is rejected before any
+//! part of its append reaches the disk.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +10,17 @@ use crate::ids::ReplicaId;
 
 use super::{Error, LogWrite, RecoveredLog, Result};
 
-/// The extent of one log.
+/// The index range of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// (index, term) just before the first entry.
+    /// The (index, term) just before the first entry.
     pub base: (u64, u64),
-    /// Index of the last entry; the base's if there is none.
+    /// The index of the last entry, or of the base if there are no entries.
     pub last: u64,
 }
 
 impl Span {
-    /// The extent after `write`, which is not a removal.
+    /// Returns the span after `write`, which must not be a removal.
     fn after(mut self, write: &LogWrite) -> Result<Span> {
         if let Some(base) = write.reset {
             self = Span { base, last: base.0 };
@@ -32,7 +33,7 @@ impl Span {
                 .all(|(entry, index)| entry.index == index);
             if !consecutive || first <= self.base.0 || first > self.last + 1 {
                 return Err(Error::Failed(format!(
-                    "the log of replica {} holds ({}, {}]: entries from {first} on don't fit",
+                    "the log of replica {} holds ({}, {}]: cannot append entries starting at {first}",
                     write.replica, self.base.0, self.last
                 )));
             }
@@ -48,18 +49,18 @@ impl Span {
     }
 }
 
-/// The extents of all logs of a node.
+/// The spans of all logs on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Spans {
     spans: BTreeMap<ReplicaId, Span>,
 }
 
-/// What [`Spans::advance`] changed, to take it back when the disk refuses.
+/// The changes that [`Spans::advance`] made, so that they can be reverted if the disk write fails.
 #[derive(Debug)]
 pub struct Undo(Vec<(ReplicaId, Option<Span>)>);
 
 impl Undo {
-    /// The extent that each write met.
+    /// Returns the span of each write's log before that write.
     pub fn before(&self) -> Vec<Option<Span>> {
         self.0.iter().map(|(_, before)| *before).collect()
     }
@@ -80,7 +81,7 @@ impl Spans {
         self.spans.get(&replica).copied()
     }
 
-    /// Takes all writes in, or none if one of them doesn't fit.
+    /// Applies all writes, or none if any of them is invalid.
     pub fn advance(&mut self, writes: &[LogWrite]) -> Result<Undo> {
         let mut undo = Undo(Vec::with_capacity(writes.len()));
         for write in writes {
@@ -110,7 +111,7 @@ impl Spans {
         }
     }
 
-    /// A write that says nothing does not bring a log into being.
+    /// Returns the span after `write`. An empty write does not create a log.
     fn after(&self, before: Option<Span>, write: &LogWrite) -> Result<Option<Span>> {
         if before.is_none() && is_empty(write) {
             return Ok(None);
@@ -126,7 +127,7 @@ impl Spans {
     }
 }
 
-/// Whether the write changes nothing.
+/// Returns whether the write changes nothing.
 pub fn is_empty(write: &LogWrite) -> bool {
     let LogWrite {
         replica: _,
@@ -139,14 +140,15 @@ pub fn is_empty(write: &LogWrite) -> bool {
     reset.is_none() && entries.is_empty() && hard_state.is_none() && truncate.is_none() && !remove
 }
 
-/// Whole logs as appends build them up: what recovery must answer.
+/// Complete logs, built by applying writes. This is the state that recovery must return.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Logs {
     logs: BTreeMap<ReplicaId, RecoveredLog>,
 }
 
 impl Logs {
-    /// Applies a write that [`Spans`] let pass. One that doesn't fit (only a damaged disk holds such) is refused.
+    /// Applies a write that [`Spans`] has accepted. An invalid write, which only a damaged disk can
+    /// contain, returns an error.
     pub fn apply(&mut self, write: LogWrite) -> Result<()> {
         if write.remove {
             self.logs.remove(&write.replica);
@@ -192,7 +194,7 @@ impl Logs {
         Ok(())
     }
 
-    /// By replica id.
+    /// Returns the logs, sorted by replica ID.
     pub fn into_vec(self) -> Vec<RecoveredLog> {
         self.logs.into_values().collect()
     }
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_changes_below_the_base_are_refused_and_nothing_is_kept() {
+    fn rejects_gaps_and_changes_below_base_atomically() {
         let mut spans = Spans::default();
         spans
             .advance(&[LogWrite {
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overwritten_tail_is_shorter_and_a_truncation_may_pass_the_end() {
+    fn overwrite_shortens_log_and_truncation_may_pass_end() {
         let mut spans = Spans::default();
         spans
             .advance(&[LogWrite {

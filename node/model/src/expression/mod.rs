@@ -8,8 +8,8 @@
 //!
 //! - Parsing: `lexer`, `grammar`, `syntax` (the syntax tree), `function`, `names` and `reserved`
 //!   (checks on names), `placeholders`, and `resolve` (substitution and operand checks).
-//! - Expression kinds: `condition` with `ast`, `key_condition`, `projection`, and `update` with
-//!   `apply` and `statement_size`.
+//! - Expression kinds: `condition` with `ast` and `work`, `key_condition`, `projection`, and
+//!   `update` with `apply` and `statement_size`.
 //! - [`legacy`]: the parameters that predate expressions.
 //! - Shared: `path` (document paths), `print` (trees to text) and `error`.
 //!
@@ -18,7 +18,7 @@
 //! condition is then checked for placeholders and for the number, distinctness and types of its
 //! operands. An update is checked for repeated sections, placeholders, clashing paths and types. A
 //! parsed expression contains no placeholders. Evaluating it cannot fail, except that an update may
-//! not be applicable to the item.
+//! not be applicable to the item, and that a condition may exceed its [`Work`].
 //!
 //! The length, the number of operators, the number of `IN` operands and the nesting depth are
 //! bounded, and no input causes a panic. The first three are DynamoDB's [`Limits`] on expressions

@@ -1,13 +1,18 @@
-//! The file system that raft-engine writes through: it makes syncs cheap and remembers how far they went.
+//! The [`FileSystem`] that raft-engine writes through. It makes syncs cheap and records how far
+//! they reached.
 //!
-//! - A file is written over blocks that are there already (zeros ahead of the end, or an old file's content), so that `fdatasync` has
-//!   data to write and no metadata: no journal commit an append. Old files are written over again ([`Spares`]). One that has no such
-//!   blocks left, as after a restart, is left for a spare as soon as there is one.
-//! - After each sync the end of what it covered goes to the side file ([`SyncedFile`]).
-//! - A failed sync ends the process: the kernel may have dropped the dirty pages, so trying again would lie (Rebello et al.,
-//!   "Can Applications Recover from fsync Failures?", ATC 2020).
-//! - So does a purged file that can't be removed: raft-engine has forgotten it, and the next purge would leave a gap behind it.
-//! - raft-engine recognises a full disk by the word "nospace" in an error. It then goes on in the next file, if that has space.
+//! - Appends overwrite blocks that already exist: zeros written ahead of the end, or the contents
+//!   of a recycled file ([`RecyclePool`]). `fdatasync` then writes only data, and an append needs
+//!   no journal commit. When a file has no such blocks left, for example after a restart, the log
+//!   rotates to a spare file as soon as one is available.
+//! - Each sync records the offset that it reached in the [`WatermarkFile`].
+//! - A failed sync aborts the process. The kernel may have dropped the dirty pages, so a retry
+//!   could falsely succeed (Rebello et al., "Can Applications Recover from fsync Failures?", ATC
+//!   2020).
+//! - Failing to remove a purged file also aborts the process. raft-engine no longer tracks the
+//!   file, so the next purge would leave a gap after it.
+//! - raft-engine recognizes a full disk by the word "nospace" in an error. It then continues in the
+//!   next file, if that has space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -21,24 +26,24 @@ use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use super::LogConfig;
 use super::record::FILE_HEADER_BYTES;
 use super::scan::parse_name;
-use super::spares::{Spares, zero};
-use super::synced::{Position, Queue, SyncedFile};
+use super::recycle::{RecyclePool, zero};
+use super::synced::{FilePosition, Queue, WatermarkFile};
 
-/// A file that outgrows this is soon followed by another: an idle node needs no spare.
-const SPARE_FROM: u64 = 1 << 20;
+/// A spare file is prepared once the active file exceeds this size, so an idle node needs none.
+const SPARE_THRESHOLD_BYTES: u64 = 1 << 20;
 
 /// The files of one log directory.
 #[derive(Debug)]
 pub struct LogFiles {
-    synced: Arc<SyncedFile>,
-    spares: Arc<Spares>,
+    synced: Arc<WatermarkFile>,
+    spares: Arc<RecyclePool>,
 }
 
 impl LogFiles {
-    pub fn open(dir: &Path, synced: Arc<SyncedFile>, config: &LogConfig) -> io::Result<LogFiles> {
+    pub fn open(dir: &Path, synced: Arc<WatermarkFile>, config: &LogConfig) -> io::Result<LogFiles> {
         Ok(LogFiles {
             synced,
-            spares: Arc::new(Spares::open(dir, config)?),
+            spares: Arc::new(RecyclePool::open(dir, config)?),
         })
     }
 
@@ -46,7 +51,7 @@ impl LogFiles {
         let (seq, queue) = parse_name(path).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("{} is no log file", path.display()),
+                format!("{} is not a log file", path.display()),
             )
         })?;
         Ok(LogFd {
@@ -91,10 +96,10 @@ impl FileSystem for LogFiles {
         self.handle(path.as_ref(), file)
     }
 
-    /// Names go in order of files, so after a crash those that are left have no gap.
+    /// Files are deleted in sequence order, so the files that remain after a crash have no gap.
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        if let Err(error) = self.spares.keep(path.as_ref()) {
-            tracing::error!(%error, "a purged file of the log can't be removed: later ones that go would leave a gap, the process ends");
+        if let Err(error) = self.spares.recycle(path.as_ref()) {
+            tracing::error!(%error, "cannot remove a purged log file; aborting, because further purges would leave a gap");
             std::process::abort();
         }
         Ok(())
@@ -119,14 +124,14 @@ pub struct LogFd {
     file: File,
     seq: u64,
     queue: Queue,
-    /// Where the last write ended; 0 before the first.
+    /// The end offset of the last write, or 0 before the first write.
     end: AtomicU64,
-    synced: Arc<SyncedFile>,
-    spares: Arc<Spares>,
+    synced: Arc<WatermarkFile>,
+    spares: Arc<RecyclePool>,
 }
 
 impl Handle for LogFd {
-    /// Follows a write that failed in its middle: what it left doesn't count.
+    /// Called after a partial write, to discard the bytes that it left.
     fn truncate(&self, offset: usize) -> io::Result<()> {
         self.end.fetch_min(offset as u64, Ordering::AcqRel);
         self.file.set_len(offset as u64)
@@ -139,33 +144,34 @@ impl Handle for LogFd {
     fn sync(&self) -> io::Result<()> {
         let end = self.end.load(Ordering::Acquire);
         if let Err(error) = self.file.sync_data() {
-            tracing::error!(%error, "a sync of the log failed: what it covered may be lost, the process ends");
+            tracing::error!(%error, "log sync failed; aborting, because unsynced data may be lost");
             std::process::abort();
         }
-        // The side file is a lower bound: where it can't be written it stays behind. It knows of no file that has a header alone, whose name
-        // may not be durable yet: a power cut would take that for a lost one.
+        // The watermark is a lower bound, so it may lag if it cannot be written. It must not refer
+        // to a file that has only a header: that file's directory entry may not be durable yet, and
+        // after a power failure the file would appear to be lost.
         if end > FILE_HEADER_BYTES as u64
             && let Err(error) = self.synced.advance(
                 self.queue,
-                Position {
+                FilePosition {
                     seq: self.seq,
                     offset: end,
                 },
             )
         {
-            tracing::warn!(%error, "can't write the synced end of the log");
+            tracing::warn!(%error, "cannot write the log's sync watermark");
         }
         Ok(())
     }
 }
 
-/// Reads or writes a file from an offset on.
+/// A reader and writer with its own offset into a log file.
 #[derive(Debug)]
 pub struct Cursor {
     handle: Arc<LogFd>,
     offset: u64,
-    /// The next write belongs into another file.
-    leaves: bool,
+    /// Makes the next write fail, so that raft-engine rotates to a new file.
+    must_rotate: bool,
 }
 
 impl Cursor {
@@ -173,7 +179,7 @@ impl Cursor {
         Cursor {
             handle,
             offset: 0,
-            leaves: false,
+            must_rotate: false,
         }
     }
 }
@@ -188,10 +194,10 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        if std::mem::take(&mut self.leaves) {
-            // raft-engine looks for the first word, and logs all of them.
+        if std::mem::take(&mut self.must_rotate) {
+            // raft-engine matches on the first word and logs the whole message.
             return Err(io::Error::other(
-                "nospace left in this file: the log goes on in a spare one",
+                "nospace left in this file: the log continues in a spare file",
             ));
         }
         let count = self
@@ -228,13 +234,14 @@ impl WriteExt for Cursor {
         Ok(())
     }
 
-    /// Writes zeros instead of reserving blocks: a reserved block costs a journal commit at the sync after its first write.
+    /// Writes zeros instead of reserving blocks, because the first write to a reserved block makes
+    /// the next sync commit the journal.
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        if offset as u64 >= SPARE_FROM && self.handle.queue == Queue::Append {
+        if offset as u64 >= SPARE_THRESHOLD_BYTES && self.handle.queue == Queue::Append {
             let spares = &self.handle.spares;
-            // Never at a file's beginning: raft-engine tries only one other file.
-            self.leaves = self.offset >= SPARE_FROM && spares.relieve(offset as u64);
-            if self.leaves {
+            // Never rotate at the start of a file, because raft-engine tries only one other file.
+            self.must_rotate = self.offset >= SPARE_THRESHOLD_BYTES && spares.should_rotate(offset as u64);
+            if self.must_rotate {
                 return Ok(());
             }
             spares.prepare();

@@ -1,22 +1,34 @@
-//! [`EngineLog`]: the raft logs of all replicas in one raft-engine.
+//! [`EngineLog`]: the Raft logs of all replicas, stored in one raft-engine instance.
 //!
 //! ```text
-//!   append ──► one batch: stamp │ per replica: Compact/Clean, base, hard state, entries ──► files.rs ──► fdatasync ──► synced
-//!   open   ──► scan.rs (torn or corrupt?) ──► cut ──► sync what is left ──► Engine::open, which must find every batch whole
+//!   append ─► one batch ─► files.rs ─► fdatasync ─► advance the sync watermark
+//!             (watermark; per replica: Compact or Clean, base, hard state, entries)
+//!   open   ─► scan.rs (torn or corrupt?) ─► cut the torn tail ─► sync the rest ─► Engine::open
 //! ```
-//! Invariants: what a synced append wrote is there at the next open, or the open fails with [`Error::Corrupt`]; one sync covers the
-//! appends of all threads that wait; a failed sync ends the process.
 //!
-//! In raft-engine a replica is a group: its entries, and under [`BASE`] and [`HARD_STATE`] what entries don't say. Group 0 is nobody's.
-//! A purge carries over what a group has, but not that older entries were cut, so a start may find them again. Those up to the base are
-//! passed over. Above it there are none: each append of entries cuts off what lies behind them, and a log that has none left is given an
-//! empty one at its base.
+//! - `files`: the file system layer below raft-engine.
+//! - `recycle`: spare files that new log files overwrite.
+//! - `synced`: the sync watermark, which records how much of the log is durable.
+//! - `scan`: recovery before raft-engine opens the files, after which every batch must be valid.
+//! - `verify` and `record`: checking and parsing the bytes of a log file.
+//!
+//! Invariants:
+//! - The data of a synced append is present at the next open, or the open fails with
+//!   [`Error::Corrupt`].
+//! - One sync covers the appends of all waiting threads.
+//! - A failed sync aborts the process.
+//!
+//! Each replica is a raft-engine group that holds its entries and the keys `BASE` and `HARD_STATE`.
+//! Group 0 belongs to no replica. A purge rewrites a group's live data but not the record that
+//! older entries were truncated, so those entries may reappear at startup. Recovery skips the ones
+//! at or below the base. None can reappear above the base: each append of entries truncates all
+//! later ones, and a log without entries gets an empty entry at its base.
 
 mod files;
-mod judge;
+mod verify;
 mod record;
 mod scan;
-mod spares;
+mod recycle;
 mod synced;
 
 use std::collections::BTreeSet;
@@ -33,22 +45,23 @@ use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
 use self::files::LogFiles;
-use self::record::{STAMP_GROUP, STAMP_KEY};
-use self::synced::{Queue, SyncedFile};
+use self::record::{WATERMARK_GROUP, WATERMARK_KEY};
+use self::synced::{Queue, WatermarkFile};
 use super::{io_error, sync_dir};
 
-/// (index, term) before the first entry, 16 bytes little endian.
+/// The key of the (index, term) before the first entry. The value is 16 bytes, little endian.
 const BASE: &[u8] = b"b";
 const HARD_STATE: &[u8] = b"h";
 
-/// Sizes of the log on disk.
+/// Size limits of the log on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// A file is left for the next one when it is that large.
+    /// The log rotates to a new file when the active file reaches this size.
     pub file_bytes: u64,
-    /// Above this [`LogStore::purge`] rewrites what little old files still hold and asks for flushes of what holds more.
+    /// Above this total size, [`LogStore::purge`] rewrites groups that have little data in old
+    /// files, and requests a flush for those that have more.
     pub purge_bytes: u64,
-    /// Files that are kept to be written over.
+    /// The maximum number of purged files that are kept for reuse.
     pub spare_files: usize,
 }
 
@@ -72,13 +85,14 @@ impl MessageExt for Entries {
     }
 }
 
-/// The logs of a node; see the module.
+/// The Raft logs of all replicas on a node.
 pub struct EngineLog {
     engine: Engine<LogFiles>,
-    synced: Arc<SyncedFile>,
+    synced: Arc<WatermarkFile>,
     spans: Mutex<Spans>,
-    /// Shared by appends without a sync. A purge has it alone, and all others sync meanwhile: what takes the place of records in an old
-    /// file must be durable before that file goes.
+    /// Unsynced appends hold this lock shared. A purge holds it exclusively, which makes all
+    /// concurrent appends sync: records that supersede those in an old file must be durable before
+    /// that file is deleted.
     unsynced: RwLock<()>,
     purge_failed: AtomicBool,
     dir: PathBuf,
@@ -93,29 +107,29 @@ impl std::fmt::Debug for EngineLog {
 }
 
 impl EngineLog {
-    /// Opens the log in `dir`, which is made where it is missing.
+    /// Opens the log in `dir`, and creates the directory if necessary.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if something that was synced is not there as it was written.
+    /// Returns [`Error::Corrupt`] if synced data is missing or damaged.
     pub fn open(dir: impl Into<PathBuf>, config: &LogConfig) -> Result<EngineLog> {
         let dir = dir.into();
         let parent = dir.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(&dir)
             .and_then(|()| sync_dir(parent))
-            .map_err(|error| io_error("making", &dir, &error))?;
+            .map_err(|error| io_error("creating", &dir, &error))?;
         let (_, synced) = synced::read(&dir)
-            .map_err(|error| io_error("reading the synced end in", &dir, &error))?;
+            .map_err(|error| io_error("reading the sync watermark in", &dir, &error))?;
         let cuts = scan::inspect(&dir, &synced)?;
         scan::apply(&cuts)?;
-        let side = SyncedFile::open(&dir)
-            .map_err(|error| io_error("opening the synced end in", &dir, &error))?;
-        scan::settle(&dir, &side).map_err(|error| io_error("syncing", &dir, &error))?;
-        let synced = Arc::new(side);
+        let watermark_file = WatermarkFile::open(&dir)
+            .map_err(|error| io_error("opening the sync watermark in", &dir, &error))?;
+        scan::make_durable(&dir, &watermark_file).map_err(|error| io_error("syncing", &dir, &error))?;
+        let synced = Arc::new(watermark_file);
         let files = LogFiles::open(&dir, synced.clone(), config)
             .map_err(|error| io_error("opening", &dir, &error))?;
         let engine = Engine::open_with_file_system(engine_config(&dir, config)?, Arc::new(files))
             .map_err(engine_error)?;
-        // raft-engine makes its first file without making its name durable.
+        // raft-engine creates its first file without syncing the directory.
         sync_dir(&dir).map_err(|error| io_error("syncing", &dir, &error))?;
         let log = EngineLog {
             engine,
@@ -129,12 +143,13 @@ impl EngineLog {
         Ok(log)
     }
 
-    /// The batch of an append. `before` are the extents that each write meets.
+    /// Builds the batch for an append. `before[i]` is the span of the log that `writes[i]` applies
+    /// to.
     fn batch(&self, writes: &[LogWrite], before: &[Option<Span>]) -> Result<LogBatch> {
         let mut batch = LogBatch::with_capacity(1 + 2 * writes.len());
-        let stamp = self.synced.get().append.stamp();
+        let watermark = self.synced.get().append.to_bytes();
         batch
-            .put(STAMP_GROUP, STAMP_KEY.to_vec(), stamp.to_vec())
+            .put(WATERMARK_GROUP, WATERMARK_KEY.to_vec(), watermark.to_vec())
             .map_err(engine_error)?;
         for (write, before) in writes.iter().zip(before) {
             let LogWrite {
@@ -146,7 +161,7 @@ impl EngineLog {
                 remove,
             } = write;
             let group = replica.0;
-            if group == STAMP_GROUP {
+            if group == WATERMARK_GROUP {
                 return Err(Error::Failed("replica 0 has no log".into()));
             }
             if *remove {
@@ -215,15 +230,16 @@ impl EngineLog {
         })
     }
 
-    /// The removals that the files in use tell of. raft-engine tries once to carry them over to others; where that failed, the logs would
-    /// be back as soon as these files are gone.
+    /// Returns the replica removals recorded in the current append files. raft-engine tries only
+    /// once to rewrite them. If that failed, the removed logs would reappear when these files are
+    /// deleted.
     fn removals(&self) -> Result<Vec<LogWrite>> {
         let files = scan::files(&self.dir, Queue::Append)
             .map_err(|error| io_error("listing", &self.dir, &error))?;
         let mut groups = BTreeSet::new();
         for (seq, path) in files {
             let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
-            groups.extend(judge::removed(&bytes, seq));
+            groups.extend(verify::removed(&bytes, seq));
         }
         let spans = self.spans.lock();
         Ok(groups
@@ -250,7 +266,8 @@ impl LogStore for EngineLog {
         };
         let sync = unsynced.is_none();
         let undo = self.spans.lock().advance(writes)?;
-        // Also for a sync of nothing new: `Engine::sync` writes an empty batch, and one that is empty is not synced (0.4.2).
+        // Write a batch even if there is only a sync to do. In raft-engine 0.4.2, `Engine::sync`
+        // writes an empty batch, and empty batches are not synced.
         let written = self
             .batch(writes, &undo.before())
             .and_then(|mut batch| self.engine.write(&mut batch, sync).map_err(engine_error));
@@ -265,7 +282,7 @@ impl LogStore for EngineLog {
 
     fn recover(&self) -> Result<Vec<RecoveredLog>> {
         let mut replicas = self.engine.raft_groups();
-        replicas.retain(|group| *group != STAMP_GROUP);
+        replicas.retain(|group| *group != WATERMARK_GROUP);
         replicas.sort_unstable();
         replicas
             .into_iter()
@@ -274,27 +291,27 @@ impl LogStore for EngineLog {
     }
 
     fn purge(&self) -> Result<Vec<ReplicaId>> {
-        let _alone = self.unsynced.write();
-        let again = match self.purge_failed.load(Ordering::Relaxed) {
+        let _exclusive = self.unsynced.write();
+        let removals = match self.purge_failed.load(Ordering::Relaxed) {
             true => self.removals()?,
             false => Vec::new(),
         };
-        // Also with nothing to write: it syncs all that came before.
-        self.append(&again, true)?;
+        // Even with nothing to write, this syncs all earlier appends.
+        self.append(&removals, true)?;
         let purged = self.engine.purge_expired_files().map_err(engine_error);
         self.purge_failed.store(purged.is_err(), Ordering::Relaxed);
-        let wanted = purged?;
+        let need_flush = purged?;
         self.synced
             .sync()
-            .map_err(|error| io_error("syncing the synced end in", &self.dir, &error))?;
-        Ok(wanted
+            .map_err(|error| io_error("syncing the sync watermark in", &self.dir, &error))?;
+        Ok(need_flush
             .into_iter()
-            .filter(|group| *group != STAMP_GROUP)
+            .filter(|group| *group != WATERMARK_GROUP)
             .map(ReplicaId)
             .collect())
     }
 
-    /// What its files take, spares included.
+    /// Returns the total size of the log's files, including spare files.
     fn bytes(&self) -> u64 {
         let Ok(entries) = fs::read_dir(&self.dir) else {
             return 0;
@@ -312,23 +329,24 @@ fn engine_config(dir: &Path, config: &LogConfig) -> Result<Config> {
         .ok_or_else(|| Error::Failed(format!("the path {} is not UTF-8", dir.display())))?;
     Ok(Config {
         dir: dir.to_owned(),
-        // The scan has cut what is torn; whatever raft-engine still objects to is corruption.
+        // The scan has removed any torn tail, so any error that raft-engine finds is corruption.
         recovery_mode: RecoveryMode::AbsoluteConsistency,
         recovery_threads: 2,
-        // Items are compressed by RocksDB, where they stay.
+        // Items are compressed in RocksDB, where they are stored long term.
         batch_compression_threshold: ReadableSize(0),
         target_file_size: ReadableSize(config.file_bytes),
         purge_threshold: ReadableSize(config.purge_bytes.max(config.file_bytes)),
         purge_rewrite_threshold: Some(ReadableSize(config.file_bytes)),
-        // `LogFiles` keeps spares itself: raft-engine's way leaves gaps between files, which could not be told from lost ones.
+        // `LogFiles` recycles files itself. raft-engine's recycling leaves gaps in the sequence,
+        // which would be indistinguishable from lost files.
         enable_log_recycle: false,
         ..Config::default()
     })
 }
 
-/// Cuts all of a log that ended at `last`, and leaves an empty entry at its new base.
+/// Drops all entries of a log that ends at `last`, and writes an empty entry at its new base.
 fn put_empty(batch: &mut LogBatch, group: u64, last: u64, base: (u64, u64)) -> Result<()> {
-    // Compact, not Clean, which would drop the hard state too. "Before" the index, so one above all there is.
+    // Use `Compact`, because `Clean` would also drop the hard state. Its index is exclusive.
     let all = last.max(base.0) + 1;
     batch.add_command(group, Command::Compact { index: all });
     put_base(batch, group, base)?;
@@ -360,7 +378,7 @@ fn engine_error(error: raft_engine::Error) -> Error {
     let text = error.to_string();
     match error {
         E::Io(source) if source.kind() == std::io::ErrorKind::StorageFull => Error::Full(text),
-        // Its answer to a full disk for which it could make a new file but no more.
+        // raft-engine returns this when the disk is full but it could still create a new file.
         E::TryAgain(_) => Error::Full(text),
         E::Corruption(_) | E::Codec(_) | E::Protobuf(_) | E::EntryNotFound => Error::Corrupt {
             place: "log".into(),

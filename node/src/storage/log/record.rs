@@ -1,14 +1,18 @@
-//! Reads raft-engine's file format (version 2) without raft-engine: what [`scan`](super::scan) needs to judge a file.
+//! An independent parser for raft-engine's file format (version 2), used to verify log files.
 //!
 //! ```text
-//!   file    magic: 53 bytes │ version: u64 BE (2) │ alignment: u64 BE (0) │ batches
-//!   batch   length << 8 │ compression (0): u64 BE │ offset of the items: u64 BE │ entries │ CRC-32 of the entries: u32 LE │ items │ u32 LE
-//!   items   count: varint │ (group: varint │ type: u8 │ …)…          the last u32: CRC-32 of the items XOR the file's low sequence number
+//!   file    magic: 53 bytes │ version (2): u64 BE │ alignment (0): u64 BE │ batches
+//!   batch   (length << 8 | compression (0)): u64 BE │ offset of the items: u64 BE │
+//!           entries │ CRC-32 of the entries: u32 LE │ items │ checksum: u32 LE
+//!   items   count: varint │ (group: varint │ type: u8 │ …)…
 //! ```
-//! The last checksum is signed with the file, so a batch that a recycled file held before is never taken for one of its own.
-//! Any bytes may be read; nothing here panics or allocates by what they claim.
+//!
+//! The final checksum is the CRC-32 of the items XOR the low 32 bits of the file's sequence number.
+//! A stale batch in a recycled file therefore fails verification.
+//!
+//! The input is untrusted: the parser never panics, and never allocates based on a length in it.
 
-use super::synced::Position;
+use super::synced::FilePosition;
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 const VERSION: u64 = 2;
@@ -23,11 +27,12 @@ const COMMAND_CLEAN: u8 = 1;
 const COMMAND_COMPACT: u8 = 2;
 const PUT: u8 = 1;
 
-/// The group that no replica has; its one key holds the [`Position`] that was synced when the batch was made.
-pub const STAMP_GROUP: u64 = 0;
-pub const STAMP_KEY: &[u8] = b"s";
+/// A group that no replica uses. Its only key holds the sync watermark (a [`FilePosition`]) at the time
+/// the batch was built.
+pub const WATERMARK_GROUP: u64 = 0;
+pub const WATERMARK_KEY: &[u8] = b"s";
 
-/// Whether the file begins as one of ours.
+/// Returns whether `file` starts with a valid header.
 pub fn has_header(file: &[u8]) -> bool {
     let Some(rest) = file.strip_prefix(MAGIC) else {
         return false;
@@ -37,7 +42,7 @@ pub fn has_header(file: &[u8]) -> bool {
         && rest.get(8..16) == Some(&[0; 8])
 }
 
-/// A batch whose checksums hold.
+/// A batch with valid checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch<'a> {
     pub bytes: usize,
@@ -45,36 +50,37 @@ pub struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    pub fn stamp(&self) -> Option<Position> {
+    pub fn watermark(&self) -> Option<FilePosition> {
         items(self.items).find_map(|(group, item)| match item {
-            Item::Put { key, value } if group == STAMP_GROUP && key == STAMP_KEY => {
-                Position::from_stamp(value)
+            Item::Put { key, value } if group == WATERMARK_GROUP && key == WATERMARK_KEY => {
+                FilePosition::from_bytes(value)
             }
             _ => None,
         })
     }
 
-    /// The groups that it removes.
+    /// Returns the groups that this batch removes.
     pub fn removed(&self) -> impl Iterator<Item = u64> {
         items(self.items).filter_map(|(group, item)| matches!(item, Item::Clean).then_some(group))
     }
 }
 
-/// What is done to a group, as far as it matters here.
+/// An operation on a group. Only those that recovery needs are distinguished.
 enum Item<'a> {
     Clean,
     Put { key: &'a [u8], value: &'a [u8] },
     Other,
 }
 
-/// The batch at the start of `bytes` in file `seq`, if a whole one is there.
+/// Parses the batch at the start of `bytes` in file `seq`. Returns `None` if it is incomplete or
+/// invalid.
 pub fn batch(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
     let header = bytes.first_chunk::<BATCH_HEADER_BYTES>()?;
     let (length, offset) = header.split_first_chunk::<8>()?;
     let length = u64::from_be_bytes(*length);
     let offset = usize::try_from(u64::from_be_bytes(*offset.first_chunk()?)).ok()?;
     if length & 0xff != 0 {
-        return None; // compressed, which ours never are: no checksum covers this byte
+        return None; // We never compress, and no checksum covers the compression byte.
     }
     let batch = bytes.get(..usize::try_from(length >> 8).ok()?)?;
     let entries = batch.get(BATCH_HEADER_BYTES..offset)?;
@@ -88,15 +94,15 @@ pub fn batch(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
     })
 }
 
-/// What lies before a checksum, if the checksum is right.
+/// Verifies the trailing checksum and returns the bytes before it.
 fn checked(bytes: &[u8], signature: u32) -> Option<&[u8]> {
     let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
-    let right =
+    let is_valid =
         !body.is_empty() && crc32fast::hash(body) == u32::from_le_bytes(*checksum) ^ signature;
-    right.then_some(body)
+    is_valid.then_some(body)
 }
 
-/// The items of a batch with their groups, as far as they can be read.
+/// Iterates over a batch's items and their groups, and stops at the first malformed item.
 fn items(mut bytes: &[u8]) -> impl Iterator<Item = (u64, Item<'_>)> {
     let count = varint(&mut bytes).unwrap_or(0);
     (0..count).map_while(move |_| item(&mut bytes))
@@ -172,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_judged(bytes: Vec<u8>, seq: u64) {
+        fn parsing_never_panics(bytes: Vec<u8>, seq: u64) {
             has_header(&bytes);
             batch(&bytes, seq);
             items(&bytes).count();

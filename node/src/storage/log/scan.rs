@@ -1,17 +1,23 @@
-//! Reads the log files before raft-engine opens them, and tells a torn tail from corruption.
+//! Scans the log files before raft-engine opens them, to distinguish a torn tail from corruption.
 //!
-//! raft-engine would cut the last file at its first bad batch, even where valid ones follow, and drop files before a gap. Here the
-//! rule is (DESIGN §7): what was synced must be there. At the first bad batch, at position P of the last file of a queue:
+//! raft-engine would truncate the last file at its first invalid batch, even if valid batches
+//! follow, and would drop the files before a gap. The rule here is that all synced data must be
+//! present (DESIGN §7). Let P be the position of the first invalid batch in a queue's last file:
 //!
-//! | P … | verdict |
+//! | Condition | Result |
 //! | --- | --- |
-//! | is below the synced end that the side file remembers | corrupt |
-//! | is below the synced end that a later, valid batch is stamped with: P was synced before that one was made | corrupt |
-//! | neither | torn: the file is cut at P |
+//! | P is below the watermark in the `synced` file | corrupt |
+//! | P is below the watermark recorded in a later, valid batch | corrupt |
+//! | Otherwise | torn: the file is truncated at P |
 //!
-//! A bad batch in an earlier file is corrupt (a file is closed with a sync before the next is made), so are a gap between files and a
-//! file or an end that the side file knows of and that is missing. A valid batch after a bad one is by itself no proof of corruption:
-//! two appends of one sync may reach the disk in either order, and a power cut between must not retire a node, let alone all at once.
+//! These are also corruption:
+//! - an invalid batch in an earlier file, because each file is synced before the next is created;
+//! - a gap between files;
+//! - a missing file or file end below the watermark.
+//!
+//! A valid batch after an invalid one does not by itself prove corruption. Two appends that share a
+//! sync may reach the disk in either order. A power failure between them must not retire a node,
+//! let alone all nodes at once.
 
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -20,68 +26,71 @@ use std::path::{Path, PathBuf};
 
 use kv_core::store::{Error, Result};
 
-use super::judge::{Found, inspect_file};
-use super::synced::{Position, Queue, Synced, SyncedFile};
+use super::verify::{FileStatus, verify_file};
+use super::synced::{FilePosition, Queue, Watermarks, WatermarkFile};
 use crate::storage::{io_error, sync_dir};
 
-/// What must go before raft-engine opens the files.
+/// A repair to make before raft-engine opens the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cut {
-    /// Of the file only that many bytes are whole.
+pub enum Repair {
+    /// Truncate the file to its valid prefix of this many bytes.
     Truncate(PathBuf, u64),
-    /// The file has not even a header: it was being made.
+    /// Remove a file that was still being created and has no header.
     Remove(PathBuf),
 }
 
-/// Judges the files of both queues without changing anything.
-pub fn inspect(dir: &Path, synced: &Synced) -> Result<Vec<Cut>> {
-    let mut cuts = Vec::new();
+/// Verifies the files of both queues and returns the repairs that they need. Modifies nothing.
+pub fn inspect(dir: &Path, synced: &Watermarks) -> Result<Vec<Repair>> {
+    let mut repairs = Vec::new();
     for queue in [Queue::Append, Queue::Rewrite] {
         inspect_queue(
             &files(dir, queue).map_err(|error| io_error("listing", dir, &error))?,
             synced.of(queue),
-            &mut cuts,
+            &mut repairs,
         )?;
     }
-    Ok(cuts)
+    Ok(repairs)
 }
 
-/// Does what [`inspect`] found to do. Durable with [`settle`].
-pub fn apply(cuts: &[Cut]) -> Result<()> {
-    for cut in cuts {
-        let (path, done) = match cut {
-            Cut::Truncate(path, length) => (path, truncate(path, *length)),
-            Cut::Remove(path) => (path, fs::remove_file(path)),
+/// Makes the repairs that [`inspect`] returned. They become durable with [`make_durable`].
+pub fn apply(repairs: &[Repair]) -> Result<()> {
+    for repair in repairs {
+        let (path, done) = match repair {
+            Repair::Truncate(path, length) => (path, truncate(path, *length)),
+            Repair::Remove(path) => (path, fs::remove_file(path)),
         };
-        done.map_err(|error| io_error("cutting the torn tail of", path, &error))?;
+        done.map_err(|error| io_error("truncating the torn tail of", path, &error))?;
         tracing::debug!(
-            ?cut,
-            "cut off what lies above the last whole record of the log"
+            ?repair,
+            "discarded the bytes after the last valid log record"
         );
     }
     Ok(())
 }
 
-/// Makes durable whatever is left: records that a killed process never synced are in the page cache, and once they are recovered
-/// the node acts on them. They are written again first: a sync that failed, and ended the process, has made the kernel take them for written.
-/// Names come before all: the side file must know of no file that a power cut may take.
-pub fn settle(dir: &Path, side: &SyncedFile) -> io::Result<()> {
+/// Makes all remaining records durable.
+///
+/// Records that a killed process never synced may be only in the page cache, and the node acts on
+/// them once they are recovered. They are rewritten first, because after a failed sync (which
+/// aborted the process) the kernel considers their pages clean. The directory is synced before
+/// anything else, so that the watermark never refers to a file that a power failure could lose.
+pub fn make_durable(dir: &Path, watermark_file: &WatermarkFile) -> io::Result<()> {
     sync_dir(dir)?;
     for queue in [Queue::Append, Queue::Rewrite] {
         if let Some((seq, path)) = files(dir, queue)?.pop() {
             let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-            let synced = side.get().of(queue);
-            write_again(&file, if synced.seq == seq { synced.offset } else { 0 })?;
+            let synced = watermark_file.get().of(queue);
+            rewrite_in_place(&file, if synced.seq == seq { synced.offset } else { 0 })?;
             file.sync_all()?;
             let offset = file.metadata()?.len();
-            side.advance(queue, Position { seq, offset })?;
+            watermark_file.advance(queue, FilePosition { seq, offset })?;
         }
     }
-    side.sync()
+    watermark_file.sync()
 }
 
-/// Writes what a file has from an offset on over itself.
-fn write_again(mut file: &fs::File, from: u64) -> io::Result<()> {
+/// Overwrites a file with its own contents, starting at offset `from`, to mark the pages dirty.
+fn rewrite_in_place(mut file: &fs::File, from: u64) -> io::Result<()> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(from))?;
     file.read_to_end(&mut bytes)?;
@@ -96,7 +105,7 @@ fn truncate(path: &Path, length: u64) -> io::Result<()> {
     file.set_len(length)
 }
 
-/// The files of a queue by sequence number.
+/// Lists the files of a queue, sorted by sequence number.
 pub fn files(dir: &Path, queue: Queue) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -110,7 +119,7 @@ pub fn files(dir: &Path, queue: Queue) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
-/// raft-engine's names: 16 digits and the queue.
+/// Parses a raft-engine file name: a 16-digit sequence number, with the queue as the extension.
 pub fn parse_name(path: &Path) -> Option<(u64, Queue)> {
     let (seq, queue) = path.file_name()?.to_str()?.split_once('.')?;
     let queue = match queue {
@@ -125,7 +134,7 @@ pub fn parse_name(path: &Path) -> Option<(u64, Queue)> {
     }
 }
 
-fn inspect_queue(files: &[(u64, PathBuf)], synced: Position, cuts: &mut Vec<Cut>) -> Result<()> {
+fn inspect_queue(files: &[(u64, PathBuf)], synced: FilePosition, repairs: &mut Vec<Repair>) -> Result<()> {
     for pair in files.windows(2) {
         if pair[1].0 != pair[0].0 + 1 {
             return Err(corrupt(
@@ -147,25 +156,25 @@ fn inspect_queue(files: &[(u64, PathBuf)], synced: Position, cuts: &mut Vec<Cut>
                 ),
             ));
         }
-        match inspect_file(&bytes, *seq) {
-            Found::Whole => last = false,
-            Found::NoHeader if last && needed == 0 => cuts.push(Cut::Remove(path.clone())),
-            Found::NoHeader => return Err(corrupt(path, "its header is damaged".into())),
-            Found::Bad { at, synced_later }
+        match verify_file(&bytes, *seq) {
+            FileStatus::Valid => last = false,
+            FileStatus::NoHeader if last && needed == 0 => repairs.push(Repair::Remove(path.clone())),
+            FileStatus::NoHeader => return Err(corrupt(path, "its header is damaged".into())),
+            FileStatus::InvalidBatch { at, synced_later }
                 if last
                     && at >= needed
                     && synced_later.is_none_or(|later| {
                         later
-                            <= (Position {
+                            <= (FilePosition {
                                 seq: *seq,
                                 offset: at,
                             })
                     }) =>
             {
-                cuts.push(Cut::Truncate(path.clone(), at));
+                repairs.push(Repair::Truncate(path.clone(), at));
                 last = false;
             }
-            Found::Bad { at, .. } => {
+            FileStatus::InvalidBatch { at, .. } => {
                 return Err(corrupt(
                     path,
                     format!("the synced record at {at} fails its checksum"),
@@ -179,7 +188,7 @@ fn inspect_queue(files: &[(u64, PathBuf)], synced: Position, cuts: &mut Vec<Cut>
             ));
         }
     }
-    if files.is_empty() && synced != Position::default() {
+    if files.is_empty() && synced != FilePosition::default() {
         return Err(Error::Corrupt {
             place: "log".into(),
             detail: format!("file {} with synced records is missing", synced.seq),

@@ -1,16 +1,23 @@
-//! The side file `synced`: how far the log files are known to be on stable storage.
+//! The sync watermark: how far the log files are known to be durable. It is stored in the file
+//! `synced`, which has two slots of 512 bytes that are written alternately:
 //!
 //! ```text
-//!   two slots of 512 bytes, written in turn:
-//!   magic "RKSYNC01": 8 │ generation: u64 │ append: seq u64, offset u64 │ rewrite: seq u64, offset u64 │ CRC-32 of all before: u32
+//!   magic "RKSYNC01": 8 │ generation: u64 │ append: seq u64, offset u64 │
+//!   rewrite: seq u64, offset u64 │ CRC-32 of the preceding bytes: u32
 //! ```
-//! Little endian; the valid slot of the higher generation counts. It is written after a sync has returned, so it is never ahead of
-//! the log, and it is not synced itself for the append queue (that would double the price of each append): after a killed process it
-//! is exact, after a power cut it is a lower bound. For the seldom written rewrite queue it is synced, so exact there too.
 //!
-//! With it: a bad record below the bound is corruption, whatever follows. What it can't tell after a power cut: a flipped bit in the
-//! last group of records that one sync covered from a torn write, if the file system had not yet written the side file by itself. For
-//! earlier records the stamps in later ones tell (`scan`).
+//! Integers are little endian. The valid slot with the higher generation is current.
+//!
+//! A slot is written after a log sync returns, so the watermark is never ahead of the log. For the
+//! append queue, the file itself is not synced, because that would double the cost of each append.
+//! That watermark is therefore exact after a process crash, and a lower bound after a power
+//! failure. For the rarely written rewrite queue, the file is synced and the watermark is always
+//! exact.
+//!
+//! An invalid record below the watermark is corruption, whatever follows it. One case is
+//! undetectable: after a power failure, if the file system had not yet written this file back, a
+//! flipped bit in the records of the last sync looks like a torn write. Earlier records are covered
+//! by the watermarks recorded in later batches (see `scan`).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -23,47 +30,48 @@ const MAGIC: &[u8; 8] = b"RKSYNC01";
 const SLOT_BYTES: usize = 512;
 const USED_BYTES: usize = 52;
 
-/// An end of bytes in a queue of files; the order of positions is that of writes.
+/// A file sequence number and a byte offset in that file. Positions sort in write order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct FilePosition {
     pub seq: u64,
     pub offset: u64,
 }
 
-impl Position {
-    /// 16 bytes, little endian: what each append carries of the position before it.
-    pub fn stamp(self) -> [u8; 16] {
+impl FilePosition {
+    /// Encodes the position as 16 bytes, little endian. Each append records the watermark in this
+    /// form.
+    pub fn to_bytes(self) -> [u8; 16] {
         let mut out = [0; 16];
         out[..8].copy_from_slice(&self.seq.to_le_bytes());
         out[8..].copy_from_slice(&self.offset.to_le_bytes());
         out
     }
 
-    pub fn from_stamp(bytes: &[u8]) -> Option<Position> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<FilePosition> {
         let (seq, offset) = bytes.split_first_chunk::<8>()?;
-        Some(Position {
+        Some(FilePosition {
             seq: u64::from_le_bytes(*seq),
             offset: u64::from_le_bytes(offset.try_into().ok()?),
         })
     }
 }
 
-/// The two queues of files that raft-engine keeps.
+/// raft-engine's two file queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Queue {
     Append,
     Rewrite,
 }
 
-/// The ends of what is on stable storage.
+/// The end of the durable data in each queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Synced {
-    pub append: Position,
-    pub rewrite: Position,
+pub struct Watermarks {
+    pub append: FilePosition,
+    pub rewrite: FilePosition,
 }
 
-impl Synced {
-    pub fn of(&self, queue: Queue) -> Position {
+impl Watermarks {
+    pub fn of(&self, queue: Queue) -> FilePosition {
         match queue {
             Queue::Append => self.append,
             Queue::Rewrite => self.rewrite,
@@ -74,27 +82,28 @@ impl Synced {
         let mut out = [0; USED_BYTES];
         out[..8].copy_from_slice(MAGIC);
         out[8..16].copy_from_slice(&generation.to_le_bytes());
-        out[16..32].copy_from_slice(&self.append.stamp());
-        out[32..48].copy_from_slice(&self.rewrite.stamp());
+        out[16..32].copy_from_slice(&self.append.to_bytes());
+        out[32..48].copy_from_slice(&self.rewrite.to_bytes());
         let crc = crc32fast::hash(&out[..48]);
         out[48..].copy_from_slice(&crc.to_le_bytes());
         out
     }
 
-    fn decode(slot: &[u8]) -> Option<(u64, Synced)> {
+    fn decode(slot: &[u8]) -> Option<(u64, Watermarks)> {
         let slot: &[u8; USED_BYTES] = slot.first_chunk()?;
         if !slot.starts_with(MAGIC) || crc32fast::hash(&slot[..48]).to_le_bytes() != slot[48..] {
             return None;
         }
-        let generation = Position::from_stamp(&slot[..16])?.offset;
-        let append = Position::from_stamp(&slot[16..32])?;
-        let rewrite = Position::from_stamp(&slot[32..48])?;
-        Some((generation, Synced { append, rewrite }))
+        let generation = FilePosition::from_bytes(&slot[..16])?.offset;
+        let append = FilePosition::from_bytes(&slot[16..32])?;
+        let rewrite = FilePosition::from_bytes(&slot[32..48])?;
+        Some((generation, Watermarks { append, rewrite }))
     }
 }
 
-/// What the side file in `dir` says; nothing is known where it is missing or damaged.
-pub fn read(dir: &Path) -> io::Result<(u64, Synced)> {
+/// Reads the generation and the watermarks from `dir`. Returns zeros if the file is missing or
+/// damaged.
+pub fn read(dir: &Path) -> io::Result<(u64, Watermarks)> {
     let bytes = match std::fs::read(dir.join("synced")) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
@@ -103,24 +112,24 @@ pub fn read(dir: &Path) -> io::Result<(u64, Synced)> {
     Ok(newest(&bytes))
 }
 
-/// The valid slot of the higher generation, with that; nothing is known where there is none.
-pub fn newest(file: &[u8]) -> (u64, Synced) {
-    let slots = file.chunks(SLOT_BYTES).take(2).filter_map(Synced::decode);
+/// Returns the valid slot with the higher generation, or zeros if neither slot is valid.
+pub fn newest(file: &[u8]) -> (u64, Watermarks) {
+    let slots = file.chunks(SLOT_BYTES).take(2).filter_map(Watermarks::decode);
     slots
         .max_by_key(|(generation, _)| *generation)
         .unwrap_or_default()
 }
 
-/// The side file, open for writing.
+/// The `synced` file, open for writing.
 #[derive(Debug)]
-pub struct SyncedFile {
+pub struct WatermarkFile {
     file: File,
-    state: Mutex<(u64, Synced)>,
+    state: Mutex<(u64, Watermarks)>,
 }
 
-impl SyncedFile {
-    /// Both slots are allocated here, so that a full disk later does not matter.
-    pub fn open(dir: &Path) -> io::Result<SyncedFile> {
+impl WatermarkFile {
+    /// Opens the file and allocates both slots, so that later writes succeed on a full disk.
+    pub fn open(dir: &Path) -> io::Result<WatermarkFile> {
         let state = read(dir)?;
         let file = OpenOptions::new()
             .create(true)
@@ -131,18 +140,18 @@ impl SyncedFile {
             file.write_all_at(&[0; 2 * SLOT_BYTES], 0)?;
             file.sync_all()?;
         }
-        Ok(SyncedFile {
+        Ok(WatermarkFile {
             file,
             state: Mutex::new(state),
         })
     }
 
-    pub fn get(&self) -> Synced {
+    pub fn get(&self) -> Watermarks {
         self.state.lock().1
     }
 
-    /// A sync up to here has returned.
-    pub fn advance(&self, queue: Queue, end: Position) -> io::Result<()> {
+    /// Records that `queue` has been synced up to `end`.
+    pub fn advance(&self, queue: Queue, end: FilePosition) -> io::Result<()> {
         let mut state = self.state.lock();
         let (generation, synced) = &mut *state;
         match queue {
@@ -152,7 +161,7 @@ impl SyncedFile {
         *generation += 1;
         let slot = *generation % 2 * SLOT_BYTES as u64;
         self.file.write_all_at(&synced.encode(*generation), slot)?;
-        // Appends don't wait for the sync.
+        // Release the lock so that appends do not wait for the sync.
         drop(state);
         if queue == Queue::Rewrite {
             self.file.sync_data()?;
@@ -160,7 +169,7 @@ impl SyncedFile {
         Ok(())
     }
 
-    /// Makes the bound exact up to now.
+    /// Makes the current watermarks durable.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -170,11 +179,11 @@ impl SyncedFile {
 mod tests {
     use super::*;
 
-    fn at(seq: u64, offset: u64) -> Position {
-        Position { seq, offset }
+    fn at(seq: u64, offset: u64) -> FilePosition {
+        FilePosition { seq, offset }
     }
 
-    /// Frozen: version 1 of a slot.
+    /// Version 1 of the slot format. Do not change the bytes.
     #[test]
     fn version_1_stays_readable() {
         let mut slot = hex::decode(concat!(
@@ -186,19 +195,19 @@ mod tests {
         .unwrap();
         let crc = crc32fast::hash(&slot);
         slot.extend_from_slice(&crc.to_le_bytes());
-        let synced = Synced {
+        let synced = Watermarks {
             append: at(1, 2),
             rewrite: at(3, 4),
         };
-        assert_eq!(Synced::decode(&slot), Some((9, synced)));
+        assert_eq!(Watermarks::decode(&slot), Some((9, synced)));
         assert_eq!(synced.encode(9).as_slice(), slot);
     }
 
     #[test]
-    fn the_newest_whole_slot_counts() {
+    fn uses_newest_valid_slot() {
         let dir = tempfile::tempdir().unwrap();
-        let file = SyncedFile::open(dir.path()).unwrap();
-        assert_eq!(read(dir.path()).unwrap().1, Synced::default());
+        let file = WatermarkFile::open(dir.path()).unwrap();
+        assert_eq!(read(dir.path()).unwrap().1, Watermarks::default());
         for offset in 1..=5 {
             file.advance(Queue::Append, at(1, offset)).unwrap();
         }
@@ -206,18 +215,18 @@ mod tests {
             read(dir.path()).unwrap(),
             (
                 5,
-                Synced {
+                Watermarks {
                     append: at(1, 5),
-                    ..Synced::default()
+                    ..Watermarks::default()
                 }
             )
         );
-        // Generation 5 lies in slot 1; torn, the one before it counts.
+        // Generation 5 is in slot 1. If that slot is torn, generation 4 is used.
         let mut bytes = std::fs::read(dir.path().join("synced")).unwrap();
         bytes[SLOT_BYTES + 20] ^= 1;
         std::fs::write(dir.path().join("synced"), &bytes).unwrap();
         assert_eq!(read(dir.path()).unwrap().1.append, at(1, 4));
         std::fs::write(dir.path().join("synced"), [7; 100]).unwrap();
-        assert_eq!(read(dir.path()).unwrap().1, Synced::default());
+        assert_eq!(read(dir.path()).unwrap().1, Watermarks::default());
     }
 }

@@ -1,4 +1,5 @@
-//! The conformance suite over [`EngineLog`] with killed processes, and what is torn against what is corrupt.
+//! Runs the conformance suite on [`EngineLog`] with simulated crashes, and tests that recovery
+//! distinguishes torn writes from corruption.
 
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
@@ -9,7 +10,7 @@ use std::time::SystemTime;
 
 use kv_core::ids::ReplicaId;
 use kv_core::store::suite::log::{all, entry, write};
-use kv_core::store::suite::{Choices, LogBench};
+use kv_core::store::suite::{Choices, LogHarness};
 use kv_core::store::{Error, LogStore, LogWrite};
 use raft::eraftpb::HardState;
 use raft_engine::env::{FileSystem, Handle, WriteExt};
@@ -18,7 +19,7 @@ use tempfile::TempDir;
 use super::files::{Cursor, LogFd, LogFiles};
 use super::record::FILE_HEADER_BYTES;
 use super::scan::{self, files};
-use super::synced::{Position, Queue, SyncedFile};
+use super::synced::{FilePosition, Queue, WatermarkFile};
 use super::{EngineLog, LogConfig};
 
 const SMALL: LogConfig = LogConfig {
@@ -27,19 +28,19 @@ const SMALL: LogConfig = LogConfig {
     spare_files: 2,
 };
 
-/// Crashes by copying the files while the log is open: what a killed process leaves. Then the tail that no sync covered is cut or
-/// torn, as a power cut may do.
-struct Killed {
+/// Simulates a process crash by copying the files while the log is open. The unsynced tail is then
+/// truncated or damaged, as a power failure might do.
+struct CrashHarness {
     disks: Vec<TempDir>,
 }
 
-impl Killed {
+impl CrashHarness {
     fn dir(&self) -> PathBuf {
         self.disks.last().expect("a disk").path().join("log")
     }
 }
 
-impl LogBench for Killed {
+impl LogHarness for CrashHarness {
     type Log = EngineLog;
 
     fn fresh(&mut self) -> EngineLog {
@@ -67,7 +68,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Flips, cuts or leaves what lies above the synced end of the last file.
+/// Flips a bit in the unsynced tail of the last file, truncates the tail, or leaves it intact.
 fn damage_tail(dir: &Path, seq: u64, synced: u64, choice: u64) {
     let Some((last, path)) = files(dir, Queue::Append).unwrap().pop() else {
         return;
@@ -92,22 +93,22 @@ fn damage_tail(dir: &Path, seq: u64, synced: u64, choice: u64) {
 
 #[test]
 fn raft_engine_conforms() {
-    all(&mut Killed { disks: Vec::new() }, 0..40);
+    all(&mut CrashHarness { disks: Vec::new() }, 0..40);
 }
 
-fn one(index: u64) -> LogWrite {
+fn write_entry(index: u64) -> LogWrite {
     LogWrite {
         entries: vec![entry(index, 1, 100)],
         ..write(1)
     }
 }
 
-/// A log of three synced appends and where each of them ends.
-fn three(dir: &Path) -> Vec<u64> {
+/// Creates a log with three synced appends, and returns the end offset of each.
+fn append_three(dir: &Path) -> Vec<u64> {
     let log = EngineLog::open(dir, &SMALL).unwrap();
     let mut ends = Vec::new();
     for index in 1..=3 {
-        log.append(&[one(index)], true).unwrap();
+        log.append(&[write_entry(index)], true).unwrap();
         ends.push(log.synced.get().append.offset);
     }
     ends
@@ -129,10 +130,10 @@ fn reopen(dir: &Path) -> Result<u64, Error> {
 }
 
 #[test]
-fn a_flip_in_any_synced_record_is_corruption() {
+fn bit_flip_in_synced_record_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let ends = three(&log);
+    let ends = append_three(&log);
     let file = last_file(&log);
     for at in (0..ends[2]).step_by(7) {
         flip(&file, at);
@@ -146,18 +147,19 @@ fn a_flip_in_any_synced_record_is_corruption() {
     assert_eq!(reopen(&log).unwrap(), 3);
 }
 
-/// After a power cut the side file may be old. Stamps then tell for all records but those of the last sync.
+/// After a power failure, the watermark file may be stale. The watermarks in the batches then cover
+/// all records except those of the last sync.
 #[test]
-fn without_the_side_file_stamps_tell_for_all_but_the_last_sync() {
+fn batch_watermarks_detect_corruption_before_last_sync() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let ends = three(&log);
+    let ends = append_three(&log);
     let file = last_file(&log);
     fs::remove_file(log.join("synced")).unwrap();
     flip(&file, ends[0] - 20);
     assert!(matches!(reopen(&log), Err(Error::Corrupt { .. })));
     flip(&file, ends[0] - 20);
-    // The second was synced before the third was made, and the third says so.
+    // The third batch records that the second was already synced.
     flip(&file, ends[1] - 20);
     assert!(matches!(reopen(&log), Err(Error::Corrupt { .. })));
     flip(&file, ends[1] - 20);
@@ -174,43 +176,44 @@ fn unsynced_appends_may_arrive_out_of_order() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let log = EngineLog::open(&path, &SMALL).unwrap();
-    log.append(&[one(1)], true).unwrap();
+    log.append(&[write_entry(1)], true).unwrap();
     let synced = log.synced.get().append.offset;
-    log.append(&[one(2)], false).unwrap();
-    log.append(&[one(3)], false).unwrap();
+    log.append(&[write_entry(2)], false).unwrap();
+    log.append(&[write_entry(3)], false).unwrap();
     let copy = dir.path().join("copy");
     copy_dir(&path, &copy);
-    // The pages of the second append did not arrive, those of the third did.
+    // The pages of the third append reached the disk, but those of the second did not.
     flip(&last_file(&copy), synced + 30);
     assert_eq!(
         reopen(&copy).unwrap(),
         1,
-        "torn, not corrupt: nothing of it was acknowledged"
+        "an unacknowledged append is torn, not corrupt"
     );
 }
 
-/// A sync that fails leaves pages that the kernel takes for written, though they are not: another sync would do nothing.
+/// After a failed sync, the kernel considers the unwritten pages clean, so another sync alone would
+/// do nothing.
 #[test]
-fn what_no_sync_has_covered_is_written_again_at_a_start() {
+fn recovery_rewrites_unsynced_records() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let log = EngineLog::open(&path, &SMALL).unwrap();
-    log.append(&[one(1)], true).unwrap();
-    log.append(&[one(2)], false).unwrap();
+    log.append(&[write_entry(1)], true).unwrap();
+    log.append(&[write_entry(2)], false).unwrap();
     let copy = dir.path().join("copy");
     copy_dir(&path, &copy);
-    let side = SyncedFile::open(&copy).unwrap();
-    scan::apply(&scan::inspect(&copy, &side.get()).unwrap()).unwrap();
+    let watermark_file = WatermarkFile::open(&copy).unwrap();
+    scan::apply(&scan::inspect(&copy, &watermark_file.get()).unwrap()).unwrap();
     let file = last_file(&copy);
     let is_written = || {
         let long_ago = SystemTime::UNIX_EPOCH;
         let last = fs::OpenOptions::new().write(true).open(&file).unwrap();
         last.set_modified(long_ago).unwrap();
-        scan::settle(&copy, &side).unwrap();
+        scan::make_durable(&copy, &watermark_file).unwrap();
         last.metadata().unwrap().modified().unwrap() > long_ago
     };
     assert!(is_written());
-    assert!(!is_written(), "all of it is synced by now");
+    assert!(!is_written(), "everything is already synced");
     assert_eq!(reopen(&copy).unwrap(), 2);
 }
 
@@ -248,46 +251,48 @@ fn lost_files_are_corruption() {
     fs::write(&last, &bytes[..bytes.len() - 1]).unwrap();
     assert!(
         matches!(reopen(&short), Err(Error::Corrupt { .. })),
-        "its end lost"
+        "end of file lost"
     );
     assert_eq!(reopen(&path).unwrap(), 300);
 }
 
-/// A rotation that a full disk or a crash stopped leaves a file without a header behind the one that is still in use.
+/// A rotation that is interrupted by a full disk or a crash leaves a file without a header after
+/// the active file.
 #[test]
-fn a_file_that_was_being_made_is_removed() {
+fn removes_file_without_header() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
-    three(&path);
+    append_three(&path);
     fs::write(path.join("0000000000000002.raftlog"), [0; 10]).unwrap();
     assert_eq!(reopen(&path).unwrap(), 3);
 }
 
-/// A new file as raft-engine has it.
-fn new_file(dir: &Path, config: &LogConfig) -> (Arc<SyncedFile>, Arc<LogFd>, Cursor) {
-    let synced = Arc::new(SyncedFile::open(dir).unwrap());
+/// Creates a file the way raft-engine does.
+fn new_file(dir: &Path, config: &LogConfig) -> (Arc<WatermarkFile>, Arc<LogFd>, Cursor) {
+    let synced = Arc::new(WatermarkFile::open(dir).unwrap());
     let all = LogFiles::open(dir, synced.clone(), config).unwrap();
     let file = Arc::new(all.create(dir.join("0000000000000002.raftlog")).unwrap());
     let writer = all.new_writer(file.clone()).unwrap();
     (synced, file, writer)
 }
 
-/// Before that its name may not be durable, and a power cut that takes it must not look like a lost file.
+/// Until its first record, a file's directory entry may not be durable, and losing the file in a
+/// power failure must not look like corruption.
 #[test]
-fn a_new_file_counts_from_its_first_record_on() {
+fn watermark_ignores_file_until_first_record() {
     let dir = tempfile::tempdir().unwrap();
     let (synced, file, mut writer) = new_file(dir.path(), &SMALL);
     writer.write_all(&[0; FILE_HEADER_BYTES]).unwrap();
     file.sync().unwrap();
-    assert_eq!(synced.get().append, Position::default());
+    assert_eq!(synced.get().append, FilePosition::default());
     writer.write_all(&[0]).unwrap();
     file.sync().unwrap();
     assert_eq!(synced.get().append.seq, 2);
 }
 
-/// raft-engine logs it on healthy nodes.
+/// raft-engine logs this error on healthy nodes.
 #[test]
-fn a_file_that_is_left_for_a_spare_does_not_read_as_a_full_disk() {
+fn rotation_error_does_not_look_like_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["spare.0", "spare.1"] {
         fs::write(dir.path().join(name), "").unwrap();
@@ -295,12 +300,12 @@ fn a_file_that_is_left_for_a_spare_does_not_read_as_a_full_disk() {
     let (_, _, mut writer) = new_file(dir.path(), &LogConfig::default());
     writer.seek(SeekFrom::Start(2 << 20)).unwrap();
     writer.allocate(2 << 20, 1).unwrap();
-    let told = writer.write_all(&[0]).unwrap_err().to_string();
-    assert!(told.contains("goes on in a spare"), "{told}");
+    let message = writer.write_all(&[0]).unwrap_err().to_string();
+    assert!(message.contains("continues in a spare"), "{message}");
 }
 
 #[test]
-fn a_file_that_would_have_to_grow_is_left_for_a_spare() {
+fn rotates_to_spare_instead_of_growing() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let config = LogConfig {
@@ -323,8 +328,9 @@ fn a_file_that_would_have_to_grow_is_left_for_a_spare() {
     assert_eq!(reopen(&path).unwrap(), 2);
 }
 
-/// The log of replica 2 moves on. By 600 entries nearly all files that were there before can go.
-fn move_on(log: &EngineLog, indexes: RangeInclusive<u64>) {
+/// Appends to and truncates the log of replica 2. After 600 entries, nearly all earlier files can
+/// be purged.
+fn advance(log: &EngineLog, indexes: RangeInclusive<u64>) {
     for index in indexes {
         let write = LogWrite {
             truncate: (index > 10).then(|| (index - 10, 1)),
@@ -335,19 +341,19 @@ fn move_on(log: &EngineLog, indexes: RangeInclusive<u64>) {
     }
 }
 
-/// raft-engine forgets what was removed once it has tried to carry that over to another file.
+/// raft-engine forgets a removal after one attempt to rewrite it to another file.
 #[test]
-fn a_purge_that_fails_brings_no_removed_log_back() {
+fn failed_purge_does_not_resurrect_removed_log() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let log = EngineLog::open(&path, &SMALL).unwrap();
-    // It fills the file that it is carried over to: the removal needs another.
+    // This entry fills the rewrite file, so the removal needs a new one.
     let large = LogWrite {
         entries: vec![entry(1, 1, 300_000)],
         ..write(1)
     };
     log.append(&[large], true).unwrap();
-    move_on(&log, 1..=600);
+    advance(&log, 1..=600);
     log.purge().unwrap();
     let removal = LogWrite {
         remove: true,
@@ -357,11 +363,11 @@ fn a_purge_that_fails_brings_no_removed_log_back() {
     let removed_in = files(&path, Queue::Append).unwrap().pop().unwrap().0;
     drop(log);
     let log = EngineLog::open(&path, &SMALL).unwrap();
-    move_on(&log, 601..=1200);
-    let in_the_way = path.join("0000000000000002.rewrite");
-    fs::create_dir(&in_the_way).unwrap();
+    advance(&log, 601..=1200);
+    let obstacle = path.join("0000000000000002.rewrite");
+    fs::create_dir(&obstacle).unwrap();
     assert!(log.purge().is_err());
-    fs::remove_dir(&in_the_way).unwrap();
+    fs::remove_dir(&obstacle).unwrap();
     log.purge().unwrap();
     let oldest = files(&path, Queue::Append).unwrap()[0].0;
     assert!(oldest > removed_in, "purged");
@@ -370,13 +376,13 @@ fn a_purge_that_fails_brings_no_removed_log_back() {
     assert!(logs.iter().map(|log| log.replica.0).eq([2]));
 }
 
-/// What a purged file had may stand in records that no sync has covered yet.
+/// The records that supersede those in a purged file may not be synced yet.
 #[test]
-fn a_power_cut_after_a_purge_loses_no_promise() {
+fn vote_survives_power_failure_after_purge() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let log = EngineLog::open(&path, &SMALL).unwrap();
-    let promise = |commit| LogWrite {
+    let vote = |commit| LogWrite {
         hard_state: Some(HardState {
             term: 7,
             vote: 1,
@@ -385,9 +391,9 @@ fn a_power_cut_after_a_purge_loses_no_promise() {
         }),
         ..write(1)
     };
-    log.append(&[promise(0)], true).unwrap();
-    move_on(&log, 1..=600);
-    log.append(&[promise(1)], false).unwrap();
+    log.append(&[vote(0)], true).unwrap();
+    advance(&log, 1..=600);
+    log.append(&[vote(1)], false).unwrap();
     log.purge().unwrap();
     assert!(files(&path, Queue::Append).unwrap()[0].0 > 1, "purged");
     let copy = dir.path().join("copy");
@@ -401,7 +407,7 @@ fn a_power_cut_after_a_purge_loses_no_promise() {
 }
 
 #[test]
-fn disk_use_is_bounded_while_a_log_moves_on() {
+fn disk_usage_is_bounded_under_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let log = EngineLog::open(dir.path().join("log"), &SMALL).unwrap();
     for index in 1..=5000_u64 {

@@ -1,27 +1,34 @@
-//! An install that has been decided: its record in the family `default`, key = stage id (u64 BE).
+//! The durable record of a committed install. It is stored in the column family `default`, with the
+//! stage ID (u64 BE) as its key.
 //!
 //! ```text
-//!   record  format: u8 (1) │ files │ ranges │ ops
-//!   files   count: u32 │ (keyspace: u8 │ name)…          ranges  count: u32 │ (keyspace: u8 │ start │ end)…
-//!   ops     count: u32 │ (0: u8 │ keyspace: u8 │ key │ value  or  1 │ keyspace │ key  or  2 │ keyspace │ start │ end)…
+//!   record  format (1): u8 │ files │ ranges │ ops
+//!   files   count: u32 │ (keyspace: u8 │ name)…
+//!   ranges  count: u32 │ (keyspace: u8 │ start │ end)…
+//!   ops     count: u32 │ op…
+//!   op      0: u8 │ keyspace: u8 │ key │ value      put
+//!           1: u8 │ keyspace: u8 │ key              delete
+//!           2: u8 │ keyspace: u8 │ start │ end      delete range
 //! ```
-//! Strings are prefixed with their length (u32), numbers are little endian. Any bytes may be decoded.
+//!
+//! Byte strings are prefixed with their length (u32), and integers are little endian. Decoding is
+//! safe for any input.
 
 use bytes::Bytes;
 use kv_core::store::{Batch, KeyRange, Keyspace, Op};
 
 const FORMAT: u8 = 1;
 
-/// What must be done, as often as a crash wants it.
+/// The steps of an install. They are idempotent, so they can be repeated after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Sorted files in the stage's folder, in order of their keys.
+    /// The SST files in the stage's directory, in key order.
     pub files: Vec<(Keyspace, String)>,
     pub clear: Vec<KeyRange>,
     pub batch: Batch,
 }
 
-/// The record is not one of this version.
+/// The bytes are not a valid record of this format version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed install record")]
 pub struct Malformed;
@@ -164,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    /// Frozen: format 1.
+    /// Format 1. Do not change.
     const FIXTURE: &str = concat!(
         "01",
         "01000000",
@@ -217,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_judged(bytes: Vec<u8>) {
+        fn decode_never_panics(bytes: Vec<u8>) {
             let _ = Job::decode(&bytes);
         }
     }

@@ -1,23 +1,37 @@
-//! [`RocksStore`]: RocksDB as the engine, without a write-ahead log.
+//! [`RocksStore`]: the storage engine, RocksDB without its write-ahead log.
 //!
 //! ```text
-//!   write ──► memtables ──(flush: all families at once)──► engine/*.sst
-//!   stage ──► staging/<id>/*.sst ──► install: record ► flush ► clear ► flush, ingest, batch, record off ► flush ──► folder removed
-//!         └─► little of it: in memory ──► install: clear, content and batch in one write ► flush
+//!   write          memtables ─► atomic flush of all column families ─► engine/*.sst
+//!   large install  staging/<id>/*.sst ─► write the record, flush ─► clear the ranges, flush ─►
+//!                  ingest, write the batch, delete the record, flush ─► remove staging/<id>
+//!   small install  staged in memory ─► clear, data and batch in one write ─► flush
 //! ```
-//! Invariants: what is durable is one moment of all families (atomic flush); an install of files is decided by its record being flushed, and
-//! from then on every open finishes it before anything else; one of a single write is durable whole or not at all; closing flushes nothing.
 //!
-//! Writes of everybody stand still while RocksDB ingests a file: for a sync of its manifest, and for a whole flush if a memtable has
-//! something in the file's range. So little content, as most partitions on the move have, comes without files, and what is cleared for a
-//! file is flushed before.
+//! - `options`: RocksDB options and memory budgets.
+//! - `read`: point reads, scans and snapshots.
+//! - `row_cache`: the cache for frequently read items.
+//! - `stage` and `job`: staged data, and the durable record of an install.
+//! - `headroom`: the free space check before writes and flushes.
+//! - `pace`: compaction throttling.
+//! - `sample`: the choice of split keys.
+//!
+//! Invariants:
+//! - The durable state is a single point in time across all column families (atomic flush).
+//! - A large install commits when its record is flushed. From then on, every open finishes it
+//!   before doing anything else.
+//! - A small install is a single write, so it is atomic.
+//! - Closing does not flush.
+//!
+//! RocksDB blocks all writes while it ingests a file: for a manifest sync, and for a whole flush if
+//! a memtable overlaps the file's range. Small installs, which include most partition moves,
+//! therefore use no files, and large installs flush their range deletes before ingesting.
 
-mod hot;
+mod row_cache;
 mod job;
 mod options;
 mod pace;
 mod read;
-mod room;
+mod headroom;
 mod sample;
 mod stage;
 
@@ -35,24 +49,26 @@ use rocksdb::{
     SingleThreaded, WriteBatch, WriteOptions,
 };
 
-use self::hot::HotRows;
+use self::row_cache::RowCache;
 use self::job::Job;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
-use self::read::{Live, OwnedSnapshot};
-use self::room::Room;
+use self::read::{LiveReader, OwnedSnapshot};
+use self::headroom::Headroom;
 use self::stage::{Stage, Staging};
 use super::space::file_system_space;
 
 type Db = DBWithThreadMode<SingleThreaded>;
 
-/// Keys are shorter: five attributes of the greatest length, each zero of them two bytes, are 24 KiB.
+/// An exclusive upper bound on key length. The longest key has 24 KiB: five attributes of maximum
+/// length, with every zero byte escaped to two bytes.
 pub const KEY_BYTES_MAX: usize = 32 << 10;
 
-/// Staged content up to so many bytes is installed by one write: about the time that a flush's syncs take would be too long for it.
-const WRITTEN_BYTES_MAX: usize = 1 << 20;
+/// Staged data up to this size is installed with a single write. A larger write would take about as
+/// long as the syncs of a flush.
+const SMALL_INSTALL_BYTES_MAX: usize = 1 << 20;
 
-/// Records of installs.
+/// The column family that holds install records.
 const JOBS: &str = "default";
 
 fn family_name(keyspace: Keyspace) -> &'static str {
@@ -66,28 +82,30 @@ fn family_name(keyspace: Keyspace) -> &'static str {
 
 fn family(db: &Db, keyspace: Keyspace) -> &ColumnFamily {
     db.cf_handle(family_name(keyspace))
-        .expect("the engine is opened with all of its families")
+        .expect("the engine is opened with all of its column families")
 }
 
 fn jobs(db: &Db) -> &ColumnFamily {
-    db.cf_handle(JOBS).expect("RocksDB always has this family")
+    db.cf_handle(JOBS).expect("RocksDB always has the default column family")
 }
 
-/// A node's engine; see the module.
+/// A node's storage engine.
 pub struct RocksStore {
     db: Arc<Db>,
-    all: Live,
-    cached: Live,
-    /// Told of every change of items before the engine is.
-    hot: Arc<HotRows>,
+    all: LiveReader,
+    cached: LiveReader,
+    /// Must be invalidated before every change to items in the engine.
+    row_cache: Arc<RowCache>,
     dir: PathBuf,
     staging: Staging,
     options: Options,
-    room: Room,
+    headroom: Headroom,
     pace: Pace,
-    /// Held while an install runs: a checkpoint between its steps would need the staged files too.
+    /// Held during an install. A checkpoint taken between its steps would also need the staged
+    /// files.
     installing: Mutex<()>,
-    /// Held alone while a file is ingested, which stops writers without a word.
+    /// Held exclusively while a file is ingested, because RocksDB then blocks writers without
+    /// reporting it.
     ingesting: RwLock<()>,
 }
 
@@ -100,11 +118,12 @@ impl std::fmt::Debug for RocksStore {
 }
 
 impl RocksStore {
-    /// Opens the engine in `dir`, finishes installs that a crash interrupted and drops what else is staged. Both directories are
-    /// made where they are missing, and must be on one file system.
+    /// Opens the engine in `dir`, finishes installs that a crash interrupted, and discards all
+    /// other staged data. Both directories are created if necessary, and must be on the same file
+    /// system.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if files are missing or damaged.
+    /// Returns [`Error::Corrupt`] if files are missing or damaged.
     pub fn open(
         dir: impl Into<PathBuf>,
         staging: impl Into<PathBuf>,
@@ -112,8 +131,8 @@ impl RocksStore {
     ) -> Result<RocksStore> {
         let dir = dir.into();
         let cache = options::cache(config);
-        let opening = |error| store_error("open", error);
-        let mut options = options::database(config, &cache).map_err(opening)?;
+        let open_error = |error| store_error("open", error);
+        let mut options = options::database(config, &cache).map_err(open_error)?;
         let pace = Pace::default();
         options.set_compaction_filter_factory(pace.clone());
         let names = Keyspace::ALL.map(family_name).into_iter().chain([JOBS]);
@@ -126,20 +145,20 @@ impl RocksStore {
                 rocksdb::ColumnFamilyDescriptor::new(name, options)
             })
             .collect();
-        let db = Db::open_cf_descriptors(&options, &dir, families).map_err(opening)?;
+        let db = Db::open_cf_descriptors(&options, &dir, families).map_err(open_error)?;
         let staging = Staging::new(staging.into(), config.staged_file_bytes);
-        let room = Room::new(dir.clone(), config.family_buffer_bytes());
+        let headroom = Headroom::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
-        let hot = Arc::new(HotRows::new(config.hot_rows_bytes()));
+        let row_cache = Arc::new(RowCache::new(config.row_cache_bytes()));
         let store = RocksStore {
-            all: Live::new(&db, &hot, ReadTier::All),
-            cached: Live::new(&db, &hot, ReadTier::BlockCache),
-            hot,
+            all: LiveReader::new(&db, &row_cache, ReadTier::All),
+            cached: LiveReader::new(&db, &row_cache, ReadTier::BlockCache),
+            row_cache,
             db,
             dir,
             staging,
             options,
-            room,
+            headroom,
             pace,
             installing: Mutex::default(),
             ingesting: RwLock::default(),
@@ -167,7 +186,8 @@ impl RocksStore {
         Ok(())
     }
 
-    /// Does a job whose record is durable. May be done again after a crash at any point of it: it clears what it is to fill.
+    /// Runs a job whose record is durable. It first clears its target ranges, so it can be repeated
+    /// after a crash at any point.
     fn run(&self, stage: u64, job: &Job) -> Result<()> {
         let mut clear = WriteBatch::default();
         self.clear(&mut clear, &job.clear)?;
@@ -185,7 +205,7 @@ impl RocksStore {
                 .collect();
             if !names.is_empty() {
                 let links = stage::link(&folder, names.into_iter())?;
-                let _alone = self.ingesting.write();
+                let _exclusive = self.ingesting.write();
                 let ingested = self.db.ingest_external_file_cf_opts(
                     family(&self.db, keyspace),
                     &options::ingest(),
@@ -201,7 +221,8 @@ impl RocksStore {
         stage::remove(&folder)
     }
 
-    /// Deletes what there is in ranges; mostly nothing, for a newcomer has none, and then no tombstone either.
+    /// Adds a range delete for each non-empty range. A new replica's ranges are usually empty and
+    /// then need no tombstone.
     fn clear(&self, batch: &mut WriteBatch, ranges: &[KeyRange]) -> Result<()> {
         for range in ranges {
             let mut has_any = false;
@@ -216,16 +237,17 @@ impl RocksStore {
         Ok(())
     }
 
-    /// Installs content that waits in memory, by one write and its flush. Where that fails for want of space it may be done again.
-    fn install_written(&self, stage: &Stage, clear: &[KeyRange], batch: &Batch) -> Result<()> {
+    /// Installs in-memory staged data with one write and a flush. Can be retried if it fails for
+    /// lack of space.
+    fn install_small(&self, stage: &Stage, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let mut all = WriteBatch::default();
         self.clear(&mut all, clear)?;
-        for (keyspace, key, value) in stage.waiting() {
+        for (keyspace, key, value) in stage.buffered() {
             all.put_cf(family(&self.db, keyspace), key, value);
         }
         self.append(&mut all, batch)?;
-        // Before anything of it shows.
-        self.room.check(&self.db, all.size_in_bytes() as u64)?;
+        // Check for space before any of the data becomes visible.
+        self.headroom.check(&self.db, all.size_in_bytes() as u64)?;
         self.write_batch(all)?;
         self.flush()
     }
@@ -241,7 +263,7 @@ impl RocksStore {
             match op {
                 Op::Put { key, .. } if key.len() >= KEY_BYTES_MAX => {
                     return Err(Error::Failed(format!(
-                        "a key of {} bytes, less than {KEY_BYTES_MAX} are possible",
+                        "a key has {} bytes, but must have fewer than {KEY_BYTES_MAX}",
                         key.len()
                     )));
                 }
@@ -265,11 +287,11 @@ impl RocksStore {
         if batch.is_empty() {
             return Ok(());
         }
-        self.room.admit(&self.db, batch.size_in_bytes())?;
+        self.headroom.admit(&self.db, batch.size_in_bytes())?;
         self.pace.note_write();
         self.db
             .write_opt(batch, options)
-            .map_err(|error| stuck(store_error("write", error)))
+            .map_err(|error| full_to_fatal(store_error("write", error)))
     }
 }
 
@@ -289,7 +311,7 @@ impl Store for RocksStore {
     }
 
     fn write(&self, batch: &Batch) -> Result<()> {
-        let _writing = self.hot.writing(batch);
+        let _guard = self.row_cache.begin_write(batch);
         self.write_batch(self.translate(batch)?)
     }
 
@@ -297,23 +319,23 @@ impl Store for RocksStore {
         let Some(_shared) = self.ingesting.try_read() else {
             return Ok(false);
         };
-        let _writing = self.hot.writing(batch);
+        let _guard = self.row_cache.begin_write(batch);
         match self.write_with(self.translate(batch)?, &options::write_at_once()) {
-            // RocksDB has one word for whatever it would have to wait for.
+            // RocksDB returns `Incomplete` for any operation that would have to wait.
             Err(Error::NotCached) => Ok(false),
             written => written.map(|()| true),
         }
     }
 
     fn flush(&self) -> Result<()> {
-        self.room.check(&self.db, 0)?;
-        // Before: a flush waits for compactions that are far behind.
+        self.headroom.check(&self.db, 0)?;
+        // Update the pacing first, because a flush waits for compactions that are far behind.
         self.pace.follow(&self.db);
         let [a, b, c, d] = Keyspace::ALL.map(|keyspace| family(&self.db, keyspace));
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db
             .flush_cfs_opt(&all, &options::flush())
-            .map_err(|error| stuck(store_error("flush", error)))
+            .map_err(|error| full_to_fatal(store_error("flush", error)))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>> {
@@ -321,11 +343,11 @@ impl Store for RocksStore {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {
-        let _alone = self.installing.lock();
+        let _exclusive = self.installing.lock();
         self.flush()?;
-        let made =
+        let created =
             Checkpoint::new(&*self.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir));
-        made.map_err(|error| store_error("checkpoint", error))
+        created.map_err(|error| store_error("checkpoint", error))
     }
 
     fn stage(&self, stage: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> Result<()> {
@@ -333,13 +355,13 @@ impl Store for RocksStore {
     }
 
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()> {
-        let _alone = self.installing.lock();
-        self.translate(batch)?; // a batch that can't be written must be found before it is decided on
-        let _writing = self.hot.writing_any();
-        if let Some(little) = self.staging.take_little(stage, WRITTEN_BYTES_MAX) {
-            let installed = self.install_written(&little, clear, batch);
+        let _exclusive = self.installing.lock();
+        self.translate(batch)?; // Reject an invalid batch before the install commits.
+        let _guard = self.row_cache.begin_bulk_write();
+        if let Some(small) = self.staging.take_small(stage, SMALL_INSTALL_BYTES_MAX) {
+            let installed = self.install_small(&small, clear, batch);
             if installed.is_err() {
-                self.staging.give_back(stage, little);
+                self.staging.put_back(stage, small);
             }
             return installed;
         }
@@ -353,28 +375,29 @@ impl Store for RocksStore {
         record.put_cf(jobs(&self.db), stage.to_be_bytes(), job.encode());
         self.write_batch(record)?;
         if let Err(error) = self.flush() {
-            // Not decided: the record must not be flushed by something else later.
+            // The install is not committed, so a later flush must not make its record durable.
             let mut undo = WriteBatch::default();
             undo.delete_cf(jobs(&self.db), stage.to_be_bytes());
             self.write_batch(undo)?;
-            self.staging.give_back(stage, staged);
+            self.staging.put_back(stage, staged);
             return Err(error);
         }
-        // Decided: from here on the only way is forward, if need be after a restart.
+        // The install is committed and must now finish, after a restart if necessary.
         self.run(stage, &job).map_err(|error| {
             Error::Failed(format!(
-                "an install stopped half way, a restart finishes it: {error}"
+                "an install failed partway; a restart will finish it: {error}"
             ))
         })
     }
 
     fn unstage(&self, stage: u64) -> Result<()> {
-        self.staging.forget(stage)
+        self.staging.discard(stage)
     }
 
-    /// From the files alone: what is not flushed yet, at most [`RocksConfig::write_buffer_bytes`], is left out.
+    /// Counts only SST files. Unflushed data, at most [`RocksConfig::write_buffer_bytes`], is
+    /// ignored.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64> {
-        let end = upper(range);
+        let end = upper_bound(range);
         if *range.start >= *end {
             return Ok(0);
         }
@@ -394,8 +417,9 @@ impl Store for RocksStore {
     }
 }
 
-/// An end that RocksDB takes: above every key where the range has none. Keys begin with an id of eight bytes, which never are all ones.
-fn upper(range: &KeyRange) -> Bytes {
+/// Returns a concrete upper bound for RocksDB. For an unbounded range, this is above every key:
+/// keys start with an 8-byte ID, which is never all ones.
+fn upper_bound(range: &KeyRange) -> Bytes {
     if range.end.is_empty() {
         Bytes::from_static(&[0xff; 1 << 10])
     } else {
@@ -404,25 +428,26 @@ fn upper(range: &KeyRange) -> Bytes {
 }
 
 fn delete_range(db: &Db, batch: &mut WriteBatch, range: &KeyRange) {
-    let end = upper(range);
+    let end = upper_bound(range);
     if *range.start < *end {
         batch.delete_range_cf(family(db, range.keyspace), &range.start[..], &end[..]);
     }
 }
 
-/// A full disk that `Room` did not see coming: RocksDB stays in that error until it is opened again (`room`).
-fn stuck(error: Error) -> Error {
+/// Makes a disk-full error from RocksDB fatal. If the [`Headroom`] check did not prevent the error,
+/// RocksDB stays in that state until it is reopened.
+fn full_to_fatal(error: Error) -> Error {
     match error {
         Error::Full(text) => Error::Failed(format!(
-            "the engine stopped at a full disk, a restart replays its log: {text}"
+            "the engine stopped because the disk is full; a restart will replay the log: {text}"
         )),
         other => other,
     }
 }
 
-/// RocksDB's errors are texts; their beginning is their kind.
-fn store_error(doing: &str, error: rocksdb::Error) -> Error {
-    let text = format!("{doing}: {error}");
+/// Converts a RocksDB error, which is a string whose prefix gives its kind.
+fn store_error(action: &str, error: rocksdb::Error) -> Error {
+    let text = format!("{action}: {error}");
     match error.kind() {
         ErrorKind::Corruption => Error::Corrupt {
             place: "engine".into(),

@@ -1,4 +1,5 @@
-//! How RocksDB is set up. Memory is bounded: one cache for all blocks, indexes and filters, one budget for all memtables. So are open files.
+//! RocksDB options. Memory is bounded by one cache for all blocks, indexes and filters, and one
+//! budget for all memtables. The number of open files is bounded too.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, FlushOptions,
@@ -7,48 +8,55 @@ use rocksdb::{
 
 use crate::machine::{self, Memory};
 
-/// A file is compacted for the sake of what it deletes if that is so many of so many rows in order. Rows of an index that change places are half.
-const ROWS_DELETED: usize = 6144;
-const ROWS_LOOKED_AT: usize = 8192;
+/// A file is compacted if `DELETION_TRIGGER` of any `DELETION_WINDOW` consecutive rows are
+/// deletions. The trigger is above half, which is the ratio that index rows reach when their keys
+/// change.
+const DELETION_TRIGGER: usize = 6144;
+const DELETION_WINDOW: usize = 8192;
 
-/// The least cache, and that of an engine that was told nothing.
-const CACHE_LEAST: usize = 32 << 20;
-/// Of a limit that is the node's own, as a container's, the cache gets one part in so many.
-const PARTS_OF_LIMIT: u64 = 4;
-/// The smallest budgets for clients, logs and write buffers add up to this. On a small node, the
-/// cache gets only half of the rest.
+/// The minimum and default size of the block cache.
+const CACHE_BYTES_MIN: usize = 32 << 20;
+/// The cache gets a quarter of the process's own memory limit, such as a container's.
+const LIMIT_DIVISOR: u64 = 4;
+/// The sum of the minimum budgets for clients, logs and write buffers. On a small node, the cache
+/// gets only half of the remaining memory.
 const LIMIT_RESERVED: u64 = 448 << 20;
-/// Of a machine that the node shares with others.
-const PARTS_OF_MACHINE: u64 = 16;
-/// Hot rows take one part in so many of the cache's size beside it, and no more than can be dropped at once without requests noticing.
-const HOT_ROWS_PARTS: usize = 16;
-const HOT_ROWS_BYTES_MAX: usize = 8 << 20;
-/// Tables that are kept open.
+/// Without a limit, the cache gets a sixteenth of the machine's memory, which the node shares with
+/// other processes.
+const MACHINE_DIVISOR: u64 = 16;
+/// The row cache gets an additional sixteenth of the block cache's size. It is capped so that
+/// clearing it does not noticeably delay requests.
+const ROW_CACHE_DIVISOR: usize = 16;
+const ROW_CACHE_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of open SST files.
 const TABLES_MAX: usize = 512;
-/// Of the files that the process may have open, tables get one part in so many; the rest is for connections and the log.
-const PARTS_OF_FILES: usize = 4;
-/// Whoever wants a block locks its shard. One much smaller than this has no room for what is read all the time.
+/// SST files get a quarter of the process's open file limit. The rest is for connections and the
+/// log.
+const OPEN_FILES_DIVISOR: usize = 4;
+/// The target size of a block cache shard. Each block lookup locks a shard, but a much smaller
+/// shard cannot hold the hot blocks.
 const CACHE_SHARD: usize = 8 << 20;
 const CACHE_SHARD_BITS_MAX: u32 = 6;
 
-/// Sizes of the engine.
+/// Size limits of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RocksConfig {
-    /// Blocks, indexes and filters that are kept in memory.
+    /// The size of the block cache, which holds data blocks, indexes and filters.
     pub cache_bytes: usize,
-    /// All memtables together; above it the engine flushes by itself. The ballast must be at least twice as large
-    /// ([`SpaceConfig`](crate::storage::SpaceConfig)), so that releasing it lets flushes go on.
+    /// The total size of all memtables, above which the engine flushes automatically. The ballast
+    /// ([`SpaceConfig`](crate::storage::SpaceConfig)) must be at least twice as large, so that
+    /// flushes can continue once it is released.
     pub write_buffer_bytes: usize,
-    /// Flushes and compactions at a time.
+    /// The maximum number of concurrent flushes and compactions.
     pub background_jobs: i32,
-    /// Staged content is written to a file whenever that much has come.
+    /// Staged data is written to a file whenever this much has accumulated.
     pub staged_file_bytes: usize,
 }
 
 impl Default for RocksConfig {
     fn default() -> RocksConfig {
         RocksConfig {
-            cache_bytes: CACHE_LEAST,
+            cache_bytes: CACHE_BYTES_MIN,
             write_buffer_bytes: 32 << 20,
             background_jobs: 2,
             staged_file_bytes: 4 << 20,
@@ -57,7 +65,8 @@ impl Default for RocksConfig {
 }
 
 impl RocksConfig {
-    /// With a cache as large as a process with this memory may have. It takes memory only as blocks are read.
+    /// Returns the configuration with the largest cache that `memory` allows. The cache allocates
+    /// only as blocks are read.
     pub fn for_memory(memory: Memory) -> RocksConfig {
         RocksConfig {
             cache_bytes: cache_bytes(memory),
@@ -65,11 +74,12 @@ impl RocksConfig {
         }
     }
 
-    pub(super) fn hot_rows_bytes(&self) -> usize {
-        (self.cache_bytes / HOT_ROWS_PARTS).min(HOT_ROWS_BYTES_MAX)
+    pub(super) fn row_cache_bytes(&self) -> usize {
+        (self.cache_bytes / ROW_CACHE_DIVISOR).min(ROW_CACHE_BYTES_MAX)
     }
 
-    /// One memtable of one family. Nearly all is in that of items, and few large flushes cost less than many small ones.
+    /// Returns the size of one memtable of one column family. Nearly all data goes to the column
+    /// family of items, and a few large flushes cost less than many small ones.
     pub(super) fn family_buffer_bytes(&self) -> usize {
         (self.write_buffer_bytes / 4 * 3).max(1 << 20)
     }
@@ -77,14 +87,14 @@ impl RocksConfig {
 
 fn cache_bytes(memory: Memory) -> usize {
     let share = match memory.limit {
-        Some(limit) => (limit / PARTS_OF_LIMIT).min(limit.saturating_sub(LIMIT_RESERVED) / 2),
-        None => memory.machine / PARTS_OF_MACHINE,
+        Some(limit) => (limit / LIMIT_DIVISOR).min(limit.saturating_sub(LIMIT_RESERVED) / 2),
+        None => memory.machine / MACHINE_DIVISOR,
     };
-    usize::try_from(share).map_or(CACHE_LEAST, |share| share.max(CACHE_LEAST))
+    usize::try_from(share).map_or(CACHE_BYTES_MIN, |share| share.max(CACHE_BYTES_MIN))
 }
 
 fn tables_open(open_files: usize) -> i32 {
-    (open_files / PARTS_OF_FILES).min(TABLES_MAX) as i32
+    (open_files / OPEN_FILES_DIVISOR).min(TABLES_MAX) as i32
 }
 
 pub fn cache(config: &RocksConfig) -> Cache {
@@ -95,9 +105,9 @@ pub fn cache(config: &RocksConfig) -> Cache {
     Cache::new_lru_cache_opts(&options)
 }
 
-/// Options of the database and of every family.
+/// Returns the options for the database and all column families.
 pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb::Error> {
-    // Closing must not be a flush: what is durable is decided by `Store::flush` alone, also on the way out of an error.
+    // Closing must not flush. Only `Store::flush` decides what is durable, even on an error path.
     let mut options =
         Options::default().get_options_from_string("avoid_flush_during_shutdown=true")?;
     options.create_if_missing(true);
@@ -109,8 +119,8 @@ pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb:
     options.set_db_write_buffer_size(config.write_buffer_bytes);
     options.set_bytes_per_sync(1 << 20);
     options.set_avoid_unnecessary_blocking_io(true);
-    // The kernel reads ahead of who goes through a file, and of nobody else. RocksDB's own reading ahead begins anew with each piece of a snapshot,
-    // and each of its steps is waited for.
+    // Enable kernel read-ahead, which affects only sequential readers. RocksDB's own read-ahead
+    // restarts with each chunk of a snapshot, and blocks on every step.
     options.set_advise_random_on_open(false);
     options.set_skip_stats_update_on_db_open(true);
     options.set_max_manifest_file_size(8 << 20);
@@ -124,24 +134,27 @@ pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb:
     Ok(options)
 }
 
-/// Options of the family of items. What was deleted there is compacted though nothing is written behind it: else it would take space for weeks,
-/// and count as its partition's and its item collection's.
+/// Returns the options for the column family of items. Deletions there trigger compaction even
+/// without further writes. Otherwise deleted items would use space for weeks, and count toward the
+/// size of their partition and item collection.
 pub fn items(options: &Options) -> Options {
     let mut options = options.clone();
-    options.add_compact_on_deletion_collector_factory(ROWS_LOOKED_AT, ROWS_DELETED, 0.0);
+    options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETION_TRIGGER, 0.0);
     options
 }
 
-/// Adds what concerns one family of keys; also what staged files are written with.
+/// Adds the per-column-family options. Staged files are written with them too.
 fn family(config: &RocksConfig, cache: &Cache, options: &mut Options) {
     options.set_write_buffer_size(config.family_buffer_bytes());
     options.set_max_write_buffer_number(3);
-    // A flush is small beside the level below, all of which each compaction writes anew: keys are hashes.
+    // Keys are hashes, so each compaction rewrites the entire next level, which is much larger than
+    // one flush.
     options.set_level_zero_file_num_compaction_trigger(8);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(32 << 20);
     options.set_max_bytes_for_level_base(128 << 20);
-    // On all levels: with blocks this small Zstd took nearly two thirds of the time of compactions, and that from requests.
+    // Use LZ4 on all levels. With blocks this small, Zstd took nearly two thirds of the compaction
+    // time, at the expense of requests.
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_block_based_table_factory(&table(cache));
 }
@@ -152,7 +165,8 @@ fn table(cache: &Cache) -> BlockBasedOptions {
     table.set_block_size(8 << 10);
     table.set_bloom_filter(10.0, false);
     table.set_optimize_filters_for_memory(true);
-    // In pieces: the whole index of a file is a hundred times a block, and a cache that had to drop it would unpack it again for every row.
+    // Partition the index. A file's whole index is a hundred times the size of a block, and once
+    // evicted it would be decompressed again for every row.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_metadata_block_size(4 << 10);
@@ -163,14 +177,14 @@ fn table(cache: &Cache) -> BlockBasedOptions {
     table
 }
 
-/// The log is the write-ahead log (DESIGN §12).
+/// Disables RocksDB's write-ahead log, because the Raft log serves as one (DESIGN §12).
 pub fn write() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     options
 }
 
-/// Fails instead of waiting for flushes and compactions that are behind.
+/// Makes a write fail instead of stalling when flushes or compactions are behind.
 pub fn write_at_once() -> WriteOptions {
     let mut options = write();
     options.set_no_slowdown(true);
@@ -183,7 +197,7 @@ pub fn flush() -> FlushOptions {
     options
 }
 
-/// The files given are links of their own, which RocksDB may take.
+/// Lets RocksDB move the ingested files, which are hard links created for this purpose.
 pub fn ingest() -> IngestExternalFileOptions {
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
@@ -195,25 +209,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_is_a_part_of_what_the_process_may_have() {
+    fn cache_size_follows_memory_limit() {
         const GIB: u64 = 1 << 30;
         let cache = |limit| {
             let machine = 64 * GIB;
             cache_bytes(Memory { machine, limit })
         };
         assert_eq!(cache(Some(4 * GIB)), 1 << 30);
-        assert_eq!(cache(Some(GIB / 16)), CACHE_LEAST);
+        assert_eq!(cache(Some(GIB / 16)), CACHE_BYTES_MIN);
         assert_eq!(cache(None), 4 << 30);
     }
 
     #[test]
-    fn shards_flush_the_engine_before_it_does_so_by_itself() {
-        let by_itself = RocksConfig::default().family_buffer_bytes();
-        assert!(kv_core::shard::FLUSH_ENGINE_BYTES < by_itself);
+    fn reactors_flush_before_automatic_flush() {
+        let automatic_flush_bytes = RocksConfig::default().family_buffer_bytes();
+        assert!(kv_core::shard::FLUSH_ENGINE_BYTES < automatic_flush_bytes);
     }
 
     #[test]
-    fn tables_leave_files_to_all_else() {
+    fn sst_files_use_part_of_open_file_limit() {
         assert_eq!(tables_open(1024), 256);
         assert_eq!(tables_open(usize::MAX), 512);
     }

@@ -1,4 +1,5 @@
-//! Reads of the engine and of its snapshots. Every block's checksum is verified; a bad one is [`Error::Corrupt`].
+//! Reads from the engine and its snapshots. Every block's checksum is verified, and a mismatch
+//! returns [`Error::Corrupt`](kv_core::store::Error::Corrupt).
 
 use std::sync::Arc;
 
@@ -9,10 +10,10 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
-use super::hot::HotRows;
+use super::row_cache::RowCache;
 use super::{Db, family, store_error};
 
-/// Calls `visit` for the pairs of `range` that `iterator` sees.
+/// Calls `visit` for each key-value pair of `iterator`, until it returns false.
 pub fn visit<D: DBAccess>(
     mut iterator: DBRawIteratorWithThreadMode<'_, D>,
     reverse: bool,
@@ -33,13 +34,13 @@ pub fn visit<D: DBAccess>(
             iterator.next()
         }
     }
-    // An iterator that meets a bad block just ends.
+    // An iterator that hits a corrupt block just stops, so check its status.
     iterator
         .status()
         .map_err(|error| store_error("scan", error))
 }
 
-/// Bounds of a scan; none for a range that holds nothing.
+/// Returns the read options for scanning `range`, or `None` if the range is empty.
 pub fn bounds(range: &KeyRange) -> Option<ReadOptions> {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);
@@ -51,22 +52,22 @@ pub fn bounds(range: &KeyRange) -> Option<ReadOptions> {
     (range.start < range.end).then_some(options)
 }
 
-/// The engine as it is by now, or only what is in its memory.
-pub struct Live {
+/// Reads the engine's latest state. With [`ReadTier::BlockCache`], it reads only from memory.
+pub struct LiveReader {
     db: Arc<Db>,
-    hot: Arc<HotRows>,
+    row_cache: Arc<RowCache>,
     tier: ReadTier,
-    /// Made once: point reads are many.
+    /// Reused, because point reads are frequent.
     get: ReadOptions,
 }
 
-impl Live {
-    pub fn new(db: &Arc<Db>, hot: &Arc<HotRows>, tier: ReadTier) -> Live {
+impl LiveReader {
+    pub fn new(db: &Arc<Db>, row_cache: &Arc<RowCache>, tier: ReadTier) -> LiveReader {
         let mut get = ReadOptions::default();
         get.set_read_tier(tier);
-        Live {
+        LiveReader {
             db: db.clone(),
-            hot: hot.clone(),
+            row_cache: row_cache.clone(),
             tier,
             get,
         }
@@ -81,11 +82,11 @@ impl Live {
     }
 }
 
-impl Reader for Live {
+impl Reader for LiveReader {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
         let read = || self.get_from_engine(keyspace, key);
         match keyspace {
-            Keyspace::Data => self.hot.get(key, read),
+            Keyspace::Data => self.row_cache.get(key, read),
             _ => read(),
         }
     }
@@ -107,7 +108,7 @@ impl Reader for Live {
 type EngineSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
 self_cell!(
-    /// A snapshot and the engine it reads, which it keeps open.
+    /// A snapshot that keeps its database open.
     pub struct OwnedSnapshot {
         owner: Arc<Db>,
         #[covariant]
@@ -135,7 +136,8 @@ impl Reader for OwnedSnapshot {
         let Some(mut options) = bounds(range) else {
             return Ok(());
         };
-        // All of a partition is read once: it would take the place of what requests read.
+        // A snapshot scan reads a whole partition once, and would evict the blocks that requests
+        // use.
         options.fill_cache(false);
         let family = family(self.borrow_owner(), range.keyspace);
         visit(

@@ -1,7 +1,7 @@
-//! Where to cut a range into equal pieces, from the index of the files and a few seeks.
+//! Finds keys that split a range into parts of equal size, using the SST indexes and a few seeks.
 //!
-//! The k-th cut is found by bisection: of the keys between two bounds the one in the middle *as a number* is sought, and the size of
-//! what lies before it says which half to go on with. Small ranges are read and counted exactly.
+//! Each split key is found by bisection: seek to the numeric midpoint of the two bounds, and use
+//! the size of the data before it to choose a half. Small ranges are scanned and measured exactly.
 
 use bytes::Bytes;
 use kv_core::store::{KeyRange, Reader, Result};
@@ -9,59 +9,59 @@ use kv_core::store::{KeyRange, Reader, Result};
 use super::RocksStore;
 use super::read::bounds;
 
-/// Below this the range is read.
+/// Ranges up to this size are scanned.
 const READ_BYTES_MAX: u64 = 4 << 20;
-/// Each step halves a 128-bit number.
+/// Enough steps to bisect a 128-bit number.
 const STEPS_MAX: usize = 160;
-/// A piece may differ from its due size by this part of the whole.
-const TOLERANCE: u64 = 50;
+/// A split key may miss its target by the range's size divided by this.
+const TOLERANCE_DIVISOR: u64 = 50;
 
 pub fn split_sample(store: &RocksStore, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
     use kv_core::store::Store;
     let total = store.approximate_bytes(range)?;
     if total <= READ_BYTES_MAX {
-        return by_reading(store, range, count);
+        return split_by_scanning(store, range, count);
     }
-    let mut cuts: Vec<Bytes> = Vec::new();
+    let mut split_keys: Vec<Bytes> = Vec::new();
     for piece in 1..=count as u64 {
-        let due = total / (count as u64 + 1) * piece;
-        if let Some(cut) = bisect(store, range, due, total / TOLERANCE)?
-            && cuts.last().is_none_or(|last| *last < cut)
-            && cut > range.start
+        let target = total / (count as u64 + 1) * piece;
+        if let Some(split_key) = bisect(store, range, target, total / TOLERANCE_DIVISOR)?
+            && split_keys.last().is_none_or(|last| *last < split_key)
+            && split_key > range.start
         {
-            cuts.push(cut);
+            split_keys.push(split_key);
         }
     }
-    Ok(cuts)
+    Ok(split_keys)
 }
 
-/// One pass for the size, one for the cuts.
-fn by_reading(store: &RocksStore, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
+/// Scans twice: once for the total size and once for the split keys.
+fn split_by_scanning(store: &RocksStore, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
     let snapshot = super::read::OwnedSnapshot::take(&store.db);
     let mut total = 0;
     snapshot.scan(range, false, &mut |key, value| {
         total += (key.len() + value.len()) as u64;
         true
     })?;
-    let mut cuts: Vec<Bytes> = Vec::new();
+    let mut split_keys: Vec<Bytes> = Vec::new();
     let mut before = 0;
     snapshot.scan(range, false, &mut |key, value| {
-        let due = (before * (count as u64 + 1))
+        let target = (before * (count as u64 + 1))
             .checked_div(total)
             .unwrap_or(0);
-        if due as usize > cuts.len() {
-            cuts.push(Bytes::copy_from_slice(key));
+        if target as usize > split_keys.len() {
+            split_keys.push(Bytes::copy_from_slice(key));
         }
         before += (key.len() + value.len()) as u64;
-        cuts.len() < count
+        split_keys.len() < count
     })?;
-    Ok(cuts)
+    Ok(split_keys)
 }
 
-/// A key before which about `due` bytes of the range lie.
-fn bisect(store: &RocksStore, range: &KeyRange, due: u64, tolerance: u64) -> Result<Option<Bytes>> {
+/// Returns a key that has about `target` bytes of the range before it.
+fn bisect(store: &RocksStore, range: &KeyRange, target: u64, tolerance: u64) -> Result<Option<Bytes>> {
     use kv_core::store::Store;
-    let (Some(mut low), Some(mut high)) = (edge(store, range, false)?, edge(store, range, true)?)
+    let (Some(mut low), Some(mut high)) = (boundary_key(store, range, false)?, boundary_key(store, range, true)?)
     else {
         return Ok(None);
     };
@@ -74,8 +74,8 @@ fn bisect(store: &RocksStore, range: &KeyRange, due: u64, tolerance: u64) -> Res
             start: middle.clone(),
             ..range.clone()
         };
-        let Some(key) = edge(store, &rest, false)?.filter(|key| *key < high) else {
-            // No key between the middle and the upper bound.
+        let Some(key) = boundary_key(store, &rest, false)?.filter(|key| *key < high) else {
+            // There is no key between the midpoint and the upper bound.
             high = middle;
             continue;
         };
@@ -84,10 +84,10 @@ fn bisect(store: &RocksStore, range: &KeyRange, due: u64, tolerance: u64) -> Res
             ..range.clone()
         })?;
         best = Some(key.clone());
-        if before.abs_diff(due) <= tolerance {
+        if before.abs_diff(target) <= tolerance {
             break;
         }
-        if before < due {
+        if before < target {
             low = key;
         } else {
             high = middle;
@@ -96,8 +96,8 @@ fn bisect(store: &RocksStore, range: &KeyRange, due: u64, tolerance: u64) -> Res
     Ok(best)
 }
 
-/// The first or the last key of a range.
-fn edge(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Option<Bytes>> {
+/// Returns the first key of a range, or the last key if `last` is set.
+fn boundary_key(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Option<Bytes>> {
     let Some(options) = bounds(range) else {
         return Ok(None);
     };
@@ -112,7 +112,8 @@ fn edge(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Option<Bytes
     Ok(found)
 }
 
-/// A string between two, halfway if their first 16 differing bytes are read as numbers; none if these are next to each other.
+/// Returns the midpoint of two keys, reading the 16 bytes after their common prefix as numbers.
+/// Returns `None` if those numbers are adjacent.
 fn middle(low: &[u8], high: &[u8]) -> Option<Bytes> {
     let shared = low.iter().zip(high).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
@@ -135,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_middle_lies_between(a: Vec<u8>, b: Vec<u8>) {
+        fn midpoint_is_between_bounds(a: Vec<u8>, b: Vec<u8>) {
             let (low, high) = (a.clone().min(b.clone()), a.max(b));
             if let Some(middle) = middle(&low, &high) {
                 prop_assert!(low < middle && middle < high);

@@ -1,8 +1,10 @@
-//! Content on its way in: sorted files that wait in `staging/<stage>/` to be ingested.
+//! Staged data: SST files that wait in `staging/<stage>/` to be ingested.
 //!
-//! A file is written and synced by a thread of its own while what fills the next one comes: who stages has requests to serve, too.
+//! A background thread writes and syncs each file while the data for the next one arrives, because
+//! the caller also serves requests.
 //!
-//! Invariant: nothing here is visible or outlives a restart, unless a [`Job`](super::job::Job) names it.
+//! Invariant: staged data is invisible and does not survive a restart, unless a
+//! [`Job`](super::job::Job) refers to it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +20,7 @@ use rocksdb::{Options, SstFileWriter};
 use super::store_error;
 use crate::storage::{io_error, sync_dir};
 
-/// All stages of a node.
+/// All stages of a node, by ID.
 #[derive(Debug)]
 pub struct Staging {
     dir: PathBuf,
@@ -28,29 +30,30 @@ pub struct Staging {
 
 type Content = BTreeMap<Keyspace, Vec<(Bytes, Bytes)>>;
 
-/// Staged content: files, and what has not filled one yet.
+/// The data staged under one ID: finished files, files being written, and buffered pairs.
 #[derive(Debug, Default)]
 pub struct Stage {
     pub files: Vec<(Keyspace, String)>,
-    writing: Option<Writing>,
-    waiting: Content,
-    waiting_bytes: usize,
+    writing: Option<PendingFiles>,
+    buffered: Content,
+    buffered_bytes: usize,
 }
 
-/// Files on their way to the disk, one a keyspace.
+/// Files that are being written, one per column family.
 #[derive(Debug)]
-struct Writing {
+struct PendingFiles {
     content: Arc<Content>,
     files: Vec<(Keyspace, String)>,
-    /// None once it has failed, or if the system gave none.
+    /// `None` if the thread has failed or could not be spawned.
     thread: Option<JoinHandle<Result<()>>>,
 }
 
 impl Stage {
-    /// What is in no file yet, keyspace by keyspace in the order in which it came.
-    pub fn waiting(&self) -> impl Iterator<Item = (Keyspace, &Bytes, &Bytes)> {
-        let waiting = self.waiting.iter();
-        waiting.flat_map(|(&keyspace, pairs)| {
+    /// Iterates over the pairs that are not in a file yet, by column family and then in arrival
+    /// order.
+    pub fn buffered(&self) -> impl Iterator<Item = (Keyspace, &Bytes, &Bytes)> {
+        let buffered = self.buffered.iter();
+        buffered.flat_map(|(&keyspace, pairs)| {
             pairs.iter().map(move |(key, value)| (keyspace, key, value))
         })
     }
@@ -65,7 +68,7 @@ impl Staging {
         }
     }
 
-    /// Forgets what an earlier process staged.
+    /// Discards everything that a previous process staged.
     pub fn clear(&self) -> Result<()> {
         let cleared = match fs::remove_dir_all(&self.dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -78,63 +81,66 @@ impl Staging {
         self.dir.join(stage.to_string())
     }
 
-    /// Adds pairs, all of them or none.
+    /// Adds either all of the pairs or, on error, none.
     pub fn add(
         &self,
         id: u64,
         pairs: &[(Keyspace, Bytes, Bytes)],
         options: &Options,
     ) -> Result<()> {
-        // Out of the map while files are written: stages don't wait for each other.
+        // Take the stage out of the map while writing files, so that stages do not block each
+        // other.
         let mut stage = self.take(id);
         let lengths: Vec<(Keyspace, usize)> = stage
-            .waiting
+            .buffered
             .iter()
-            .map(|(keyspace, waiting)| (*keyspace, waiting.len()))
+            .map(|(keyspace, buffered)| (*keyspace, buffered.len()))
             .collect();
-        let bytes = stage.waiting_bytes;
+        let bytes = stage.buffered_bytes;
         for (keyspace, key, value) in pairs {
             stage
-                .waiting
+                .buffered
                 .entry(*keyspace)
                 .or_default()
                 .push((key.clone(), value.clone()));
-            stage.waiting_bytes += key.len() + value.len();
+            stage.buffered_bytes += key.len() + value.len();
         }
         let mut added = Ok(());
-        if stage.waiting_bytes >= self.file_bytes {
+        if stage.buffered_bytes >= self.file_bytes {
             added = self.begin_files(id, &mut stage, options);
             if added.is_err() {
                 stage
-                    .waiting
+                    .buffered
                     .retain(|keyspace, _| lengths.iter().any(|(before, _)| before == keyspace));
                 for (keyspace, length) in lengths {
-                    stage.waiting.entry(keyspace).or_default().truncate(length);
+                    stage.buffered.entry(keyspace).or_default().truncate(length);
                 }
-                stage.waiting_bytes = bytes;
+                stage.buffered_bytes = bytes;
             }
         }
-        self.give_back(id, stage);
+        self.put_back(id, stage);
         added
     }
 
-    /// Takes a stage that has no files and at most so many bytes; an unknown one is empty.
-    pub fn take_little(&self, id: u64, bytes_max: usize) -> Option<Stage> {
+    /// Removes and returns a stage if it has no files and at most `bytes_max` bytes. An unknown
+    /// stage is empty.
+    pub fn take_small(&self, id: u64, bytes_max: usize) -> Option<Stage> {
         let stage = self.take(id);
         let is_in_memory = stage.files.is_empty() && stage.writing.is_none();
-        if is_in_memory && stage.waiting_bytes <= bytes_max {
+        if is_in_memory && stage.buffered_bytes <= bytes_max {
             return Some(stage);
         }
-        self.give_back(id, stage);
+        self.put_back(id, stage);
         None
     }
 
-    /// All of a stage in files, durably; empty if the stage is unknown.
+    /// Writes all of a stage to durable files, then removes and returns the stage. An unknown stage
+    /// is empty.
     pub fn finish(&self, id: u64, options: &Options) -> Result<Stage> {
         let mut stage = self.take(id);
         let begun = self.begin_files(id, &mut stage, options);
         if let Err(error) = begun.and_then(|()| self.end_files(id, &mut stage, options)) {
-            self.give_back(id, stage);
+            self.put_back(id, stage);
             return Err(error);
         }
         if !stage.files.is_empty() {
@@ -145,14 +151,15 @@ impl Staging {
         Ok(stage)
     }
 
-    pub fn give_back(&self, id: u64, stage: Stage) {
+    pub fn put_back(&self, id: u64, stage: Stage) {
         self.stages.lock().insert(id, stage);
     }
 
-    pub fn forget(&self, id: u64) -> Result<()> {
+    pub fn discard(&self, id: u64) -> Result<()> {
         let writing = self.take(id).writing;
         if let Some(thread) = writing.and_then(|writing| writing.thread) {
-            // Whether it could write no longer matters, but it must not write into a folder that is being removed.
+            // The result no longer matters, but the thread must not write to a directory that is
+            // being removed.
             let _ = thread.join();
         }
         remove(&self.folder(id))
@@ -162,25 +169,25 @@ impl Staging {
         self.stages.lock().remove(&id).unwrap_or_default()
     }
 
-    /// Begins to write what waits to new files, once those before are written.
+    /// Waits for the previous files, then starts writing the buffered pairs to new files.
     fn begin_files(&self, id: u64, stage: &mut Stage, options: &Options) -> Result<()> {
         self.end_files(id, stage, options)?;
-        stage.waiting.retain(|_, pairs| !pairs.is_empty());
-        if stage.waiting.is_empty() {
+        stage.buffered.retain(|_, pairs| !pairs.is_empty());
+        if stage.buffered.is_empty() {
             return Ok(());
         }
         let numbers = stage.files.len()..;
         let names = numbers.map(|number| format!("{number}.sst"));
-        let files: Vec<_> = stage.waiting.keys().copied().zip(names).collect();
-        let content = Arc::new(std::mem::take(&mut stage.waiting));
-        stage.waiting_bytes = 0;
+        let files: Vec<_> = stage.buffered.keys().copied().zip(names).collect();
+        let content = Arc::new(std::mem::take(&mut stage.buffered));
+        stage.buffered_bytes = 0;
         let (folder, options) = (self.folder(id), options.clone());
-        let (theirs, all) = (files.clone(), content.clone());
+        let (thread_files, thread_content) = (files.clone(), content.clone());
         let thread = thread::Builder::new()
             .name("staging".into())
-            .spawn(move || write_files(&folder, &theirs, &all, &options))
+            .spawn(move || write_files(&folder, &thread_files, &thread_content, &options))
             .ok();
-        stage.writing = Some(Writing {
+        stage.writing = Some(PendingFiles {
             content,
             files,
             thread,
@@ -188,7 +195,7 @@ impl Staging {
         Ok(())
     }
 
-    /// Waits for the files that are being written, and writes them itself where no thread has.
+    /// Waits for the files that are being written. If there is no thread, writes them directly.
     fn end_files(&self, id: u64, stage: &mut Stage, options: &Options) -> Result<()> {
         let Some(mut writing) = stage.writing.take() else {
             return Ok(());
@@ -207,27 +214,28 @@ impl Staging {
     }
 }
 
-/// Writes one file a keyspace; none is left behind if one can't be written.
+/// Writes one file per column family. If any write fails, removes all of the files.
 fn write_files(
     folder: &Path,
     files: &[(Keyspace, String)],
     content: &Content,
     options: &Options,
 ) -> Result<()> {
-    fs::create_dir_all(folder).map_err(|error| io_error("making", folder, &error))?;
+    fs::create_dir_all(folder).map_err(|error| io_error("creating", folder, &error))?;
     let mut each = files.iter().zip(content.values());
     let written =
         each.try_for_each(|((_, name), pairs)| write_file(&folder.join(name), pairs, options));
     if written.is_err() {
         for (_, name) in files {
-            // What can't be removed now is removed with the folder.
+            // If this fails, the file is removed later with its directory.
             let _ = fs::remove_file(folder.join(name));
         }
     }
     written
 }
 
-/// A sorted file, synced. Whatever order the pairs came in, they must not end the node that takes them; of one key the last counts, as in a batch.
+/// Writes and syncs an SST file. The pairs are sorted first, so that unsorted input cannot crash
+/// the receiving node. For duplicate keys the last value wins, as in a batch.
 fn write_file(path: &Path, pairs: &[(Bytes, Bytes)], options: &Options) -> Result<()> {
     let failed = |error| store_error("staging", error);
     let pairs: BTreeMap<&Bytes, &Bytes> = pairs.iter().map(|(key, value)| (key, value)).collect();
@@ -239,7 +247,7 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)], options: &Options) -> Resul
     writer.finish().map_err(failed)
 }
 
-/// Removes a stage's folder where there is one.
+/// Removes a stage's directory, if it exists.
 pub fn remove(folder: &Path) -> Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -249,7 +257,7 @@ pub fn remove(folder: &Path) -> Result<()> {
     }
 }
 
-/// Links that RocksDB may take away, so that the files themselves are there for another try.
+/// Creates hard links for RocksDB to consume, so that the original files remain for a retry.
 pub fn link(folder: &Path, names: impl Iterator<Item = String>) -> Result<Vec<PathBuf>> {
     let links = folder.join("link");
     remove(&links)?;

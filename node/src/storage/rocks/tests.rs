@@ -1,4 +1,5 @@
-//! The conformance suite over [`RocksStore`] with crashes, interrupted installs and damaged files.
+//! Runs the conformance suite on [`RocksStore`], and tests crashes, interrupted installs and
+//! damaged files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use kv_core::store::suite::store::{
     Job as RandomJob, Model, all, draw_batch, everything, pairs, range,
 };
-use kv_core::store::suite::{Choices, StoreBench};
+use kv_core::store::suite::{Choices, StoreHarness};
 use tempfile::TempDir;
 
 use super::*;
@@ -23,13 +24,13 @@ fn open(dir: &Path) -> RocksStore {
     RocksStore::open(dir.join("engine"), dir.join("staging"), &SMALL).unwrap()
 }
 
-/// Closing flushes nothing, so to close and open is what a killed process does.
-struct Killed {
+/// Simulates a process crash by closing and reopening the store, since closing does not flush.
+struct CrashHarness {
     disks: Vec<TempDir>,
     paths: u64,
 }
 
-impl StoreBench for Killed {
+impl StoreHarness for CrashHarness {
     type Store = RocksStore;
 
     fn fresh(&mut self) -> RocksStore {
@@ -55,7 +56,7 @@ impl StoreBench for Killed {
 }
 
 #[test]
-fn a_hot_row_is_never_older_than_a_scan_has_shown_it() {
+fn cached_row_is_never_older_than_scan() {
     const LAST: u64 = 3000;
     const ROW: &[u8] = b"row";
     let dir = tempfile::tempdir().unwrap();
@@ -74,9 +75,9 @@ fn a_hot_row_is_never_older_than_a_scan_has_shown_it() {
             store.write(&batch).unwrap();
         }
     };
-    let read = |least: u64| {
+    let read = |minimum: u64| {
         let got = number(&store.get(Keyspace::Data, ROW).unwrap().unwrap());
-        assert!(got >= least, "{got} after {least}");
+        assert!(got >= minimum, "{got} after {minimum}");
     };
     write(1);
     std::thread::scope(|scope| {
@@ -99,7 +100,7 @@ fn a_hot_row_is_never_older_than_a_scan_has_shown_it() {
 }
 
 #[test]
-fn who_can_not_wait_writes_nothing_while_writers_are_held_back() {
+fn nonblocking_write_does_nothing_during_stall() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let put = |key: &'static str| {
@@ -127,7 +128,7 @@ fn who_can_not_wait_writes_nothing_while_writers_are_held_back() {
 }
 
 #[test]
-fn compactions_rest_only_while_few_files_wait_for_them() {
+fn compactions_pause_only_with_small_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let never = [("disable_auto_compactions", "true")];
@@ -146,7 +147,7 @@ fn compactions_rest_only_while_few_files_wait_for_them() {
 #[test]
 fn rocksdb_conforms() {
     all(
-        &mut Killed {
+        &mut CrashHarness {
             disks: Vec::new(),
             paths: 0,
         },
@@ -154,8 +155,8 @@ fn rocksdb_conforms() {
     );
 }
 
-/// Runs an install up to the flushed record and stops there, as a crash would.
-fn decide(store: &RocksStore, stage: u64, clear: &[KeyRange], batch: &Batch) -> Job {
+/// Runs an install until its record is flushed, then stops as if the process had crashed.
+fn commit_install(store: &RocksStore, stage: u64, clear: &[KeyRange], batch: &Batch) -> Job {
     let staged = store.staging.finish(stage, &store.options).unwrap();
     let job = Job {
         files: staged.files,
@@ -176,7 +177,7 @@ fn decide(store: &RocksStore, stage: u64, clear: &[KeyRange], batch: &Batch) -> 
 }
 
 #[test]
-fn an_install_that_was_decided_is_finished_at_open_wherever_it_stopped() {
+fn open_finishes_committed_install() {
     for stopped in 0..3 {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
@@ -195,9 +196,9 @@ fn an_install_that_was_decided_is_finished_at_open_wherever_it_stopped() {
         ];
         let mut batch = Batch::default();
         batch.put(Keyspace::State, "applied", "1");
-        let job = decide(&store, 5, &clear, &batch);
+        let job = commit_install(&store, 5, &clear, &batch);
         if stopped >= 1 {
-            // One of two families was ingested already, and its links are gone.
+            // One of the two column families was already ingested, and its links are gone.
             let links = stage::link(
                 &store.staging.folder(5),
                 job.files
@@ -233,7 +234,7 @@ fn an_install_that_was_decided_is_finished_at_open_wherever_it_stopped() {
         );
         assert!(store.get(Keyspace::State, b"applied").unwrap().is_some());
         assert_eq!(fs::read_dir(dir.path().join("staging")).unwrap().count(), 0);
-        // Done once and for all: what comes later stays.
+        // The install does not run again, so later writes persist.
         let mut later = Batch::default();
         later.put(Keyspace::Data, "n", "later");
         store.write(&later).unwrap();
@@ -247,12 +248,12 @@ fn an_install_that_was_decided_is_finished_at_open_wherever_it_stopped() {
 }
 
 #[test]
-fn little_content_is_in_no_file_and_installed_all_the_same() {
+fn small_install_uses_no_files() {
     let config = RocksConfig {
         staged_file_bytes: 8 << 20,
         ..SMALL
     };
-    for bytes in [1000, WRITTEN_BYTES_MAX + 1] {
+    for bytes in [1000, SMALL_INSTALL_BYTES_MAX + 1] {
         let dir = tempfile::tempdir().unwrap();
         let open = || {
             RocksStore::open(
@@ -276,9 +277,10 @@ fn little_content_is_in_no_file_and_installed_all_the_same() {
         let clear = [range(Keyspace::Data, "a", "p")];
         store.install(5, &clear, &batch).unwrap();
         let files = store.db.live_files().unwrap();
-        // By files: content, and a flush of what was cleared, and of what came with it.
+        // A large install creates several files: the ingested data, and the flushes of the range
+        // delete and of the batch.
         let installs = files.iter().filter(|f| f.column_family_name == "data");
-        assert_eq!(installs.count() > 1, bytes > WRITTEN_BYTES_MAX);
+        assert_eq!(installs.count() > 1, bytes > SMALL_INSTALL_BYTES_MAX);
         drop(store);
         let store = open().unwrap();
         let found = pairs(&store, &everything(Keyspace::Data), false);
@@ -292,7 +294,8 @@ fn little_content_is_in_no_file_and_installed_all_the_same() {
     }
 }
 
-/// Installs, writes and crashes against the model, with enough data that the engine flushes and compacts by itself.
+/// Checks installs, writes and crashes against the model, with enough data to trigger automatic
+/// flushes and compactions.
 #[test]
 fn large_random_runs_stay_consistent() {
     let dir = tempfile::tempdir().unwrap();
@@ -324,7 +327,7 @@ fn large_random_runs_stay_consistent() {
 }
 
 #[test]
-fn deleted_items_give_their_space_back_though_nothing_else_is_written() {
+fn deletes_reclaim_space_without_further_writes() {
     let dir = tempfile::tempdir().unwrap();
     let mut choices = Choices::new(5);
     let store = open(dir.path());
@@ -355,7 +358,7 @@ fn deleted_items_give_their_space_back_though_nothing_else_is_written() {
 }
 
 #[test]
-fn a_flipped_byte_in_a_file_is_found() {
+fn detects_bit_flip_in_sst_file() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut batch = Batch::default();
@@ -416,25 +419,25 @@ fn lost_files_are_corruption() {
 }
 
 #[test]
-fn staged_files_that_could_not_be_written_are_written_later() {
+fn retries_failed_staged_files() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let folder = store.staging.folder(7);
-    // A file is where the folder should be.
+    // Block the directory's path with a file.
     fs::write(&folder, "").unwrap();
     let pair = |n: u32| {
         let key = format!("{n:02}");
         (Keyspace::Data, key.into(), vec![n as u8; 200].into())
     };
-    let mut refused = 0;
+    let mut rejected = 0;
     for n in 0..20 {
-        // Told with what comes behind it, which is then not taken.
+        // The next call reports the error, and its own pairs are not staged.
         while store.stage(7, &[pair(n)]).is_err() {
-            refused += 1;
+            rejected += 1;
             fs::remove_file(&folder).unwrap();
         }
     }
-    assert_eq!(refused, 1);
+    assert_eq!(rejected, 1);
     store.install(7, &[], &Batch::default()).unwrap();
     for n in 0..20 {
         let found = store
@@ -445,7 +448,7 @@ fn staged_files_that_could_not_be_written_are_written_later() {
 }
 
 #[test]
-fn what_is_only_on_the_disk_is_not_waited_for() {
+fn cached_reader_does_not_read_from_disk() {
     let dir = tempfile::tempdir().unwrap();
     let write = |store: &RocksStore, key: &'static str| {
         let mut batch = Batch::default();

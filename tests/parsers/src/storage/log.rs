@@ -1,7 +1,7 @@
 //! The log file parsers, included from the kv-node sources.
 
-#[path = "../../../../node/src/storage/log/judge.rs"]
-pub mod judge;
+#[path = "../../../../node/src/storage/log/verify.rs"]
+pub mod verify;
 #[path = "../../../../node/src/storage/log/record.rs"]
 pub mod record;
 #[path = "../../../../node/src/storage/log/synced.rs"]

@@ -1,4 +1,5 @@
-//! The pairs of a store as four ordered maps, copied on the first write after a snapshot took them.
+//! The contents of a store: one ordered map per column family, copied on the first write after a
+//! snapshot.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,7 +11,7 @@ use crate::store::{Batch, KeyRange, Keyspace, Op, Visitor};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
-/// A clone costs four reference counts.
+/// Cloning only increments four reference counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
     maps: [Arc<Map>; Keyspace::ALL.len()],
@@ -53,7 +54,7 @@ impl Content {
             .map(|(key, _)| key.clone())
             .collect();
         if keys.is_empty() {
-            return; // a copy of the map would be for nothing
+            return; // Avoid copying the map.
         }
         let map = self.map_mut(range.keyspace);
         for key in keys {
@@ -72,7 +73,7 @@ impl Content {
 
     pub(super) fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) {
         let visit = |(key, value): (&Bytes, &Bytes)| visit(key, value);
-        // `all` stops at the first false, as the visitor wants it.
+        // `all` stops when the visitor first returns false.
         let mut pairs = self.pairs(range);
         let _ = if reverse {
             pairs.rev().all(visit)
@@ -84,7 +85,7 @@ impl Content {
 
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// Bounds that `BTreeMap::range` takes without panicking; none for an empty range.
+/// Returns bounds on which `BTreeMap::range` does not panic, or `None` for an empty range.
 fn bounds(range: &KeyRange) -> Option<Bounds<'_>> {
     if range.end.is_empty() {
         return Some((Bound::Included(&range.start), Bound::Unbounded));

@@ -1,7 +1,8 @@
-//! [`MemoryLog`]: raft logs as the bytes that a log file would hold.
+//! [`MemoryLog`]: Raft logs stored as the bytes that a log file would contain.
 //!
-//! Invariant: below `synced` every frame is whole; a frame that isn't is corruption. Above it nothing was promised: the
-//! first frame that is not whole is a torn tail, cut off by the first use after the crash.
+//! Invariant: every frame below `synced` is valid, and an invalid one is corruption. Above
+//! `synced`, the first invalid frame is a torn tail, which the first operation after a crash
+//! truncates.
 
 use std::sync::Arc;
 
@@ -13,10 +14,10 @@ use crate::ids::ReplicaId;
 use crate::store::span::{Logs, Spans};
 use crate::store::{Error, LogStore, LogWrite, RecoveredLog, Result};
 
-/// A log is rewritten once it is that large and twice what it was after the last time.
+/// The log is rewritten when it has reached this size and has doubled since the last rewrite.
 const REWRITE_BYTES_MIN: usize = 256 << 10;
 
-/// A log store in memory. Clones share the content, as two handles of one disk.
+/// An in-memory log store. Clones share the same simulated disk.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryLog {
     disk: Arc<Mutex<Disk>>,
@@ -25,12 +26,12 @@ pub struct MemoryLog {
 #[derive(Debug, Default)]
 struct Disk {
     bytes: Vec<u8>,
-    /// Stable storage holds `bytes[..synced]`.
+    /// `bytes[..synced]` is durable.
     synced: usize,
-    /// Where the frames above `synced` end.
+    /// The end offsets of the frames above `synced`.
     unsynced: Vec<usize>,
     spans: Spans,
-    /// A crash came and nobody looked yet at what it left.
+    /// Set from a crash until the next recovery.
     crashed: bool,
     rewritten: usize,
     torn_tails: u64,
@@ -38,8 +39,9 @@ struct Disk {
 }
 
 impl MemoryLog {
-    /// Loses what a power cut would lose. Of the appends since the last sync a prefix survives, of a length that `choice`
-    /// chooses; half of the choices that lose something leave a torn piece of the first lost append.
+    /// Simulates a power failure. A prefix of the unsynced appends survives, and `choice` selects
+    /// its length. Half of the choices that lose data also leave a torn part of the first lost
+    /// append.
     pub fn crash(&self, choice: u64) {
         let mut disk = self.disk.lock();
         let boundaries = disk.unsynced.len() as u64 + 1;
@@ -63,7 +65,7 @@ impl MemoryLog {
         self.disk.lock().fault = fault;
     }
 
-    /// Flips one bit of what is on stable storage, chosen by `choice`; false if there is nothing yet.
+    /// Flips one durable bit, selected by `choice`. Returns false if nothing is durable yet.
     pub fn flip(&self, choice: u64) -> bool {
         let mut disk = self.disk.lock();
         if disk.synced == 0 {
@@ -74,7 +76,7 @@ impl MemoryLog {
         true
     }
 
-    /// Torn tails that were cut off so far.
+    /// Returns the number of torn tails truncated so far.
     pub fn torn_tails(&self) -> u64 {
         self.disk.lock().torn_tails
     }
@@ -90,7 +92,7 @@ impl LogStore for MemoryLog {
         disk.spans.advance(writes)?;
         if !writes.is_empty() {
             let payload = encode(writes)
-                .map_err(|error| Error::Failed(format!("can't encode a log record: {error}")))?;
+                .map_err(|error| Error::Failed(format!("cannot encode a log record: {error}")))?;
             disk.bytes.extend_from_slice(&frame(&payload));
             let end = disk.bytes.len();
             disk.unsynced.push(end);
@@ -112,7 +114,7 @@ impl LogStore for MemoryLog {
         }
     }
 
-    /// Keeps no replica's entries for want of a flush: it rewrites whatever is live.
+    /// Rewrites all live data, and so never asks for a replica to be flushed.
     fn purge(&self) -> Result<Vec<ReplicaId>> {
         let mut disk = self.disk.lock();
         disk.fault.on_write()?;
@@ -128,7 +130,7 @@ impl LogStore for MemoryLog {
 }
 
 impl Disk {
-    /// Reads what a crash left, and cuts off a torn tail.
+    /// Recovers after a crash, and truncates any torn tail.
     fn repair(&mut self) -> Result<Vec<RecoveredLog>> {
         let logs = self.replay(self.synced)?.into_vec();
         self.torn_tails += u64::from(self.bytes.len() > self.synced);
@@ -138,7 +140,7 @@ impl Disk {
         Ok(logs)
     }
 
-    /// The logs of the frames below `end`.
+    /// Rebuilds the logs from the frames below offset `end`.
     fn replay(&self, end: usize) -> Result<Logs> {
         let mut logs = Logs::default();
         let mut at = 0;
@@ -158,12 +160,13 @@ impl Disk {
         Ok(logs)
     }
 
-    /// Replaces the synced frames by one that says the same. What is not synced stays behind it.
+    /// Replaces the synced frames with one equivalent frame. The unsynced frames follow it
+    /// unchanged.
     fn rewrite(&mut self) -> Result<()> {
         let live = self.replay(self.synced)?.into_vec();
-        let writes: Vec<LogWrite> = live.into_iter().map(whole).collect();
+        let writes: Vec<LogWrite> = live.into_iter().map(to_write).collect();
         let payload = encode(&writes)
-            .map_err(|error| Error::Failed(format!("can't encode a log record: {error}")))?;
+            .map_err(|error| Error::Failed(format!("cannot encode a log record: {error}")))?;
         let mut bytes = frame(&payload);
         let synced = bytes.len();
         bytes.extend_from_slice(&self.bytes[self.synced..]);
@@ -175,8 +178,8 @@ impl Disk {
     }
 }
 
-/// The write that brings a log into being as it is.
-fn whole(log: RecoveredLog) -> LogWrite {
+/// Returns a write that recreates `log`.
+fn to_write(log: RecoveredLog) -> LogWrite {
     let RecoveredLog {
         replica,
         hard_state,
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_a_prefix_of_the_rest_and_may_tear_the_next() {
+    fn crash_keeps_synced_appends_and_prefix_of_rest() {
         let (mut seen, mut torn) = ([false; 4], 0);
         for choice in 0..64 {
             let log = MemoryLog::default();
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_of_a_synced_record_is_corruption() {
+    fn bit_flip_in_synced_record_is_corruption() {
         let log = MemoryLog::default();
         assert!(!log.flip(0));
         log.append(&[entry(1)], true).unwrap();
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_nothing() {
+    fn full_disk_rejects_append() {
         let log = MemoryLog::default();
         log.set_fault(Fault::Full);
         assert!(matches!(log.append(&[entry(1)], true), Err(Error::Full(_))));
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn purging_bounds_the_bytes_and_changes_nothing() {
+    fn purge_bounds_size_and_preserves_logs() {
         let log = MemoryLog::default();
         for index in 1..10_000_u64 {
             let truncate = index

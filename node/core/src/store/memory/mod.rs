@@ -1,13 +1,18 @@
-//! In-memory [`Store`](super::Store) and [`LogStore`](super::LogStore) for simulation: they keep what a disk would keep.
+//! In-memory [`Store`](super::Store) and [`LogStore`](super::LogStore) for simulation. A simulated
+//! crash loses the data that a real disk could lose.
 //!
 //! ```text
-//!   MemoryStore   durable content ── batches since the last flush ──► current content ──► snapshots (copy on write)
-//!                       └───────────────────── crash(choice) lands on any boundary between ◄─┘
-//!   MemoryLog     [ frames on stable storage │ frames appended without sync ]
-//!                                            └── crash(choice) keeps a prefix of whole frames, or cuts the next in two
+//!   MemoryStore  durable state ─ batches since the last flush ─► current state ─► snapshots
+//!                crash(choice) keeps a prefix of the batches
+//!   MemoryLog    [ synced frames │ unsynced frames ]
+//!                crash(choice) keeps a prefix of the unsynced frames, and may tear the next one
 //! ```
-//! Neither has a clock, threads or randomness: what a crash keeps is chosen by a number of the caller, so a seed replays.
-//! Faults of disks are switches ([`Fault`]).
+//!
+//! Neither uses a clock, threads or randomness. The caller's `choice` decides what survives a
+//! crash, so a seed replays exactly. Disk faults are injected with [`Fault`].
+//!
+//! - `store` and `content`: [`MemoryStore`] and its copy-on-write maps.
+//! - `log` and `record`: [`MemoryLog`] and its frame format.
 
 mod content;
 mod log;
@@ -20,14 +25,14 @@ pub use store::MemoryStore;
 
 use super::{Error, Result};
 
-/// What the simulated disk refuses at present.
+/// The fault that the simulated disk currently has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fault {
     #[default]
     None,
-    /// No space: every change answers [`Error::Full`] and nothing is applied. Reads go on.
+    /// The disk is full. Every write returns [`Error::Full`] and changes nothing. Reads still work.
     Full,
-    /// The device answers errors: every call but a crash ends in [`Error::Failed`].
+    /// The device has failed. Reads and writes return [`Error::Failed`].
     Failed,
 }
 
@@ -35,7 +40,7 @@ impl Fault {
     fn on_read(self) -> Result<()> {
         match self {
             Fault::None | Fault::Full => Ok(()),
-            Fault::Failed => Err(Error::Failed("the simulated device answers errors".into())),
+            Fault::Failed => Err(Error::Failed("the simulated device has failed".into())),
         }
     }
 

@@ -1,12 +1,16 @@
-//! The bytes of one append in a [`MemoryLog`](super::MemoryLog).
+//! The encoding of one append in a [`MemoryLog`](super::MemoryLog).
 //!
 //! ```text
 //!   frame    length: u32 │ CRC-32 of the payload: u32 │ payload
 //!   payload  count: u32 │ writes
-//!   write    replica: u64 │ flags: u8 │ reset: u64, u64 │ count: u32, (length: u32, protobuf entry)… │ length: u32, protobuf hard state │ truncate: u64, u64
+//!   write    replica: u64 │ flags: u8 │ reset: u64, u64 │
+//!            count: u32, (length: u32, protobuf entry)… │
+//!            length: u32, protobuf hard state │ truncate: u64, u64
 //! ```
-//! Little endian. What the flags don't announce is absent. Any bytes may be decoded: those that no encoder wrote end in
-//! [`Malformed`], never in a panic or an allocation larger than they are.
+//!
+//! Integers are little endian. A field is present only if its flag is set. Decoding is safe for any
+//! input: invalid bytes return [`Malformed`], and never cause a panic or an allocation larger than
+//! the input.
 
 use protobuf::Message;
 use raft::eraftpb::{Entry, HardState};
@@ -23,12 +27,12 @@ const TRUNCATE: u8 = 8;
 const REMOVE: u8 = 16;
 const KNOWN: u8 = RESET | ENTRIES | HARD_STATE | TRUNCATE | REMOVE;
 
-/// The bytes are not a payload.
+/// The bytes are not a valid payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed log record")]
 pub struct Malformed;
 
-/// A payload.
+/// Encodes writes as a payload.
 pub fn encode(writes: &[LogWrite]) -> Result<Vec<u8>, protobuf::ProtobufError> {
     let mut out = Vec::new();
     put_u32(&mut out, writes.len());
@@ -65,7 +69,7 @@ pub fn encode(writes: &[LogWrite]) -> Result<Vec<u8>, protobuf::ProtobufError> {
     Ok(out)
 }
 
-/// The writes of a payload.
+/// Decodes a payload.
 pub fn decode(mut bytes: &[u8]) -> Result<Vec<LogWrite>, Malformed> {
     let bytes = &mut bytes;
     let count = take_u32(bytes)?;
@@ -105,7 +109,7 @@ pub fn decode(mut bytes: &[u8]) -> Result<Vec<LogWrite>, Malformed> {
     }
 }
 
-/// A frame around a payload.
+/// Wraps a payload in a frame.
 pub(super) fn frame(payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_BYTES + payload.len());
     put_u32(&mut out, payload.len());
@@ -114,7 +118,8 @@ pub(super) fn frame(payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The payload of the frame at the start of `bytes`, if it is whole.
+/// Returns the payload of the frame at the start of `bytes`, if it is complete and its checksum
+/// matches.
 pub(super) fn unframe(mut bytes: &[u8]) -> Option<&[u8]> {
     let length = take_u32(&mut bytes).ok()?;
     let crc = take_u32(&mut bytes).ok()?;
@@ -173,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_decode_or_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(writes) = decode(&bytes) {
                 prop_assert!(decode(&encode(&writes).unwrap()) == Ok(writes));
             }
@@ -181,7 +186,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_encoded_comes_back(replica: u64, reset: Option<(u64, u64)>, truncate: Option<(u64, u64)>, data: Vec<Vec<u8>>, term: Option<u64>, remove: bool) {
+        fn round_trips(replica: u64, reset: Option<(u64, u64)>, truncate: Option<(u64, u64)>, data: Vec<Vec<u8>>, term: Option<u64>, remove: bool) {
             let entries = data.into_iter().map(|data| Entry { index: data.len() as u64, data: data.into(), ..Entry::default() }).collect();
             let hard_state = term.map(|term| HardState { term, vote: 3, commit: 9, ..HardState::default() });
             let writes = vec![LogWrite { replica: ReplicaId(replica), reset, entries, hard_state, truncate, remove }; 2];
@@ -189,9 +194,9 @@ mod tests {
         }
     }
 
-    /// Frozen: the simulator's traces are compared across versions.
+    /// The encoding must not change, because simulator traces are compared across versions.
     #[test]
-    fn the_bytes_of_a_frame_stay_as_they_are() {
+    fn frame_encoding_is_stable() {
         let write = LogWrite {
             replica: ReplicaId(7),
             entries: vec![Entry {

@@ -1,6 +1,8 @@
-//! [`MemoryStore`]: a store that forgets at a crash what an engine without write-ahead log would forget.
+//! [`MemoryStore`]: a store that, in a crash, loses what an engine without a write-ahead log would
+//! lose.
 //!
-//! Invariant: `current` is `durable` with the batches of `tail` applied in order. A flush folds the tail in; a crash cuts it.
+//! Invariant: `current` equals `durable` with the batches in `tail` applied in order. A flush
+//! applies the tail to `durable`, and a crash truncates it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -15,10 +17,11 @@ use crate::store::{
     Batch, Error, KeyRange, Keyspace, Reader, Result, Snapshot, Space, Store, Visitor,
 };
 
-/// Batches that may wait for a flush. The oldest become durable beyond it, as an engine flushes a full memtable by itself.
+/// The maximum number of unflushed batches. Beyond it, the oldest become durable, as when an engine
+/// flushes a full memtable automatically.
 const UNFLUSHED_BATCHES_MAX: usize = 4096;
 
-/// A store in memory. Clones share the content, as two handles of one disk.
+/// An in-memory store. Clones share the same simulated disk.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
     disk: Arc<Mutex<Disk>>,
@@ -29,7 +32,7 @@ struct Disk {
     current: Content,
     durable: Content,
     tail: VecDeque<Batch>,
-    /// Not durable; a crash drops it.
+    /// Staged data is lost in a crash.
     staged: BTreeMap<u64, Vec<(Keyspace, Bytes, Bytes)>>,
     checkpoints: BTreeMap<PathBuf, Content>,
     fault: Fault,
@@ -38,9 +41,9 @@ struct Disk {
 }
 
 impl MemoryStore {
-    /// Loses what a power cut would lose: the content goes back to the last finished flush, or to one of the later
-    /// write boundaries (the engine may have flushed by itself): which one, `choice` modulo their number says.
-    /// Staged content goes, installed content stays.
+    /// Simulates a power failure. The store reverts to the last completed flush or to a later
+    /// write, because an engine may flush automatically. `choice`, modulo the number of such
+    /// states, selects one. Staged data is lost, and installed data survives.
     pub fn crash(&self, choice: u64) {
         let mut disk = self.disk.lock();
         let boundaries = disk.tail.len() as u64 + 1;
@@ -54,17 +57,17 @@ impl MemoryStore {
         self.disk.lock().fault = fault;
     }
 
-    /// What [`Store::space`] answers from now on; by default a terabyte, all of it free.
+    /// Sets the value that [`Store::space`] returns. The default is 1 TiB, all of it free.
     pub fn set_space(&self, space: Space) {
         self.disk.lock().space = Some(space);
     }
 
-    /// Reads that touch `range` find a bad block from now on, until an install clears it.
+    /// Makes reads that touch `range` report corruption, until an install clears the range.
     pub fn corrupt(&self, range: KeyRange) {
         self.disk.lock().corrupt.push(range);
     }
 
-    /// The copy that a [`checkpoint`](Store::checkpoint) made at `dir`.
+    /// Opens the copy that [`checkpoint`](Store::checkpoint) created at `dir`.
     pub fn open_checkpoint(&self, dir: &Path) -> Option<MemoryStore> {
         let content = self.disk.lock().checkpoints.get(dir)?.clone();
         let disk = Disk {
@@ -77,7 +80,7 @@ impl MemoryStore {
         })
     }
 
-    /// Batches that a crash may take.
+    /// Returns the number of batches that a crash could lose.
     pub fn unflushed(&self) -> usize {
         self.disk.lock().tail.len()
     }
@@ -118,7 +121,7 @@ impl Reader for MemoryStore {
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
-        // Not under the lock: the visitor may read the store too.
+        // Scan without holding the lock, because the visitor may also read the store.
         self.view()?.scan(range, reverse, visit)
     }
 }
@@ -152,7 +155,7 @@ impl Store for MemoryStore {
         disk.fault.on_write()?;
         if disk.checkpoints.contains_key(dir) {
             return Err(Error::Failed(format!(
-                "checkpoint: {} is there already",
+                "checkpoint: {} already exists",
                 dir.display()
             )));
         }
@@ -171,7 +174,7 @@ impl Store for MemoryStore {
             if before.is_some_and(|before| before.1 >= pair.1) {
                 staged.truncate(length);
                 return Err(Error::Failed(format!(
-                    "stage {stage}: the keys of {:?} don't ascend",
+                    "stage {stage}: the keys of {:?} are not in ascending order",
                     pair.0
                 )));
             }
@@ -220,19 +223,19 @@ impl Store for MemoryStore {
             .pairs(range)
             .map(|(key, value)| (key.len() + value.len()) as u64)
             .sum();
-        let mut cuts = Vec::new();
+        let mut split_keys = Vec::new();
         let mut before = 0;
         for (key, value) in view.content.pairs(range) {
-            // The n-th cut is the first key behind n pieces of total / (count + 1) bytes.
-            let due = (before * (count as u64 + 1))
+            // The n-th split key is the first key after n parts of total / (count + 1) bytes.
+            let parts_before = (before * (count as u64 + 1))
                 .checked_div(total)
                 .unwrap_or(0);
-            if due as usize > cuts.len() && cuts.len() < count {
-                cuts.push(key.clone());
+            if parts_before as usize > split_keys.len() && split_keys.len() < count {
+                split_keys.push(key.clone());
             }
             before += (key.len() + value.len()) as u64;
         }
-        Ok(cuts)
+        Ok(split_keys)
     }
 
     fn space(&self) -> Result<Space> {
@@ -250,7 +253,7 @@ impl Store for MemoryStore {
     }
 }
 
-/// The content at one moment.
+/// The contents at one point in time.
 struct View {
     content: Content,
     corrupt: Vec<KeyRange>,
@@ -292,7 +295,7 @@ fn overlaps(a: &KeyRange, b: &KeyRange) -> bool {
         && (b.end.is_empty() || a.start < b.end)
 }
 
-/// Whether all of `inner` lies in `outer`.
+/// Returns whether `outer` contains all of `inner`.
 fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
     outer.keyspace == inner.keyspace
         && outer.start <= inner.start
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_lands_on_each_boundary_after_the_flush() {
+    fn crash_keeps_any_prefix_of_unflushed_batches() {
         for choice in 0..8 {
             let store = MemoryStore::default();
             store.write(&put("a")).unwrap();
@@ -338,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_is_bounded() {
+    fn unflushed_batches_are_bounded() {
         let store = MemoryStore::default();
         for _ in 0..3 * UNFLUSHED_BATCHES_MAX {
             store.write(&put("a")).unwrap();
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_changes_and_serves_reads() {
+    fn full_disk_rejects_writes_and_serves_reads() {
         let store = MemoryStore::default();
         store.write(&put("a")).unwrap();
         store.set_fault(Fault::Full);
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn staged_keys_that_do_not_ascend_are_refused() {
+    fn rejects_unsorted_staged_keys() {
         let store = MemoryStore::default();
         let pair = |keyspace, key: &'static str| (keyspace, Bytes::from(key), Bytes::new());
         let (data, state) = (Keyspace::Data, Keyspace::State);
@@ -377,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_block_is_found_by_reads_that_touch_it_until_it_is_replaced() {
+    fn reads_report_corruption_until_install() {
         let store = MemoryStore::default();
         let range = |start: &'static str, end: &'static str| KeyRange {
             keyspace: Keyspace::Data,

@@ -1,30 +1,30 @@
-//! What every [`LogStore`] must do.
+//! Conformance checks for [`LogStore`] implementations.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use raft::eraftpb::{Entry, EntryType, HardState};
 
-use super::{Choices, LogBench};
+use super::{Choices, LogHarness};
 use crate::ids::ReplicaId;
 use crate::store::span::{Logs, Span, Spans};
 use crate::store::{LEFT, LogStore, LogWrite, RecoveredLog};
 
-/// Runs every check; the random one with each seed.
-pub fn all<B: LogBench>(bench: &mut B, seeds: Range<u64>) {
-    appended_entries_come_back(bench);
-    tails_are_overwritten(bench);
-    truncation_and_reset(bench);
-    removed_logs_are_gone(bench);
-    hard_states_alone(bench);
-    misfits_are_refused(bench);
-    a_sync_covers_what_came_before(bench);
-    many_logs_in_one_append(bench);
-    several_threads(bench);
-    purging_changes_nothing(bench);
-    purging_brings_nothing_back(bench);
+/// Runs every check. The randomized check runs once per seed.
+pub fn all<H: LogHarness>(harness: &mut H, seeds: Range<u64>) {
+    recovers_appended_entries(harness);
+    tails_are_overwritten(harness);
+    truncation_and_reset(harness);
+    removed_logs_are_gone(harness);
+    hard_state_without_entries(harness);
+    rejects_invalid_appends(harness);
+    sync_covers_earlier_appends(harness);
+    many_logs_in_one_append(harness);
+    several_threads(harness);
+    purge_preserves_logs(harness);
+    purge_does_not_resurrect_entries(harness);
     for seed in seeds {
-        random(bench, seed);
+        random(harness, seed);
     }
 }
 
@@ -66,13 +66,13 @@ fn only(log: &impl LogStore) -> RecoveredLog {
     logs.into_iter().next().expect("one log")
 }
 
-fn appended_entries_come_back<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn recovers_appended_entries<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     assert_eq!(log.recover().expect("recover"), []);
     log.append(&[], true).expect("an empty append");
     log.append(&[write(1)], true)
-        .expect("a write that says nothing");
-    let log = bench.crash(log, 0);
+        .expect("an empty write");
+    let log = harness.crash(log, 0);
     assert_eq!(log.recover().expect("recover"), []);
     let mut all = vec![entry(1, 1, 0), entry(2, 1, 100_000), entry(3, 2, 1)];
     all[2].entry_type = EntryType::EntryConfChangeV2;
@@ -97,7 +97,7 @@ fn appended_entries_come_back<B: LogBench>(bench: &mut B) {
         assert!(only(&log).entries == all);
     }
     assert!(log.bytes() > 100);
-    let log = bench.crash(log, 1);
+    let log = harness.crash(log, 1);
     assert!(
         only(&log)
             == RecoveredLog {
@@ -109,8 +109,8 @@ fn appended_entries_come_back<B: LogBench>(bench: &mut B) {
     );
 }
 
-fn tails_are_overwritten<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn tails_are_overwritten<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     log.append(
         &[LogWrite {
             entries: entries(1..=10, 1),
@@ -129,7 +129,7 @@ fn tails_are_overwritten<B: LogBench>(bench: &mut B) {
     .expect("append");
     let expected = [entries(1..=3, 1), entries(4..=6, 2)].concat();
     assert!(only(&log).entries == expected);
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(only(&log).entries == expected);
     log.append(
         &[LogWrite {
@@ -139,12 +139,12 @@ fn tails_are_overwritten<B: LogBench>(bench: &mut B) {
         true,
     )
     .expect("append");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(only(&log).entries == entries(1..=1, 3));
 }
 
-fn truncation_and_reset<B: LogBench>(bench: &mut B) {
-    let mut log = bench.fresh();
+fn truncation_and_reset<H: LogHarness>(harness: &mut H) {
+    let mut log = harness.fresh();
     let hard = hard_state(3, 2, 8);
     log.append(
         &[LogWrite {
@@ -175,10 +175,10 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
         let found = only(&log);
         assert_eq!((found.base, &found.hard_state), ((4, 3), &hard));
         assert!(found.entries == entries(5..=10, 3));
-        log = bench.crash(log, 0);
+        log = harness.crash(log, 0);
         log.recover().expect("recover");
     }
-    // All of them, then on from there.
+    // Truncate all entries, then continue appending.
     log.append(
         &[LogWrite {
             truncate: Some((10, 3)),
@@ -187,7 +187,7 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
         true,
     )
     .expect("truncate all");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert_eq!((only(&log).base, only(&log).entries.len()), ((10, 3), 0));
     log.append(
         &[LogWrite {
@@ -199,7 +199,7 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
     )
     .expect("append");
     assert!(only(&log).base == (11, 4) && only(&log).entries == entries(12..=12, 4));
-    // Behind a snapshot, with entries and a hard state in the same write.
+    // Reset to a snapshot, with entries and a hard state in the same write.
     let reset = LogWrite {
         reset: Some((100, 7)),
         entries: entries(101..=103, 8),
@@ -208,7 +208,7 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
     };
     log.append(std::slice::from_ref(&reset), true)
         .expect("reset");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(
         only(&log)
             == RecoveredLog {
@@ -218,7 +218,7 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
                 entries: reset.entries
             }
     );
-    // A reset backwards keeps the hard state.
+    // A reset to a lower index keeps the hard state.
     log.append(
         &[LogWrite {
             reset: Some((50, 5)),
@@ -227,19 +227,19 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
         true,
     )
     .expect("reset");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     let found = only(&log);
     assert_eq!(
         (found.base, found.entries.len(), found.hard_state),
         ((50, 5), 0, hard_state(8, 0, 100))
     );
-    // The mark of a replica that has left, far above all that was there, and its end.
+    // Write a replica tombstone, whose index is far above all entries, and then remove it.
     let left = LogWrite {
         reset: Some(LEFT),
         ..write(1)
     };
     log.append(&[left], true).expect("left");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     let found = only(&log);
     assert_eq!((found.base, found.entries.len()), (LEFT, 0));
     let gone = LogWrite {
@@ -247,12 +247,12 @@ fn truncation_and_reset<B: LogBench>(bench: &mut B) {
         ..write(1)
     };
     log.append(&[gone], true).expect("removed");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert_eq!(log.recover().expect("logs"), []);
 }
 
-fn removed_logs_are_gone<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn removed_logs_are_gone<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     for replica in 1..=3 {
         let first = LogWrite {
             entries: entries(1..=5, 1),
@@ -275,7 +275,7 @@ fn removed_logs_are_gone<B: LogBench>(bench: &mut B) {
         true,
     )
     .expect("remove");
-    let replicas = |log: &B::Log| -> Vec<u64> {
+    let replicas = |log: &H::Log| -> Vec<u64> {
         log.recover()
             .expect("recover")
             .iter()
@@ -283,7 +283,7 @@ fn removed_logs_are_gone<B: LogBench>(bench: &mut B) {
             .collect()
     };
     assert_eq!(replicas(&log), [1, 3]);
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert_eq!(replicas(&log), [1, 3]);
     log.append(
         &[LogWrite {
@@ -292,12 +292,12 @@ fn removed_logs_are_gone<B: LogBench>(bench: &mut B) {
         }],
         true,
     )
-    .expect("the others go on");
+    .expect("other logs still accept appends");
     assert_eq!(replicas(&log), [1, 3]);
 }
 
-fn hard_states_alone<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn hard_state_without_entries<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     for term in 1..=3 {
         log.append(
             &[LogWrite {
@@ -308,7 +308,7 @@ fn hard_states_alone<B: LogBench>(bench: &mut B) {
         )
         .expect("append");
     }
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(
         only(&log)
             == RecoveredLog {
@@ -320,8 +320,8 @@ fn hard_states_alone<B: LogBench>(bench: &mut B) {
     );
 }
 
-fn misfits_are_refused<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn rejects_invalid_appends<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     log.append(
         &[LogWrite {
             reset: Some((5, 1)),
@@ -359,13 +359,13 @@ fn misfits_are_refused<B: LogBench>(bench: &mut B) {
         true,
     )
     .expect("append");
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(only(&log).entries == entries(6..=9, 1));
 }
 
-fn a_sync_covers_what_came_before<B: LogBench>(bench: &mut B) {
+fn sync_covers_earlier_appends<H: LogHarness>(harness: &mut H) {
     for choice in 0..6 {
-        let log = bench.fresh();
+        let log = harness.fresh();
         log.append(
             &[LogWrite {
                 entries: entries(1..=3, 1),
@@ -399,7 +399,7 @@ fn a_sync_covers_what_came_before<B: LogBench>(bench: &mut B) {
             false,
         )
         .expect("append");
-        let log = bench.crash(log, choice);
+        let log = harness.crash(log, choice);
         let logs = log.recover().expect("recover");
         assert_eq!(logs.len(), 2);
         assert_eq!(logs[1].hard_state, hard_state(4, 0, 0));
@@ -413,7 +413,7 @@ fn a_sync_covers_what_came_before<B: LogBench>(bench: &mut B) {
             true,
         )
         .expect("append");
-        let log = bench.crash(log, choice);
+        let log = harness.crash(log, choice);
         assert!(
             log.recover().expect("recover")[0].entries
                 == [entries(1..=kept, 1), entries(kept + 1..=9, 2)].concat()
@@ -421,8 +421,8 @@ fn a_sync_covers_what_came_before<B: LogBench>(bench: &mut B) {
     }
 }
 
-fn many_logs_in_one_append<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn many_logs_in_one_append<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     for round in 0..3_u64 {
         let writes: Vec<LogWrite> = (1..=300)
             .map(|replica| LogWrite {
@@ -433,7 +433,7 @@ fn many_logs_in_one_append<B: LogBench>(bench: &mut B) {
             .collect();
         log.append(&writes, true).expect("append");
     }
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     let logs = log.recover().expect("recover");
     assert!(
         logs.iter().map(|log| log.replica.0).eq(1..=300),
@@ -445,8 +445,8 @@ fn many_logs_in_one_append<B: LogBench>(bench: &mut B) {
     );
 }
 
-fn several_threads<B: LogBench>(bench: &mut B) {
-    let log = bench.fresh();
+fn several_threads<H: LogHarness>(harness: &mut H) {
+    let log = harness.fresh();
     std::thread::scope(|scope| {
         for replica in 1..=4 {
             let log = &log;
@@ -464,13 +464,13 @@ fn several_threads<B: LogBench>(bench: &mut B) {
             });
         }
     });
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     let logs = log.recover().expect("recover");
     assert!(logs.len() == 4 && logs.iter().all(|log| log.entries == entries(1..=50, 1)));
 }
 
-/// A log that moves on: from time to time all but its last entries go.
-fn moving(index: u64) -> LogWrite {
+/// Returns the write for `index` in a log that is periodically truncated to its last entries.
+fn rolling_write(index: u64) -> LogWrite {
     LogWrite {
         entries: vec![entry(index, 1, 4000)],
         truncate: index.is_multiple_of(20).then(|| (index - 10, 1)),
@@ -478,9 +478,9 @@ fn moving(index: u64) -> LogWrite {
     }
 }
 
-fn purging_changes_nothing<B: LogBench>(bench: &mut B) {
-    let mut log = bench.fresh();
-    // One log that moves on, one that never truncates, one with a hard state alone.
+fn purge_preserves_logs<H: LogHarness>(harness: &mut H) {
+    let mut log = harness.fresh();
+    // One log is truncated regularly, one is never truncated, and one has only a hard state.
     log.append(
         &[
             LogWrite {
@@ -497,18 +497,18 @@ fn purging_changes_nothing<B: LogBench>(bench: &mut B) {
     .expect("append");
     let mut largest = 0;
     for index in 1..=3000_u64 {
-        log.append(&[moving(index)], index % 50 == 0)
+        log.append(&[rolling_write(index)], index % 50 == 0)
             .expect("append");
         if index % 100 == 0 {
-            let wanted = log.purge().expect("purge");
+            let need_flush = log.purge().expect("purge");
             assert!(
-                wanted.iter().all(|replica| (1..=3).contains(&replica.0)),
-                "{wanted:?}"
+                need_flush.iter().all(|replica| (1..=3).contains(&replica.0)),
+                "{need_flush:?}"
             );
             largest = largest.max(log.bytes());
         }
         if index % 1000 == 0 {
-            log = bench.crash(log, index);
+            log = harness.crash(log, index);
             let logs = log.recover().expect("recover");
             assert_eq!(logs.len(), 3);
             assert!(
@@ -524,28 +524,29 @@ fn purging_changes_nothing<B: LogBench>(bench: &mut B) {
     );
 }
 
-/// With an old file goes what it says of still older ones: that some of their entries count no more.
-fn purging_brings_nothing_back<B: LogBench>(bench: &mut B) {
-    let move_on = |log: &B::Log, indexes: Range<u64>| {
+/// Purging a file also deletes its records that truncate entries in older files. Those entries must
+/// not reappear.
+fn purge_does_not_resurrect_entries<H: LogHarness>(harness: &mut H) {
+    let advance = |log: &H::Log, indexes: Range<u64>| {
         for index in indexes {
-            log.append(&[moving(index)], index % 50 == 0)
+            log.append(&[rolling_write(index)], index % 50 == 0)
                 .expect("append");
             if index % 100 == 0 {
                 log.purge().expect("purge");
             }
         }
     };
-    let others = |log: &B::Log| -> Vec<((u64, u64), Vec<Entry>)> {
+    let others = |log: &H::Log| -> Vec<((u64, u64), Vec<Entry>)> {
         let logs = log.recover().expect("recover").into_iter().skip(1);
         logs.map(|log| (log.base, log.entries)).collect()
     };
-    let log = bench.fresh();
+    let log = harness.fresh();
     let whole = |replica| LogWrite {
         entries: entries(1..=9, 1),
         ..write(replica)
     };
     log.append(&[2, 3, 4, 5].map(whole), true).expect("append");
-    move_on(&log, 1..701);
+    advance(&log, 1..701);
     let cut = |replica, entries, to| LogWrite {
         entries,
         truncate: Some(to),
@@ -558,13 +559,13 @@ fn purging_brings_nothing_back<B: LogBench>(bench: &mut B) {
     let cuts = [
         cut(2, Vec::new(), (5, 1)),
         cut(3, entries(10..=12, 1), (12, 1)),
-        // Its end was replaced by a shorter one.
+        // This log's tail is replaced with a shorter one.
         cut(4, entries(4..=4, 2), (4, 2)),
         reset,
     ];
     log.append(&cuts, true).expect("append");
-    move_on(&log, 701..1401);
-    let log = bench.crash(log, 0);
+    advance(&log, 701..1401);
+    let log = harness.crash(log, 0);
     let mut expected = [
         ((5, 1), entries(6..=9, 1)),
         ((12, 1), Vec::new()),
@@ -572,7 +573,7 @@ fn purging_brings_nothing_back<B: LogBench>(bench: &mut B) {
         ((5, 3), Vec::new()),
     ];
     assert!(others(&log) == expected);
-    // They go on from there.
+    // The logs accept further appends.
     for (replica, (base, kept)) in (2..).zip(&mut expected) {
         let next = entry(base.0 + kept.len() as u64 + 1, 4, 20);
         kept.push(next.clone());
@@ -582,19 +583,20 @@ fn purging_brings_nothing_back<B: LogBench>(bench: &mut B) {
         };
         log.append(&[write], true).expect("append");
     }
-    let log = bench.crash(log, 0);
+    let log = harness.crash(log, 0);
     assert!(others(&log) == expected);
 }
 
-/// Random appends over several logs with crashes. After a crash the logs must be as after a prefix of the appends that holds every synced one.
-pub fn random<B: LogBench>(bench: &mut B, seed: u64) {
+/// Runs random appends on several logs, with crashes. After a crash, the logs must reflect a prefix
+/// of the appends that includes every synced one.
+pub fn random<H: LogHarness>(harness: &mut H, seed: u64) {
     let mut choices = Choices::new(seed);
-    let mut log = bench.fresh();
+    let mut log = harness.fresh();
     let mut model = Model::default();
     for step in 0..100 {
         match choices.below(16) {
             0 => {
-                log = bench.crash(log, choices.draw());
+                log = harness.crash(log, choices.draw());
                 let found = log.recover().expect("recover");
                 let before = model.clone();
                 assert!(
@@ -621,19 +623,19 @@ pub fn random<B: LogBench>(bench: &mut B, seed: u64) {
     );
 }
 
-/// What a log store may hold: the logs at the last sync, and the appends since.
+/// A model of the allowed states of a log store: the logs at the last sync, and the appends since.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     synced: Logs,
     tail: Vec<Vec<LogWrite>>,
     spans: Spans,
     terms: BTreeMap<u64, u64>,
-    lives: BTreeMap<u64, u64>,
+    generations: BTreeMap<u64, u64>,
 }
 
 impl Model {
     pub fn append(&mut self, writes: Vec<LogWrite>, sync: bool) {
-        self.spans.advance(&writes).expect("the writes fit");
+        self.spans.advance(&writes).expect("the writes are valid");
         self.tail.push(writes);
         if sync {
             for writes in std::mem::take(&mut self.tail) {
@@ -650,7 +652,8 @@ impl Model {
         logs.into_vec()
     }
 
-    /// Whether `found` is what a prefix of the appends gives that holds all synced ones; if so the model goes on from there.
+    /// Returns whether `found` reflects a prefix of the appends that includes all synced ones. If
+    /// so, the model continues from that state.
     pub fn crash(&mut self, found: &[RecoveredLog]) -> bool {
         let mut tail = std::mem::take(&mut self.tail).into_iter();
         loop {
@@ -665,7 +668,7 @@ impl Model {
         }
     }
 
-    /// Writes that fit the logs as they are.
+    /// Generates random writes that are valid for the current logs.
     pub fn draw(&mut self, choices: &mut Choices) -> Vec<LogWrite> {
         let mut writes = Vec::new();
         for slot in 1..=6 {
@@ -677,11 +680,11 @@ impl Model {
     }
 
     fn draw_one(&mut self, choices: &mut Choices, slot: u64) -> LogWrite {
-        // An id is never used again: a replica that follows a removed one has an id of its own.
-        let lives = self.lives.entry(slot).or_default();
-        let replica = slot + 10 * *lives;
+        // IDs are never reused, so the successor of a removed replica gets a new ID.
+        let generations = self.generations.entry(slot).or_default();
+        let replica = slot + 10 * *generations;
         if choices.one_in(40) {
-            *lives += 1;
+            *generations += 1;
             return LogWrite {
                 remove: true,
                 ..write(replica)
@@ -721,11 +724,11 @@ impl Model {
 
 fn apply(logs: &mut Logs, writes: Vec<LogWrite>) {
     for write in writes {
-        logs.apply(write).expect("the writes fit");
+        logs.apply(write).expect("the writes are valid");
     }
 }
 
-/// Logs without their entries' bytes.
+/// Formats logs without the data of their entries.
 fn outline(logs: &[RecoveredLog]) -> String {
     let line = |log: &RecoveredLog| {
         let terms: Vec<_> = log

@@ -1,7 +1,8 @@
-//! The conformance suite of [`Store`](super::Store) and [`LogStore`](super::LogStore): what every implementation must do, crashes included.
+//! The conformance suite for [`Store`] and [`LogStore`] implementations, including crashes.
 //!
-//! An implementation gives a bench ([`StoreBench`], [`LogBench`]) that opens it and crashes it; [`store::all`] and [`log::all`] run every
-//! check, each on a fresh one. A check panics when it fails, and the message holds the seed that replays it.
+//! An implementation provides a harness ([`StoreHarness`] or [`LogHarness`]) that opens and crashes it.
+//! [`store::all`] and [`log::all`] run every check, each on a fresh instance. A failed check
+//! panics, and the message contains the seed that reproduces it.
 
 pub mod log;
 pub mod store;
@@ -10,25 +11,25 @@ use std::path::{Path, PathBuf};
 
 use super::{LogStore, Store};
 
-/// Opens one store after the other, each on an empty disk of its own until it is crashed.
-pub trait StoreBench {
+/// Opens and crashes the store under test. Only one store is in use at a time.
+pub trait StoreHarness {
     type Store: Store;
 
-    /// A store on an empty disk.
+    /// Opens a store on an empty disk.
     fn fresh(&mut self) -> Self::Store;
 
-    /// Takes from the disk what a crash takes (`choice` decides where there is a choice) and opens it again.
+    /// Simulates a crash and reopens the store. `choice` selects among the possible outcomes.
     fn crash(&mut self, store: Self::Store, choice: u64) -> Self::Store;
 
-    /// A path on the disk of `store` where nothing is yet.
+    /// Returns a path on the disk of `store` that does not exist yet.
     fn unused_path(&mut self, store: &Self::Store) -> PathBuf;
 
-    /// Opens what a checkpoint of `store` left at `dir`.
+    /// Opens the checkpoint of `store` at `dir`.
     fn open_checkpoint(&mut self, store: &Self::Store, dir: &Path) -> Self::Store;
 }
 
-/// The same for logs.
-pub trait LogBench {
+/// Opens and crashes the log store under test, like [`StoreHarness`].
+pub trait LogHarness {
     type Log: LogStore;
 
     fn fresh(&mut self) -> Self::Log;
@@ -36,7 +37,8 @@ pub trait LogBench {
     fn crash(&mut self, log: Self::Log, choice: u64) -> Self::Log;
 }
 
-/// SplitMix64 (Steele, Lea and Flood 2014): the suite's own source of choices, so that it needs no crate.
+/// A SplitMix64 generator (Steele, Lea and Flood 2014), so that the suite needs no dependency for
+/// random numbers.
 #[derive(Clone, Debug)]
 pub struct Choices(u64);
 
@@ -53,12 +55,12 @@ impl Choices {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound
     }
 
-    /// True once in `n` times.
+    /// Returns true with probability 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
@@ -71,7 +73,7 @@ mod tests {
 
     struct Memory;
 
-    impl StoreBench for Memory {
+    impl StoreHarness for Memory {
         type Store = MemoryStore;
 
         fn fresh(&mut self) -> MemoryStore {
@@ -92,7 +94,7 @@ mod tests {
         }
     }
 
-    impl LogBench for Memory {
+    impl LogHarness for Memory {
         type Log = MemoryLog;
 
         fn fresh(&mut self) -> MemoryLog {
@@ -106,12 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn the_store_in_memory_conforms() {
+    fn memory_store_conforms() {
         store::all(&mut Memory, 0..200);
     }
 
     #[test]
-    fn the_log_in_memory_conforms() {
+    fn memory_log_conforms() {
         log::all(&mut Memory, 0..200);
     }
 }

@@ -1,26 +1,26 @@
-//! What every [`Store`] must do.
+//! Conformance checks for [`Store`] implementations.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Choices, StoreBench};
+use super::{Choices, StoreHarness};
 use crate::store::{Batch, KeyRange, Keyspace, Op, Reader, Store};
 
-/// Runs every check; the random one with each seed.
-pub fn all<B: StoreBench>(bench: &mut B, seeds: Range<u64>) {
-    order_and_bounds(bench);
-    batches_apply_in_order(bench);
-    snapshots_stand_still(bench);
-    range_deletes(bench);
-    a_flush_covers_all_keyspaces(bench);
-    installed_content_replaces_and_lasts(bench);
-    staged_content_is_unseen_and_dropped(bench);
-    staged_keys_in_any_order_are_refused_or_sorted(bench);
-    checkpoints_are_whole_stores(bench);
-    sizes_and_samples(bench);
+/// Runs every check. The randomized check runs once per seed.
+pub fn all<H: StoreHarness>(harness: &mut H, seeds: Range<u64>) {
+    order_and_bounds(harness);
+    batches_apply_in_order(harness);
+    snapshots_ignore_later_writes(harness);
+    range_deletes(harness);
+    flush_covers_all_column_families(harness);
+    install_replaces_data_durably(harness);
+    staged_data_is_invisible_and_discarded(harness);
+    unsorted_staged_keys_are_rejected_or_sorted(harness);
+    checkpoints_are_complete_stores(harness);
+    sizes_and_samples(harness);
     for seed in seeds {
-        random(bench, seed);
+        random(harness, seed);
     }
 }
 
@@ -36,7 +36,7 @@ pub fn everything(keyspace: Keyspace) -> KeyRange {
     range(keyspace, "", "")
 }
 
-/// The pairs of a range, in the order of the visits.
+/// Returns the pairs of a range, in scan order.
 pub fn pairs(
     reader: &(impl Reader + ?Sized),
     range: &KeyRange,
@@ -71,8 +71,8 @@ fn get(reader: &(impl Reader + ?Sized), keyspace: Keyspace, key: &str) -> Option
     reader.get(keyspace, key.as_bytes()).expect("get")
 }
 
-fn order_and_bounds<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn order_and_bounds<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     let mut batch = Batch::default();
     let all: [&[u8]; 6] = [b"", b"\0", b"a", b"a\0", b"ab", b"\xff\xff"];
     for key in all.iter().rev() {
@@ -103,7 +103,7 @@ fn order_and_bounds<B: StoreBench>(bench: &mut B) {
     store
         .scan(&everything(Keyspace::Data), false, two)
         .expect("scan");
-    assert_eq!(visited, 2, "a scan ends when the visitor says so");
+    assert_eq!(visited, 2, "a scan stops when the visitor returns false");
     assert_eq!(
         keys(&store, &everything(Keyspace::State), false),
         Vec::<Bytes>::new()
@@ -116,8 +116,8 @@ fn order_and_bounds<B: StoreBench>(bench: &mut B) {
     assert_eq!(store.get(Keyspace::Data, b"b").expect("get"), None);
 }
 
-fn batches_apply_in_order<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn batches_apply_in_order<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     let mut batch = batch(&[
         (Keyspace::Data, "a", "1"),
         (Keyspace::Data, "b", "1"),
@@ -134,8 +134,8 @@ fn batches_apply_in_order<B: StoreBench>(bench: &mut B) {
     );
 }
 
-fn snapshots_stand_still<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn snapshots_ignore_later_writes<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     store
         .write(&batch(&[
             (Keyspace::Data, "a", "1"),
@@ -159,8 +159,8 @@ fn snapshots_stand_still<B: StoreBench>(bench: &mut B) {
     );
 }
 
-fn range_deletes<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn range_deletes<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     let fill = batch(&[
         (Keyspace::Data, "a", ""),
         (Keyspace::Data, "b", ""),
@@ -184,7 +184,7 @@ fn range_deletes<B: StoreBench>(bench: &mut B) {
         .expect("delete to the end");
     assert_eq!(keys(&store, &everything(Keyspace::Data), true), ["a"]);
     store.flush().expect("flush");
-    let store = bench.crash(store, 0);
+    let store = harness.crash(store, 0);
     assert_eq!(keys(&store, &everything(Keyspace::Data), true), ["a"]);
     store
         .write(&delete(everything(Keyspace::Data)))
@@ -195,8 +195,8 @@ fn range_deletes<B: StoreBench>(bench: &mut B) {
     );
 }
 
-fn a_flush_covers_all_keyspaces<B: StoreBench>(bench: &mut B) {
-    let mut store = bench.fresh();
+fn flush_covers_all_column_families<H: StoreHarness>(harness: &mut H) {
+    let mut store = harness.fresh();
     for choice in 0..4 {
         for (i, keyspace) in Keyspace::ALL.into_iter().enumerate() {
             let mut batch = Batch::default();
@@ -204,7 +204,7 @@ fn a_flush_covers_all_keyspaces<B: StoreBench>(bench: &mut B) {
             store.write(&batch).expect("write");
         }
         store.flush().expect("flush");
-        store = bench.crash(store, choice);
+        store = harness.crash(store, choice);
         for keyspace in Keyspace::ALL {
             assert!(
                 get(&store, keyspace, &format!("k{choice}")).is_some(),
@@ -214,9 +214,9 @@ fn a_flush_covers_all_keyspaces<B: StoreBench>(bench: &mut B) {
     }
 }
 
-fn installed_content_replaces_and_lasts<B: StoreBench>(bench: &mut B) {
+fn install_replaces_data_durably<H: StoreHarness>(harness: &mut H) {
     for choice in 0..4 {
-        let mut store = bench.fresh();
+        let mut store = harness.fresh();
         let old = [
             (Keyspace::Data, "a", "old"),
             (Keyspace::Data, "m", "old"),
@@ -250,40 +250,40 @@ fn installed_content_replaces_and_lasts<B: StoreBench>(bench: &mut B) {
         store
             .install(7, &clear, &batch(&[(Keyspace::State, "applied", "9")]))
             .expect("install");
-        for again in 0..2 {
+        for attempt in 0..2 {
             assert_eq!(
                 keys(&store, &everything(Keyspace::Data), false),
                 ["a", "b", "c", "n", "z"],
-                "look {again}"
+                "attempt {attempt}"
             );
             assert_eq!(keys(&store, &everything(Keyspace::ChangeLog), false), ["n"]);
             assert_eq!(
                 get(&store, Keyspace::State, "applied").as_deref(),
                 Some(&b"9"[..])
             );
-            store = bench.crash(store, choice);
+            store = harness.crash(store, choice);
         }
-        // What comes after an install hides it, over a crash too.
+        // A write after an install overrides the installed data, even after a crash.
         store
             .write(&batch(&[(Keyspace::Data, "c", "newer")]))
             .expect("write");
         store.flush().expect("flush");
-        store = bench.crash(store, choice);
+        store = harness.crash(store, choice);
         assert_eq!(
             get(&store, Keyspace::Data, "c").as_deref(),
             Some(&b"newer"[..])
         );
-        // Nothing staged: the range is just cleared.
+        // With nothing staged, the install only clears the range.
         store
             .install(8, &[range(Keyspace::Data, "b", "y")], &Batch::default())
             .expect("install nothing");
-        store = bench.crash(store, choice);
+        store = harness.crash(store, choice);
         assert_eq!(keys(&store, &everything(Keyspace::Data), false), ["a", "z"]);
     }
 }
 
-fn staged_content_is_unseen_and_dropped<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn staged_data_is_invisible_and_discarded<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     let pair = |key: &'static str| (Keyspace::Data, Bytes::from(key), Bytes::new());
     store.stage(1, &[pair("a")]).expect("stage");
     store.stage(2, &[pair("b")]).expect("stage");
@@ -295,25 +295,26 @@ fn staged_content_is_unseen_and_dropped<B: StoreBench>(bench: &mut B) {
     store.unstage(1).expect("unstage twice");
     store
         .install(1, &[], &Batch::default())
-        .expect("install what is gone");
+        .expect("install an unstaged ID");
     assert_eq!(
         keys(&store, &everything(Keyspace::Data), false),
         Vec::<Bytes>::new()
     );
-    let store = bench.crash(store, 0);
+    let store = harness.crash(store, 0);
     store
         .install(2, &[], &Batch::default())
-        .expect("install what a restart dropped");
+        .expect("install an ID that a restart discarded");
     assert_eq!(
         keys(&store, &everything(Keyspace::Data), false),
         Vec::<Bytes>::new()
     );
 }
 
-/// A partition's requests ahead of its intents, say: an install that failed would end the node.
-fn staged_keys_in_any_order_are_refused_or_sorted<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
-    // So long that a store which stages files writes some.
+/// Unsorted keys must not make the install fail, which would stop the node. For example, a
+/// partition's deduplication records may be staged before its intents.
+fn unsorted_staged_keys_are_rejected_or_sorted<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
+    // The values are long enough to make a file-based store write staging files.
     let value = |byte: u8| Bytes::from(vec![byte; 60]);
     let pair = |key: &'static str, byte| (Keyspace::State, Bytes::from(key), value(byte));
     let first = [pair("q1", 1), pair("q3", 1), pair("i1", 1), pair("q1", 2)];
@@ -336,8 +337,8 @@ fn staged_keys_in_any_order_are_refused_or_sorted<B: StoreBench>(bench: &mut B) 
     assert_eq!(found, expected);
 }
 
-fn checkpoints_are_whole_stores<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn checkpoints_are_complete_stores<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     store
         .write(&batch(&[
             (Keyspace::Data, "flushed", ""),
@@ -348,16 +349,16 @@ fn checkpoints_are_whole_stores<B: StoreBench>(bench: &mut B) {
     store
         .write(&batch(&[(Keyspace::Data, "unflushed", "")]))
         .expect("write");
-    let dir = bench.unused_path(&store);
+    let dir = harness.unused_path(&store);
     store.checkpoint(&dir).expect("checkpoint");
     store
         .write(&batch(&[(Keyspace::Data, "later", "")]))
         .expect("write");
     assert!(
         store.checkpoint(&dir).is_err(),
-        "a checkpoint never goes over another"
+        "a checkpoint never overwrites another"
     );
-    let copy = bench.open_checkpoint(&store, &dir);
+    let copy = harness.open_checkpoint(&store, &dir);
     assert_eq!(
         keys(&copy, &everything(Keyspace::Data), false),
         ["flushed", "unflushed"]
@@ -368,8 +369,8 @@ fn checkpoints_are_whole_stores<B: StoreBench>(bench: &mut B) {
     assert_eq!(get(&store, Keyspace::Data, "apart"), None);
 }
 
-fn sizes_and_samples<B: StoreBench>(bench: &mut B) {
-    let store = bench.fresh();
+fn sizes_and_samples<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
     assert_eq!(
         store
             .split_sample(&everything(Keyspace::Data), 3)
@@ -428,7 +429,7 @@ fn sizes_and_samples<B: StoreBench>(bench: &mut B) {
     assert!(space.free <= space.total && space.total > 0);
 }
 
-/// The content of all keyspaces.
+/// The contents of all column families.
 type Dump = Vec<Vec<(Bytes, Bytes)>>;
 
 fn dump(store: &impl Store) -> Dump {
@@ -438,10 +439,11 @@ fn dump(store: &impl Store) -> Dump {
         .collect()
 }
 
-/// Random operations with crashes. After a crash the store must be at one moment between the last finished flush and the crash.
-pub fn random<B: StoreBench>(bench: &mut B, seed: u64) {
+/// Runs random operations with crashes. After a crash, the store must reflect one point in time
+/// between the last completed flush and the crash.
+pub fn random<H: StoreHarness>(harness: &mut H, seed: u64) {
     let mut choices = Choices::new(seed);
-    let mut store = bench.fresh();
+    let mut store = harness.fresh();
     let mut model = Model::default();
     for step in 0..120 {
         match choices.below(24) {
@@ -450,11 +452,11 @@ pub fn random<B: StoreBench>(bench: &mut B, seed: u64) {
                 model.flush();
             }
             1 => {
-                store = bench.crash(store, choices.draw());
+                store = harness.crash(store, choices.draw());
                 let found = dump(&store);
                 assert!(
                     model.crash(&found),
-                    "seed {seed}, step {step}: no moment between flush and crash had {found:?}"
+                    "seed {seed}, step {step}: no state between flush and crash matches {found:?}"
                 );
             }
             2 => {
@@ -484,7 +486,7 @@ pub fn random<B: StoreBench>(bench: &mut B, seed: u64) {
     }
 }
 
-/// What a store may hold: the content at the last flush, and the changes since.
+/// A model of the allowed states of a store: the contents at the last flush, and the batches since.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     flushed: Content,
@@ -570,7 +572,8 @@ impl Model {
         found
     }
 
-    /// Whether `found` is the content at a moment since the last flush; if so the model goes on from there.
+    /// Returns whether `found` equals the contents at some point since the last flush. If so, the
+    /// model continues from that state.
     pub fn crash(&mut self, found: &Dump) -> bool {
         for kept in 0..=self.tail.len() {
             if kept > 0 {
@@ -585,7 +588,7 @@ impl Model {
     }
 }
 
-/// A random install.
+/// A randomly generated install.
 #[derive(Clone, Debug)]
 pub struct Job {
     pub staged: Vec<(Keyspace, Bytes, Bytes)>,
@@ -624,7 +627,7 @@ impl Job {
             .expect("install");
     }
 
-    /// The same change as one batch.
+    /// Returns the equivalent change as one batch.
     pub fn as_batch(&self) -> Batch {
         let mut batch = Batch {
             ops: self.clear.iter().cloned().map(Op::DeleteRange).collect(),

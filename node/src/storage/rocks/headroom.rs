@@ -1,8 +1,9 @@
-//! Whether the disk has room for what the memtables hold: asked before they take more.
+//! Checks that the disk has enough space to flush the memtables before they accept more data.
 //!
-//! RocksDB (11.8) does not come out of a flush that ran into a full disk while flushes are atomic: its recovery waits for the
-//! background flush to end, which tries for ever. So it must not get there: writes and flushes are refused while there is still room
-//! for all that waits in memory. They go on as soon as there is, for one when the ballast is released.
+//! With atomic flushes, RocksDB 11.8 does not recover from a flush that hits a full disk: its
+//! recovery waits for the background flush, which retries forever. Writes and flushes are therefore
+//! rejected while everything in memory would still fit. They resume as soon as there is space, for
+//! example when the ballast is released.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,33 +14,34 @@ use rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
 use super::{Db, family, store_error};
 use crate::storage::space::file_system_space;
 
-/// Between two looks at the disk.
-const WRITTEN_BYTES_MAX: u64 = 256 << 10;
-/// For the engine's records of its files.
+/// Free space is checked again after this many bytes have been written.
+const CHECK_INTERVAL_BYTES: u64 = 256 << 10;
+/// Space for RocksDB's own file metadata.
 const METADATA_BYTES: u64 = 2 << 20;
 
 #[derive(Debug)]
-pub struct Room {
+pub struct Headroom {
     dir: PathBuf,
-    /// One memtable of one family: RocksDB allocates a new file that far ahead.
+    /// The size of one memtable of one column family. RocksDB preallocates this much for a new
+    /// file.
     family_buffer_bytes: u64,
     written_bytes: AtomicU64,
 }
 
-impl Room {
-    pub fn new(dir: PathBuf, family_buffer_bytes: usize) -> Room {
-        // The first write looks.
-        Room {
+impl Headroom {
+    pub fn new(dir: PathBuf, family_buffer_bytes: usize) -> Headroom {
+        // Start at the limit, so that the first write checks the free space.
+        Headroom {
             dir,
             family_buffer_bytes: family_buffer_bytes as u64,
-            written_bytes: AtomicU64::new(WRITTEN_BYTES_MAX),
+            written_bytes: AtomicU64::new(CHECK_INTERVAL_BYTES),
         }
     }
 
-    /// Before a write of `bytes`.
+    /// Accounts for a write of `bytes`, and periodically runs [`check`](Self::check).
     pub fn admit(&self, db: &Db, bytes: usize) -> Result<()> {
         let bytes = bytes as u64;
-        if self.written_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < WRITTEN_BYTES_MAX {
+        if self.written_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < CHECK_INTERVAL_BYTES {
             return Ok(());
         }
         self.check(db, bytes)?;
@@ -47,7 +49,7 @@ impl Room {
         Ok(())
     }
 
-    /// Whether all that is in memory, and `more`, could be flushed.
+    /// Returns [`Error::Full`] unless the memtables and `more` additional bytes could be flushed.
     pub fn check(&self, db: &Db, more: u64) -> Result<()> {
         let mut needed = more + self.family_buffer_bytes + METADATA_BYTES;
         for keyspace in Keyspace::ALL {

@@ -1,4 +1,4 @@
-//! What a synced append costs the file system, counted instead of timed: the journal's commits.
+//! Measures the cost of a synced append by counting journal commits instead of timing it.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use kv_core::store::suite::log::{entry, write};
 use kv_core::store::{LogStore, LogWrite};
 use kv_node::storage::{EngineLog, LogConfig};
 
-/// ext4's own count of the transactions that its journal committed.
+/// Returns the number of transactions that ext4's journal has committed.
 fn journal_commits(disk: &Disk) -> u64 {
     let mounts = fs::read_to_string("/proc/mounts").expect("mounts");
     let mount = disk.path();
@@ -20,7 +20,7 @@ fn journal_commits(disk: &Disk) -> u64 {
         })
         .expect("the disk is mounted");
     let info = fs::read_to_string(format!("/proc/fs/jbd2/{device}-8/info"))
-        .expect("the journal's figures");
+        .expect("journal statistics");
     info.split(' ')
         .next()
         .and_then(|count| count.parse().ok())
@@ -29,7 +29,7 @@ fn journal_commits(disk: &Disk) -> u64 {
 
 #[test]
 #[ignore = "needs root; `make test` runs it"]
-fn a_synced_append_commits_no_metadata() {
+fn synced_append_commits_no_metadata() {
     let disk = Disk::new(128 << 20);
     let config = LogConfig {
         file_bytes: 1 << 20,
@@ -50,7 +50,7 @@ fn a_synced_append_commits_no_metadata() {
         )
         .expect("append");
     };
-    // Until purged files are written over.
+    // Warm up until the log recycles purged files.
     for index in 1..=6000 {
         append(index, false);
         if index % 100 == 0 {
@@ -60,6 +60,6 @@ fn a_synced_append_commits_no_metadata() {
     let before = journal_commits(&disk);
     (6001..=6500).for_each(|index| append(index, true));
     let commits = journal_commits(&disk) - before;
-    // One rotation, and what the kernel commits by itself every five seconds.
+    // Allow for one rotation and for the kernel's periodic commit every five seconds.
     assert!(commits < 50, "{commits} commits for 500 synced appends");
 }
