@@ -262,7 +262,7 @@ async fn serve<D: Database>(
         deadline: started + server.config.deadline,
         memory: &memory,
     };
-    let body = input::unmarked(plain);
+    let body = input::strip_bom(plain);
     if body.is_empty() {
         return Err(Error::Serialization(None));
     }
@@ -274,7 +274,7 @@ async fn serve<D: Database>(
         return ran;
     }
     memory.try_grow(2 * body.len())?;
-    let Some(mended) = input::with_whole_characters(body) else {
+    let Some(mended) = input::replace_lone_surrogates(body) else {
         return ran;
     };
     out.clear();
@@ -288,7 +288,7 @@ fn traceparent(headers: &HeaderMap) -> Option<&str> {
 
 /// No body counts as JSON, as the service has it.
 fn is_json(body: &[u8]) -> bool {
-    let body = input::unmarked(body);
+    let body = input::strip_bom(body);
     body.is_empty() || serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok()
 }
 

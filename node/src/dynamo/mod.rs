@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database::Database;
 use crate::frontend::{Limits, Listener, Reservation, Timeouts};
-pub use auth::{AccessKey, Authority, Principal, account_of};
+pub use auth::{AccessKey, Principal, Verifier, account_of};
 pub use clock::WallClock;
 pub(crate) use error::{Error, Reason, shortened};
 pub use metrics::Metrics;
@@ -183,7 +183,7 @@ pub async fn answer<D: Database>(
 struct Server<D> {
     database: Arc<D>,
     config: Config,
-    authority: Authority,
+    authority: Verifier,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
     ids: request_id::Ids,
@@ -209,7 +209,7 @@ pub async fn serve<D: Database>(
         open_connections: metrics.connections.clone(),
     };
     let server = Arc::new(Server {
-        authority: Authority::new(
+        authority: Verifier::new(
             config.keys.clone(),
             config.default_account.clone(),
             config.region.clone(),

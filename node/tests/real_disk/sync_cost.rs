@@ -19,8 +19,8 @@ fn journal_commits(disk: &Disk) -> u64 {
                 .then(|| device.trim_start_matches("/dev/").to_owned())
         })
         .expect("the disk is mounted");
-    let info = fs::read_to_string(format!("/proc/fs/jbd2/{device}-8/info"))
-        .expect("journal statistics");
+    let info =
+        fs::read_to_string(format!("/proc/fs/jbd2/{device}-8/info")).expect("journal statistics");
     info.split(' ')
         .next()
         .and_then(|count| count.parse().ok())

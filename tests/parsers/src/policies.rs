@@ -1,7 +1,7 @@
 //! The target for resource-based policies. A parsed policy must evaluate without panicking.
 
 use crate::dynamo::policy::document::{Document, Kind};
-use crate::dynamo::policy::evaluate::Asked;
+use crate::dynamo::policy::evaluate::RequestContext;
 
 pub fn policy(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
@@ -13,18 +13,18 @@ pub fn policy(bytes: &[u8]) {
         };
         for resource in ["table/rides", "table/rides/index/x", "table/rides/stream/1"] {
             for action in ["GetItem", "GetRecords", "PutResourcePolicy"] {
-                let asked = Asked {
+                let context = RequestContext {
                     account: "222222222222",
                     user: "AKID",
                     action,
                     owner: "111111111111",
                     resource,
                 };
-                let verdict = document.verdict(&asked);
+                let decision = document.decision(&context);
                 // Surrounding whitespace must not change the result.
                 let trimmed =
-                    Document::parse(text.trim(), kind).map(|trimmed| trimmed.verdict(&asked));
-                assert_eq!(trimmed, Ok(verdict));
+                    Document::parse(text.trim(), kind).map(|trimmed| trimmed.decision(&context));
+                assert_eq!(trimmed, Ok(decision));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use http::Request;
 
-use crate::dynamo::auth::{AccessKey, Authority};
+use crate::dynamo::auth::{AccessKey, Verifier};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{self, Structure};
 
@@ -36,8 +36,8 @@ pub fn shape(bytes: &[u8]) {
         return;
     };
     // Repairing a body must be idempotent.
-    let repaired = input::with_whole_characters(body);
-    assert!(repaired.is_none_or(|body| input::with_whole_characters(&body).is_none()));
+    let repaired = input::replace_lone_surrogates(body);
+    assert!(repaired.is_none_or(|body| input::replace_lone_surrogates(&body).is_none()));
     if let Err(error) = input::check(input, body) {
         let mut response = Vec::new();
         error.write(&mut response);
@@ -63,12 +63,12 @@ pub fn signature(bytes: &[u8]) {
         secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY".into(),
         account: "123456789012".into(),
     };
-    let strict = Authority::new(vec![key], "000000000000".into(), "us-east-1".into(), true);
+    let strict = Verifier::new(vec![key], "000000000000".into(), "us-east-1".into(), true);
     match strict.verify(&parts, body, NOW) {
         Ok(principal) => assert_eq!(principal.access_key, ID),
         Err(error) => check_error_response(&error),
     }
-    let lax = Authority::new(Vec::new(), "000000000000".into(), "us-east-1".into(), true);
+    let lax = Verifier::new(Vec::new(), "000000000000".into(), "us-east-1".into(), true);
     if let Err(error) = lax.verify(&parts, body, NOW) {
         check_error_response(&error);
     }

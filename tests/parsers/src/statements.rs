@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::dynamo::partiql::plan::{self, Keys, Reading, Wish};
+use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
 use crate::dynamo::partiql::{Statement, parse};
 
 /// The maximum statement length that request validation accepts, in characters.
@@ -29,23 +29,23 @@ fn check_plan(statement: &Statement) {
         hash: vec!["pk".into()],
         range: vec!["sk".into()],
     };
-    let wish = Wish {
+    let wish = RequestOptions {
         limit: Some(3),
-        ..Wish::default()
+        ..RequestOptions::default()
     };
     let body = match statement {
         Statement::Select(select) => {
             if let Some(body) = plan::get(select, &keys, &wish) {
                 check_request(&body);
             }
-            match plan::reading(select, &keys) {
-                Ok(Reading::Queries(values)) => {
+            match plan::read_plan(select, &keys) {
+                Ok(ReadPlan::Queries(values)) => {
                     for value in values {
                         check_request(&plan::query(select, &keys, value.as_deref(), &wish));
                     }
                     return;
                 }
-                Ok(Reading::Scan) => Ok(plan::scan(select, &wish)),
+                Ok(ReadPlan::Scan) => Ok(plan::scan(select, &wish)),
                 Err(_) => return,
             }
         }

@@ -1,11 +1,12 @@
-//! The canonical form of a request, of which the signature is made.
+//! Builds the canonical request, from which the signature is computed.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use http::request::Parts;
 
-/// Method, path, query, signed headers and the hash of the body.
+/// Returns the canonical request: method, path, query, signed headers and the body's SHA-256
+/// `digest`.
 pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> String {
     let mut out = String::with_capacity(512);
     out.push_str(parts.method.as_str());
@@ -27,7 +28,8 @@ pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> 
     out
 }
 
-/// Segments are encoded once more than they came; all services but one want it so.
+/// Appends the canonical path. Segments are percent-encoded a second time, as all AWS services but
+/// one require.
 fn path(path: &str, out: &mut String) {
     if path.is_empty() {
         out.push('/');
@@ -41,7 +43,7 @@ fn path(path: &str, out: &mut String) {
     }
 }
 
-/// Sorted by name, then by value, without the signature itself.
+/// Appends the query parameters except the signature, sorted by name and then by value.
 fn query(query: &str, out: &mut String) {
     let mut pairs: Vec<(String, String)> = query_pairs(query)
         .filter(|(name, _)| name != "X-Amz-Signature")
@@ -63,7 +65,7 @@ fn query(query: &str, out: &mut String) {
     }
 }
 
-/// All values of a header, joined by commas, with runs of spaces as one.
+/// Appends all values of a header, separated by commas, with runs of whitespace collapsed.
 fn header(parts: &Parts, name: &str, out: &mut String) {
     let mut first = true;
     for value in parts.headers.get_all(name) {
@@ -95,7 +97,7 @@ fn encode(bytes: &[u8], out: &mut String) {
             b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
                 out.push(char::from(*byte));
             }
-            // Writing to a string does not fail.
+            // Writing to a string cannot fail.
             _ => {
                 let _ = write!(out, "%{byte:02X}");
             }
@@ -103,7 +105,7 @@ fn encode(bytes: &[u8], out: &mut String) {
     }
 }
 
-/// Names and values of a query string, decoded.
+/// Iterates over the decoded names and values of a query string.
 pub(super) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     query
         .split('&')

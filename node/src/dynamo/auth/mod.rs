@@ -1,10 +1,16 @@
-//! Who asks: Signature Version 4, in the `Authorization` header or in the query string.
+//! Authenticates requests with AWS Signature Version 4, in the `Authorization` header or the query
+//! string.
 //!
-//! The checks come in the service's order: presence and form of the parameters, date and clock skew, signed headers,
-//! algorithm, scope, key id, and at last the signature, compared in constant time. Without configured keys only the
-//! form is checked and any signature passes.
+//! The checks run in DynamoDB's order: presence and syntax of the parameters, date and clock skew,
+//! signed headers, algorithm, credential scope, access key ID, and finally the signature, which is
+//! compared in constant time. If no keys are configured, only the syntax is checked and any
+//! signature is accepted.
 //!
-//! Follows "AWS Signature Version 4 for API requests" of the IAM user guide.
+//! This follows "AWS Signature Version 4 for API requests" in the IAM User Guide.
+//!
+//! - `parameters`: extracts the signature's parameters from a request.
+//! - `skew`: checks the signature's date.
+//! - `canonical`: builds the canonical request.
 
 mod canonical;
 mod parameters;
@@ -25,21 +31,21 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "dynamodb";
 const TERMINATOR: &str = "aws4_request";
 
-/// Derived signing keys kept; they change once a day for each key and region.
-const DERIVED_MAX: usize = 1024;
+/// The maximum number of cached signing keys. Each access key needs one per day and region.
+const SIGNING_KEYS_MAX: usize = 1024;
 
 /// The most headers that a signature may cover. An HTTP/1 request has at most 100.
 const SIGNED_HEADERS_MAX: usize = 100;
 
-/// How much of the canonical request an error message repeats, in bytes.
+/// The maximum number of bytes of the canonical request that an error message includes.
 const CANONICAL_ECHO_BYTES_MAX: usize = 4096;
 
-/// A key pair that may sign requests.
+/// Credentials that may sign requests.
 #[derive(Clone)]
 pub struct AccessKey {
     pub id: String,
     pub secret: String,
-    /// Whose tables it sees.
+    /// The account that the key belongs to.
     pub account: String,
 }
 
@@ -52,26 +58,26 @@ impl std::fmt::Debug for AccessKey {
     }
 }
 
-/// Who a request comes from.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     pub access_key: String,
     pub account: String,
-    /// Region that the signature is scoped to; shown in ARNs.
+    /// The region in the signature's credential scope. It appears in ARNs.
     pub region: String,
 }
 
-/// Verifies signatures.
+/// Verifies request signatures.
 #[derive(Debug)]
-pub struct Authority {
+pub struct Verifier {
     keys: HashMap<String, AccessKey>,
     default_account: String,
     default_region: String,
-    apart: bool,
-    derived: Mutex<HashMap<Scope, [u8; 32]>>,
+    isolate_keys: bool,
+    signing_keys: Mutex<HashMap<Scope, [u8; 32]>>,
 }
 
-/// What a signing key is derived for.
+/// The inputs from which a signing key is derived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Scope {
     access_key: String,
@@ -79,46 +85,47 @@ struct Scope {
     region: String,
 }
 
-impl Authority {
-    /// Without keys, every request comes from `default_account`; or, if they are kept `apart`, from one within it for each access key and
-    /// region that signs ([`account_of`]).
+impl Verifier {
+    /// Creates a verifier. If `keys` is empty, every request belongs to `default_account` or, with
+    /// `isolate_keys`, to a separate namespace within it for each access key and region
+    /// ([`account_of`]).
     pub fn new(
         keys: Vec<AccessKey>,
         default_account: String,
         default_region: String,
-        apart: bool,
+        isolate_keys: bool,
     ) -> Self {
-        Authority {
+        Verifier {
             keys: keys.into_iter().map(|key| (key.id.clone(), key)).collect(),
             default_account,
             default_region,
-            apart,
-            derived: Mutex::default(),
+            isolate_keys,
+            signing_keys: Mutex::default(),
         }
     }
 
-    /// Verifies a request at `now` (seconds since 1970).
+    /// Verifies a request at time `now`, in Unix seconds.
     ///
     /// # Errors
-    /// The authentication errors of the service.
+    /// Returns the authentication error that DynamoDB would return.
     pub fn verify(&self, parts: &Parts, body: &[u8], now: i64) -> Result<Principal, Error> {
         self.verify_digest(parts, || Sha256::digest(body).into(), now)
     }
 
-    /// Like [`Authority::verify`]. `digest` returns the SHA-256 of the body, if that is needed.
+    /// Like [`Verifier::verify`]. Calls `digest` for the SHA-256 of the body only if it is needed.
     pub(super) fn verify_digest(
         &self,
         parts: &Parts,
         digest: impl FnOnce() -> [u8; 32],
         now: i64,
     ) -> Result<Principal, Error> {
-        let parameters = Parameters::of(parts)?;
+        let parameters = Parameters::from_request(parts)?;
         if self.keys.is_empty() {
             let credential = parameters.credential.split('/').collect::<Vec<_>>();
             let region = credential.get(2).filter(|region| is_region(region));
             let region = region.map_or_else(|| self.default_region.clone(), |r| (*r).to_owned());
             let access_key = credential.first().copied().unwrap_or_default();
-            let account = match self.apart {
+            let account = match self.isolate_keys {
                 true => account_of(&self.default_account, access_key, &region)?,
                 false => self.default_account.clone(),
             };
@@ -167,8 +174,8 @@ impl Authority {
         );
         let expected = hmac(&self.signing_key(scope, &key.secret), to_sign.as_bytes());
         let mut given = [0; 32];
-        let formed = hex::decode_to_slice(parameters.signature.as_bytes(), &mut given).is_ok();
-        if bool::from(expected.ct_eq(&given)) && formed {
+        let is_hex = hex::decode_to_slice(parameters.signature.as_bytes(), &mut given).is_ok();
+        if bool::from(expected.ct_eq(&given)) && is_hex {
             return Ok(());
         }
         let canonical = &canonical[..canonical.floor_char_boundary(CANONICAL_ECHO_BYTES_MAX)];
@@ -179,31 +186,33 @@ impl Authority {
         )))
     }
 
-    /// The key of a day and region, derived once.
+    /// Returns the signing key for a date and region, from the cache if possible.
     fn signing_key(&self, scope: &Scope, secret: &str) -> [u8; 32] {
-        if let Some(key) = self.derived.lock().get(scope) {
+        if let Some(key) = self.signing_keys.lock().get(scope) {
             return *key;
         }
         let mut key = hmac(format!("AWS4{secret}").as_bytes(), scope.date.as_bytes());
         for part in [scope.region.as_str(), SERVICE, TERMINATOR] {
             key = hmac(&key, part.as_bytes());
         }
-        let mut derived = self.derived.lock();
-        if derived.len() >= DERIVED_MAX {
-            derived.clear();
+        let mut signing_keys = self.signing_keys.lock();
+        if signing_keys.len() >= SIGNING_KEYS_MAX {
+            signing_keys.clear();
         }
-        derived.insert(scope.clone(), key);
+        signing_keys.insert(scope.clone(), key);
         key
     }
 }
 
-/// Longest access key that has tables of its own, bytes; AWS's have at most 128.
+/// The maximum length in bytes of an access key that gets its own namespace. AWS keys have at most
+/// 128.
 const ACCESS_KEY_LEN_MAX: usize = 128;
 
-/// The account of whoever signs with an access key for a region, where each has tables of its own: in ARNs it shows as `account`.
+/// Returns the internal account name that gives an access key and region their own tables. ARNs
+/// show only `account`.
 ///
 /// # Errors
-/// [`Error::UnrecognizedClient`]: no key is as long as that.
+/// Returns [`Error::UnrecognizedClient`] if the access key is too long.
 pub fn account_of(account: &str, access_key: &str, region: &str) -> Result<String, Error> {
     if access_key.len() > ACCESS_KEY_LEN_MAX {
         return Err(Error::UnrecognizedClient);
@@ -211,7 +220,7 @@ pub fn account_of(account: &str, access_key: &str, region: &str) -> Result<Strin
     Ok(format!("{account}/{access_key}/{region}"))
 }
 
-/// The 12 digits of an account, as ARNs show them.
+/// Returns the 12-digit account ID that ARNs show for an internal account name.
 pub fn digits_of(account: &str) -> &str {
     account.split('/').next().unwrap_or_default()
 }
@@ -244,7 +253,7 @@ fn check_signed_headers(list: &str) -> Result<(), Error> {
     }
 }
 
-/// Checks `keyid/date/region/service/term`.
+/// Checks a credential of the form `keyid/date/region/service/term`.
 fn check_scope(credential: &str, date: &str) -> Result<Scope, Error> {
     let elements: Vec<&str> = credential.trim_end_matches('/').split('/').collect();
     let [access_key, day, region, service, terminator] = elements[..] else {
@@ -252,28 +261,28 @@ fn check_scope(credential: &str, date: &str) -> Result<Scope, Error> {
             "Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term, got '{credential}'"
         )));
     };
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if !is_region(region) {
-        wrong.push("Credential should be scoped to a valid region. ".into());
+        problems.push("Credential should be scoped to a valid region. ".into());
     }
     if service != SERVICE {
-        wrong.push(format!(
+        problems.push(format!(
             "Credential should be scoped to correct service: '{SERVICE}'. "
         ));
     }
     if terminator != TERMINATOR {
-        wrong.push(format!(
+        problems.push(format!(
             "Credential should be scoped with a valid terminator: '{TERMINATOR}', not '{terminator}'. "
         ));
     }
     let expected = date.get(..8).unwrap_or_default();
     if day != expected {
-        wrong.push(format!(
+        problems.push(format!(
             "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP: '{day}' != '{expected}', from '{date}'. "
         ));
     }
-    if !wrong.is_empty() {
-        return Err(Error::InvalidSignature(wrong.concat()));
+    if !problems.is_empty() {
+        return Err(Error::InvalidSignature(problems.concat()));
     }
     Ok(Scope {
         access_key: access_key.into(),
@@ -282,7 +291,7 @@ fn check_scope(credential: &str, date: &str) -> Result<Scope, Error> {
     })
 }
 
-/// Regions are names of the user's own choice here.
+/// Returns whether `text` is a valid region name. Users may choose any name.
 fn is_region(text: &str) -> bool {
     (1..=64).contains(&text.len())
         && text
@@ -291,7 +300,8 @@ fn is_region(text: &str) -> bool {
 }
 
 fn hmac(key: &[u8], data: &[u8]) -> [u8; 32] {
-    // HMAC takes keys of every length (RFC 2104), so this never fails; an all-zero key would sign nothing valid.
+    // HMAC accepts keys of any length (RFC 2104), so this cannot fail. An all-zero key would
+    // produce no valid signature.
     let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key) else {
         return [0; 32];
     };

@@ -1,4 +1,4 @@
-//! The parameters of a signature, from the header or from the query string.
+//! Extracts the parameters of a signature from the `Authorization` header or the query string.
 
 use std::borrow::Cow;
 
@@ -8,23 +8,23 @@ use http::request::Parts;
 use super::canonical::query_pairs;
 use crate::dynamo::error::Error;
 
-/// A signature and what it claims.
+/// A signature and its unverified parameters.
 #[derive(Debug)]
 pub(super) struct Parameters<'r> {
     pub algorithm: Cow<'r, str>,
     /// `keyid/date/region/service/term`
     pub credential: Cow<'r, str>,
-    /// Names joined by `;`.
+    /// Header names, separated by `;`.
     pub signed_headers: Cow<'r, str>,
-    /// Hex.
+    /// The signature in hexadecimal.
     pub signature: Cow<'r, str>,
     pub date: Cow<'r, str>,
-    /// How long a presigned request holds, seconds.
+    /// How long a presigned request is valid, in seconds.
     pub expires: Option<i64>,
 }
 
 impl<'r> Parameters<'r> {
-    pub fn of(parts: &'r Parts) -> Result<Self, Error> {
+    pub fn from_request(parts: &'r Parts) -> Result<Self, Error> {
         let header = parts
             .headers
             .get(AUTHORIZATION)
@@ -36,14 +36,14 @@ impl<'r> Parameters<'r> {
                 "Found both 'X-Amz-Algorithm' as a query-string param and 'Authorization' as HTTP header.".into(),
             )),
             (Some(header), false) if header.trim_start().starts_with("AWS4-") => {
-                Self::of_header(parts, header)
+                Self::from_header(parts, header)
             }
-            (None, true) => Self::of_query(query),
+            (None, true) => Self::from_query(query),
             (_, false) => Err(Error::MissingAuthenticationToken),
         }
     }
 
-    fn of_header(parts: &'r Parts, header: &'r str) -> Result<Self, Error> {
+    fn from_header(parts: &'r Parts, header: &'r str) -> Result<Self, Error> {
         let mut pieces = header.split([' ', ',']).filter(|piece| !piece.is_empty());
         let algorithm = pieces.next().unwrap_or_default();
         let (mut credential, mut signature, mut signed_headers) = ("", "", "");
@@ -99,7 +99,7 @@ impl<'r> Parameters<'r> {
         })
     }
 
-    fn of_query(query: &'r str) -> Result<Self, Error> {
+    fn from_query(query: &'r str) -> Result<Self, Error> {
         let get = |wanted: &str| {
             query_pairs(query)
                 .find(|(name, _)| name == wanted)

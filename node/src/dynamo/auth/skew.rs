@@ -1,4 +1,4 @@
-//! How old a signature may be.
+//! Checks that a signature has not expired and is not dated in the future.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -7,11 +7,12 @@ use jiff::tz::TimeZone;
 use super::parameters::Parameters;
 use crate::dynamo::error::Error;
 
-/// How far the clock of a client may be off, seconds.
+/// The maximum clock skew of a client, in seconds.
 const SKEW_MAX: i64 = 15 * 60;
-const BASIC: &str = "%Y%m%dT%H%M%SZ";
+const BASIC_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
-/// Checks the date of a signature and yields it in ISO 8601's basic format.
+/// Checks the signature's date against `now` (Unix seconds), and returns it in ISO 8601 basic
+/// format.
 pub(super) fn check(parameters: &Parameters<'_>, now: i64) -> Result<String, Error> {
     let date = &*parameters.date;
     let signed = parse(date).ok_or_else(|| {
@@ -19,32 +20,32 @@ pub(super) fn check(parameters: &Parameters<'_>, now: i64) -> Result<String, Err
             "Date must be in ISO-8601 'basic format'. Got '{date}'. See http://en.wikipedia.org/wiki/ISO_8601"
         ))
     })?;
-    let basic = show(signed);
-    // A presigned request holds as long as it says, at most a week.
+    let basic = format_date(signed);
+    // A presigned request is valid for the period that it states, up to one week.
     let age_max = parameters
         .expires
         .map_or(SKEW_MAX, |expires| expires.clamp(0, 7 * 86_400));
     if signed < now.saturating_sub(age_max) {
         return Err(Error::InvalidSignature(format!(
             "Signature expired: {basic} is now earlier than {} ({} - {} min.)",
-            show(now.saturating_sub(age_max)),
-            show(now),
+            format_date(now.saturating_sub(age_max)),
+            format_date(now),
             age_max / 60
         )));
     }
     if signed > now.saturating_add(SKEW_MAX) {
         return Err(Error::InvalidSignature(format!(
             "Signature not yet current: {basic} is still later than {} ({} + 15 min.)",
-            show(now.saturating_add(SKEW_MAX)),
-            show(now)
+            format_date(now.saturating_add(SKEW_MAX)),
+            format_date(now)
         )));
     }
     Ok(basic)
 }
 
-/// Seconds since 1970 of a date in basic format, or of an HTTP date.
+/// Parses a date in ISO 8601 basic format or an HTTP date into Unix seconds.
 fn parse(date: &str) -> Option<i64> {
-    if let Ok(time) = DateTime::strptime(BASIC, date) {
+    if let Ok(time) = DateTime::strptime(BASIC_FORMAT, date) {
         return Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp().as_second());
     }
     Some(
@@ -55,9 +56,9 @@ fn parse(date: &str) -> Option<i64> {
     )
 }
 
-fn show(seconds: i64) -> String {
+fn format_date(seconds: i64) -> String {
     Timestamp::from_second(seconds).map_or_else(
         |_| seconds.to_string(),
-        |time| time.strftime(BASIC).to_string(),
+        |time| time.strftime(BASIC_FORMAT).to_string(),
     )
 }

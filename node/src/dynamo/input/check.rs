@@ -1,7 +1,9 @@
-//! Checks a body against the table of its operation, in one pass over the JSON and without building it.
+//! Validates a request body against its operation's schema, in one pass and without building a JSON
+//! tree.
 //!
-//! Types come first: the first value of a wrong type ends the pass with the service's `SerializationException`.
-//! Violations of constraints are collected with their place, and told together at the end.
+//! Type errors take precedence: the first value of the wrong type ends the pass with DynamoDB's
+//! `SerializationException`. Constraint violations are collected with their paths and reported
+//! together at the end.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,14 +13,15 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 
 use super::fields::{Text, parse_bool, truncate};
 use super::violations::{Form, Step, StepName, VIOLATIONS_MAX, Violation, explain};
-use super::{Echo, Member, Rule, Shape, Structure, words};
+use super::{Echo, Member, Rule, Shape, Structure, messages};
 use crate::dynamo::error::Error;
 
-/// Structures of the data model in each other that are looked at: one more than an item may have. What is deeper is skipped without recursion,
-/// for a body may be nested as deep as it is long; that it is too deep is told where the values are read.
-const DEPTH: usize = DEPTH_MAX + 1;
-/// Of a map's key so many bytes are shown in the path of a violation: as long as the longest ARN of a table.
-const KEY_SHOWN_MAX: usize = 1024;
+/// The nesting depth up to which attribute values are checked: one more than an item may have.
+/// Deeper values are skipped without recursion, because a body can be nested as deeply as it is
+/// long. Excessive depth is reported later, when the values are parsed.
+const CHECKED_DEPTH_MAX: usize = DEPTH_MAX + 1;
+/// The maximum number of bytes of a map key in a violation's path. This fits the longest table ARN.
+const PATH_KEY_BYTES_MAX: usize = 1024;
 /// Checks `body` against `input`.
 ///
 /// # Errors
@@ -38,7 +41,7 @@ pub fn check(input: &'static Structure, body: &[u8]) -> Result<(), Error> {
     let outcome = root
         .deserialize(&mut deserializer)
         .and_then(|_| deserializer.end());
-    if let Some(error) = report.mistake {
+    if let Some(error) = report.type_error {
         return Err(error);
     }
     if outcome.is_err() {
@@ -47,7 +50,7 @@ pub fn check(input: &'static Structure, body: &[u8]) -> Result<(), Error> {
     if report.violations.is_empty() {
         return Ok(());
     }
-    match report.early {
+    match report.early_error {
         Some(message) => Err(Error::Validation(message)),
         None => Err(explain(report.violations, input, body)),
     }
@@ -55,19 +58,19 @@ pub fn check(input: &'static Structure, body: &[u8]) -> Result<(), Error> {
 
 #[derive(Debug, Default)]
 struct Report {
-    /// The first value of a wrong type, or an early refusal.
-    mistake: Option<Error>,
+    /// The first type error.
+    type_error: Option<Error>,
     path: Vec<Step>,
-    /// Free structures around the value that is looked at.
+    /// The number of unconstrained structures that enclose the current value.
     depth: usize,
     violations: Vec<Violation>,
-    /// A refusal that comes before all violations, but after mistakes of type.
-    early: Option<String>,
+    /// An error message that takes precedence over all violations, but not over a type error.
+    early_error: Option<String>,
 }
 
 impl Report {
     fn violate(&mut self, form: Form, constraint: impl Into<String>) {
-        // Far more than are told, so that the first of the table's order are among them.
+        // Collect far more than are reported, so that the first ones in schema order are included.
         if self.violations.len() < 32 * VIOLATIONS_MAX {
             self.violations.push(Violation {
                 path: self.path.clone(),
@@ -77,65 +80,78 @@ impl Report {
         }
     }
 
-    fn refuse_early(&mut self, message: String) {
-        self.early.get_or_insert(message);
+    fn reject_early(&mut self, message: String) {
+        self.early_error.get_or_insert(message);
         self.violate(Form::Joined, "");
     }
 }
 
-/// A value to be checked; yields its length if it is a list, `None` if it is null.
+/// A JSON value to check against `member`.
 struct Node<'r> {
     member: &'r Member,
-    /// It is an element of a list or a map, not a field of a structure.
+    /// Whether the value is an element of a list or map, as opposed to a member of a structure.
     element: bool,
     report: &'r mut Report,
 }
 
-/// What was found: nothing (null), or a value with so many elements.
-type Found = Option<usize>;
+/// The outcome of checking a value: `None` for null, and otherwise its number of elements (0 for a
+/// scalar).
+type ElementCount = Option<usize>;
 
 impl<'de> DeserializeSeed<'de> for Node<'_> {
-    type Value = Found;
+    type Value = ElementCount;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Found, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<ElementCount, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 impl Node<'_> {
-    fn wrong<T, E: serde::de::Error>(self, message: &'static str) -> Result<T, E> {
+    fn type_mismatch<T, E: serde::de::Error>(self, message: &'static str) -> Result<T, E> {
         self.report
-            .mistake
+            .type_error
             .get_or_insert(Error::Serialization(Some(message)));
         Err(E::custom(message))
     }
 
-    fn wrong_of<T, E: serde::de::Error>(self, message: String) -> Result<T, E> {
+    fn type_mismatch_owned<T, E: serde::de::Error>(self, message: String) -> Result<T, E> {
         let error = E::custom(&message);
         self.report
-            .mistake
+            .type_error
             .get_or_insert(Error::SerializationOf(message));
         Err(error)
     }
 
-    /// A scalar where the shape wants something else.
-    fn scalar<E: serde::de::Error>(self, token: &'static str) -> Result<Found, E> {
+    /// Reports a scalar where the schema expects a different type.
+    fn scalar<E: serde::de::Error>(self, token: &'static str) -> Result<ElementCount, E> {
         match self.member.shape {
-            Shape::String => self.wrong_of(format!("{token} cannot be converted to String")),
-            Shape::Boolean => self.wrong_of(format!("{token} cannot be converted to Boolean")),
-            Shape::Integer => self.wrong_of(format!("{token} cannot be converted to Integer")),
-            Shape::Long => self.wrong_of(format!("{token} cannot be converted to Long")),
-            Shape::Double => self.wrong_of(format!("{token} cannot be converted to Double")),
-            Shape::Blob => self.wrong(words::NOT_BASE64),
-            Shape::List(_) | Shape::Map(..) if self.element => self.wrong(words::CAST),
-            Shape::Structure(_) if self.element => self.wrong(words::UNEXPECTED_VALUE),
+            Shape::String => {
+                self.type_mismatch_owned(format!("{token} cannot be converted to String"))
+            }
+            Shape::Boolean => {
+                self.type_mismatch_owned(format!("{token} cannot be converted to Boolean"))
+            }
+            Shape::Integer => {
+                self.type_mismatch_owned(format!("{token} cannot be converted to Integer"))
+            }
+            Shape::Long => self.type_mismatch_owned(format!("{token} cannot be converted to Long")),
+            Shape::Double => {
+                self.type_mismatch_owned(format!("{token} cannot be converted to Double"))
+            }
+            Shape::Blob => self.type_mismatch(messages::NOT_BASE64),
+            Shape::List(_) | Shape::Map(..) if self.element => self.type_mismatch(messages::CAST),
+            Shape::Structure(_) if self.element => self.type_mismatch(messages::UNEXPECTED_VALUE),
             Shape::List(_) | Shape::Map(..) | Shape::Structure(_) => {
-                self.wrong(words::UNEXPECTED_FIELD)
+                self.type_mismatch(messages::UNEXPECTED_FIELD)
             }
         }
     }
 
-    fn number<E: serde::de::Error>(self, value: i64, token: &'static str) -> Result<Found, E> {
+    fn number<E: serde::de::Error>(
+        self,
+        value: i64,
+        token: &'static str,
+    ) -> Result<ElementCount, E> {
         match self.member.shape {
             Shape::Double => Ok(Some(0)),
             Shape::Integer | Shape::Long => {
@@ -151,10 +167,10 @@ impl Node<'_> {
         self,
         structure: &'static Structure,
         mut map: A,
-    ) -> Result<Found, A::Error> {
-        let free = usize::from(structure.free);
-        self.report.depth += free;
-        let skipped = self.report.depth > DEPTH;
+    ) -> Result<ElementCount, A::Error> {
+        let unconstrained = usize::from(structure.unconstrained);
+        self.report.depth += unconstrained;
+        let skipped = self.report.depth > CHECKED_DEPTH_MAX;
         let mut seen = 0u32;
         while let Some(name) = map.next_key::<Text<'de>>()? {
             let found = structure
@@ -181,11 +197,11 @@ impl Node<'_> {
                 seen |= 1 << order;
             }
         }
-        self.report.depth -= free;
-        if !structure.free {
+        self.report.depth -= unconstrained;
+        if !structure.unconstrained {
             for (order, member) in structure.members.iter().enumerate() {
                 if seen & (1 << order) == 0 {
-                    missing(order, member, self.report);
+                    check_missing(order, member, self.report);
                 }
             }
         }
@@ -196,10 +212,10 @@ impl Node<'_> {
         self,
         values: &'static Member,
         mut map: A,
-    ) -> Result<Found, A::Error> {
-        let free = match values.shape {
+    ) -> Result<ElementCount, A::Error> {
+        let unconstrained = match values.shape {
             Shape::String => values.rules.is_empty(),
-            Shape::Structure(structure) => structure.free,
+            Shape::Structure(structure) => structure.unconstrained,
             _ => false,
         };
         let mut count = 0;
@@ -212,9 +228,10 @@ impl Node<'_> {
                     bad_key = Some(*echo);
                 }
             }
-            if !free {
-                // Every violation below has a copy of it, and no key that is right is so long.
-                let shown = key.floor_char_boundary(KEY_SHOWN_MAX);
+            if !unconstrained {
+                // Truncate the key, because every violation below copies it and no valid key is
+                // this long.
+                let shown = key.floor_char_boundary(PATH_KEY_BYTES_MAX);
                 let name = StepName::Key(key[..shown].to_owned());
                 self.report.path.push(Step { order: count, name });
             }
@@ -223,7 +240,7 @@ impl Node<'_> {
                 element: true,
                 report: self.report,
             })?;
-            if !free {
+            if !unconstrained {
                 self.report.path.pop();
             }
             for rule in self.member.rules {
@@ -238,7 +255,7 @@ impl Node<'_> {
                 Echo::Json => Form::First,
                 Echo::Java => Form::Last,
             };
-            self.report.violate(form, words::KEYS);
+            self.report.violate(form, messages::KEYS);
         }
         for rule in self.member.rules {
             if let Rule::ValueLengths(min, max) = rule
@@ -253,53 +270,53 @@ impl Node<'_> {
 }
 
 impl<'de> Visitor<'de> for Node<'_> {
-    type Value = Found;
+    type Value = ElementCount;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value of the operation's shape")
     }
 
-    fn visit_unit<E>(self) -> Result<Found, E> {
+    fn visit_unit<E>(self) -> Result<ElementCount, E> {
         Ok(None)
     }
 
-    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<Found, E> {
+    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<ElementCount, E> {
         match self.member.shape {
             Shape::Boolean => Ok(Some(0)),
             _ => self.scalar(if value { "TRUE_VALUE" } else { "FALSE_VALUE" }),
         }
     }
 
-    fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<Found, E> {
+    fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<ElementCount, E> {
         self.number(value, "NUMBER_VALUE")
     }
 
-    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<Found, E> {
+    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<ElementCount, E> {
         self.number(i64::try_from(value).unwrap_or(i64::MAX), "NUMBER_VALUE")
     }
 
-    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Found, E> {
+    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<ElementCount, E> {
         self.number(truncate(value), "DECIMAL_VALUE")
     }
 
-    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Found, E> {
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<ElementCount, E> {
         match self.member.shape {
             Shape::String => {
                 check_string(value, self.member.rules, self.report);
                 Ok(Some(0))
             }
             Shape::Boolean if parse_bool(value).is_some() => Ok(Some(0)),
-            Shape::Boolean => self.wrong(words::UNEXPECTED_TOKEN),
+            Shape::Boolean => self.type_mismatch(messages::UNEXPECTED_TOKEN),
             Shape::Blob => match check_base64(value) {
                 Ok(()) => Ok(Some(0)),
-                Err(Cow::Borrowed(message)) => self.wrong(message),
-                Err(Cow::Owned(message)) => self.wrong_of(message),
+                Err(Cow::Borrowed(message)) => self.type_mismatch(message),
+                Err(Cow::Owned(message)) => self.type_mismatch_owned(message),
             },
             _ => self.scalar("STRING_VALUE"),
         }
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Found, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<ElementCount, A::Error> {
         let class = match self.member.shape {
             Shape::List(element) => {
                 let mut count = 0;
@@ -330,39 +347,39 @@ impl<'de> Visitor<'de> for Node<'_> {
             Shape::Double => "java.lang.Double",
             Shape::Blob => "java.nio.ByteBuffer",
             Shape::Map(_, values) => {
-                return self.wrong_of(format!(
+                return self.type_mismatch_owned(format!(
                     "Unrecognized collection type java.util.Map<java.lang.String, {values}>"
                 ));
             }
             Shape::Structure(structure) => {
-                return self.wrong_of(format!(
+                return self.type_mismatch_owned(format!(
                     "Unrecognized collection type class com.amazonaws.dynamodb.v20120810.{}",
                     structure.name
                 ));
             }
         };
-        self.wrong_of(format!("Unrecognized collection type class {class}"))
+        self.type_mismatch_owned(format!("Unrecognized collection type class {class}"))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Found, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ElementCount, A::Error> {
         match self.member.shape {
             Shape::Structure(structure) => self.structure(structure, map),
             Shape::Map(values, _) => self.map(values, map),
-            _ => self.wrong(words::UNEXPECTED_STRUCTURE),
+            _ => self.type_mismatch(messages::UNEXPECTED_STRUCTURE),
         }
     }
 }
 
-/// Rules that a member which isn't there breaks.
-fn missing(order: usize, member: &'static Member, report: &mut Report) {
+/// Records the violations that a missing member causes.
+fn check_missing(order: usize, member: &'static Member, report: &mut Report) {
     for rule in member.rules {
         report.path.push(Step {
             order,
             name: StepName::Field(member.name),
         });
         match rule {
-            Rule::NotNull => report.violate(Form::Joined, words::NULL),
-            Rule::Required => report.refuse_early(format!(
+            Rule::NotNull => report.violate(Form::Joined, messages::NULL),
+            Rule::Required => report.reject_early(format!(
                 "The parameter '{}' is required but was not present in the request",
                 member.name
             )),
@@ -374,7 +391,7 @@ fn missing(order: usize, member: &'static Member, report: &mut Report) {
 
 fn check_number(value: i64, rules: &[Rule], report: &mut Report) {
     for rule in rules {
-        let (rule, form) = rule.told();
+        let (rule, form) = rule.with_form();
         match rule {
             Rule::Min(min) if value < *min => {
                 report.violate(
@@ -397,28 +414,29 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
     if rules.is_empty() {
         return;
     }
-    let ends = |rule: &&Rule| matches!(rule, Rule::Newer(Rule::MinLength(_), _));
-    if let Some(rule) = rules.iter().find(ends).filter(|_| value.is_empty()) {
-        // The newer layer looks at an empty name no further.
+    let is_final = |rule: &&Rule| matches!(rule, Rule::Newer(Rule::MinLength(_), _));
+    if let Some(rule) = rules.iter().find(is_final).filter(|_| value.is_empty()) {
+        // DynamoDB's newer validation layer checks nothing else about an empty name.
         return check_length(0, std::slice::from_ref(rule), report);
     }
     let table = table_name_of(value);
-    let is_named = rules.iter().any(|rule| matches!(rule, Rule::Pattern));
-    if is_named && value.starts_with("arn:") && table.contains('/') {
-        // Of an index, a stream, a backup: no table (ack-api-quirks, DDB-TABLE-011, -442).
-        return report.refuse_early(format!(
+    let is_name = rules.iter().any(|rule| matches!(rule, Rule::Pattern));
+    if is_name && value.starts_with("arn:") && table.contains('/') {
+        // This is the ARN of an index, stream or backup, not of a table (ack-api-quirks,
+        // DDB-TABLE-011, -442).
+        return report.reject_early(format!(
             "1 validation error detected: Invalid resource type in '{value}'"
         ));
     }
     for rule in rules {
-        let (rule, form) = rule.told();
+        let (rule, form) = rule.with_form();
         match rule {
             Rule::Pattern if table.is_empty() || !table.bytes().all(is_name_byte) => {
                 report.violate(
                     form,
                     format!(
                         "Member must satisfy regular expression pattern: {}",
-                        words::PATTERN
+                        messages::PATTERN
                     ),
                 );
             }
@@ -439,15 +457,15 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
                 report,
             ),
             Rule::NameLength(name) if !(3..=255).contains(&table.len()) => {
-                report.refuse_early(format!(
+                report.reject_early(format!(
                     "{name} must be at least 3 characters long and at most 255 characters long"
                 ));
             }
             _ => {}
         }
     }
-    // Of an ARN in a table's place the name counts.
-    let measured = if is_named { table } else { value };
+    // If a table is given by its ARN, the length limits apply to its name.
+    let measured = if is_name { table } else { value };
     let length = match measured.is_ascii() {
         true => measured.len(),
         false => measured.chars().count(),
@@ -455,8 +473,8 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
     check_length(length, rules, report);
 }
 
-/// Whether a string breaks none of `rules`.
-pub(super) fn keeps(value: &str, rules: &[Rule]) -> bool {
+/// Returns whether a string satisfies all `rules`.
+pub(super) fn satisfies(value: &str, rules: &[Rule]) -> bool {
     let mut report = Report::default();
     check_string(value, rules, &mut report);
     report.violations.is_empty()
@@ -464,7 +482,7 @@ pub(super) fn keeps(value: &str, rules: &[Rule]) -> bool {
 
 fn check_length(length: usize, rules: &[Rule], report: &mut Report) {
     for rule in rules {
-        let (rule, form) = rule.told();
+        let (rule, form) = rule.with_form();
         match rule {
             Rule::MinLength(min) if length < *min => {
                 report.violate(
@@ -483,7 +501,7 @@ fn check_length(length: usize, rules: &[Rule], report: &mut Report) {
     }
 }
 
-/// A table is named by its name or by its ARN, whose name counts here.
+/// Returns the table name from a table name or ARN.
 pub fn table_name_of(text: &str) -> &str {
     if !text.starts_with("arn:") {
         return text;
@@ -491,7 +509,7 @@ pub fn table_name_of(text: &str) -> &str {
     text.split_once(":table/").map_or(text, |(_, name)| name)
 }
 
-/// The account in an ARN; nothing of a plain name.
+/// Returns the account ID in an ARN, or `None` for a plain name.
 pub fn account_of_arn(text: &str) -> Option<&str> {
     let account = text.strip_prefix("arn:")?.split(':').nth(3)?;
     (!account.is_empty()).then_some(account)
@@ -514,9 +532,10 @@ fn check_base64(text: &str) -> Result<(), Cow<'static, str>> {
             text.len()
         )));
     }
-    // Three quarters of the text at most; the decoder needs no room of its own.
+    // The output is at most three quarters of the text's size, and the decoder needs no other
+    // memory.
     match base64::engine::general_purpose::STANDARD.decode(text) {
         Ok(_) => Ok(()),
-        Err(_) => Err(Cow::Borrowed(words::BAD_BASE64)),
+        Err(_) => Err(Cow::Borrowed(messages::BAD_BASE64)),
     }
 }

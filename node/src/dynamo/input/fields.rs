@@ -1,4 +1,4 @@
-//! Types of request members that borrow from the body and take what the service takes.
+//! Types for request members that borrow from the body and are as lenient as DynamoDB.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use kv_model::json::{self, Checked};
 use kv_model::value::AttributeValue;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 
-/// A string, borrowed unless it was escaped.
+/// A string that borrows from the body unless it contains escapes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text<'a>(pub Cow<'a, str>);
 
@@ -49,7 +49,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     }
 }
 
-/// Placeholders of names; entries with null are left out.
+/// `ExpressionAttributeNames`: attribute names by placeholder. Null entries are omitted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Names(pub BTreeMap<String, String>);
 
@@ -80,13 +80,13 @@ impl<'de> Deserialize<'de> for Names {
     }
 }
 
-/// Placeholders of values in ascending order, each with its value or what is wrong with that. Of one that is given twice the last counts, unless an
-/// earlier one is not even of the right shape.
+/// `ExpressionAttributeValues`, sorted by placeholder, each with its value or its error. For a
+/// duplicate placeholder the last entry wins, unless an earlier one has a serialization error.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Values<'a>(pub Vec<(Text<'a>, Checked<AttributeValue>)>);
 
-/// Most requests have no more.
-const VALUES_USUAL: usize = 8;
+/// Most requests have at most this many values.
+const TYPICAL_VALUE_COUNT: usize = 8;
 
 impl<'de: 'a, 'a> Deserialize<'de> for Values<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -100,17 +100,18 @@ impl<'de: 'a, 'a> Deserialize<'de> for Values<'a> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Values<'de>, A::Error> {
-                let mut values: Vec<(Text<'de>, Checked<_>)> = Vec::with_capacity(VALUES_USUAL);
+                let mut values: Vec<(Text<'de>, Checked<_>)> =
+                    Vec::with_capacity(TYPICAL_VALUE_COUNT);
                 while let Some(entry) = map.next_entry()? {
                     values.push(entry);
                 }
                 values.sort_by(|(one, _), (other, _)| one.bytes().cmp(other.bytes()));
                 values.dedup_by(|(placeholder, later), (before, kept)| {
-                    let is_again = placeholder == before;
-                    if is_again && !matches!(kept.0, Err(json::Error::Serialization(_))) {
+                    let is_duplicate = placeholder == before;
+                    if is_duplicate && !matches!(kept.0, Err(json::Error::Serialization(_))) {
                         std::mem::swap(later, kept);
                     }
-                    is_again
+                    is_duplicate
                 });
                 Ok(Values(values))
             }
@@ -120,11 +121,11 @@ impl<'de: 'a, 'a> Deserialize<'de> for Values<'a> {
     }
 }
 
-/// A boolean, or one of the strings that the service takes for one.
+/// A boolean, or a string that DynamoDB accepts as one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bool(pub bool);
 
-/// What a string means where a boolean is expected.
+/// Parses a string where a boolean is expected.
 pub(super) fn parse_bool(text: &str) -> Option<bool> {
     let any = |words: [&str; 3]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     match () {
@@ -160,7 +161,7 @@ impl<'de> Deserialize<'de> for Bool {
     }
 }
 
-/// An integer; decimals are cut off.
+/// An integer. A fractional part is truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Int(pub i64);
 
@@ -175,7 +176,7 @@ impl<'de> Deserialize<'de> for Int {
     }
 }
 
-/// Towards zero; what is out of range becomes the nearest that isn't.
+/// Rounds toward zero, and saturates at the limits of `i64`.
 pub(super) fn truncate(number: f64) -> i64 {
     number as i64
 }

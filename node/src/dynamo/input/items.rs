@@ -1,5 +1,5 @@
-//! Inputs of the operations on items. Legacy parameters are described too, so that requests with them hear of their
-//! mistakes in the service's order.
+//! Input schemas of the item operations. They include the legacy parameters, so that errors in
+//! those are reported in DynamoDB's order.
 
 use super::{
     ATTRIBUTE_MAP, ATTRIBUTE_NAME, ATTRIBUTE_VALUE, Echo, Member, NAME, NAME_MAP, NOT_NULL,
@@ -26,14 +26,14 @@ const COMPARISON: Rule = Rule::Enum(&[
 static EXPECTED_VALUE: Structure = Structure::new(
     "ExpectedAttributeValue",
     &[
-        Member::free("AttributeValueList", Shape::List(&VALUE)),
+        Member::unconstrained("AttributeValueList", Shape::List(&VALUE)),
         Member::new("ComparisonOperator", Shape::String, &[COMPARISON]),
-        Member::free("Exists", Shape::Boolean),
-        Member::free("Value", Shape::Structure(&ATTRIBUTE_VALUE)),
+        Member::unconstrained("Exists", Shape::Boolean),
+        Member::unconstrained("Value", Shape::Structure(&ATTRIBUTE_VALUE)),
     ],
 );
-static EXPECTED_MEMBER: Member = Member::free("", Shape::Structure(&EXPECTED_VALUE));
-const EXPECTED: Member = Member::free(
+static EXPECTED_MEMBER: Member = Member::unconstrained("", Shape::Structure(&EXPECTED_VALUE));
+const EXPECTED: Member = Member::unconstrained(
     "Expected",
     Shape::Map(
         &EXPECTED_MEMBER,
@@ -44,7 +44,7 @@ const EXPECTED: Member = Member::free(
 static CONDITION: Structure = Structure::new(
     "Condition",
     &[
-        Member::free("AttributeValueList", Shape::List(&VALUE)),
+        Member::unconstrained("AttributeValueList", Shape::List(&VALUE)),
         Member::new(
             "ComparisonOperator",
             Shape::String,
@@ -52,7 +52,7 @@ static CONDITION: Structure = Structure::new(
         ),
     ],
 );
-static CONDITION_MEMBER: Member = Member::free("", Shape::Structure(&CONDITION));
+static CONDITION_MEMBER: Member = Member::unconstrained("", Shape::Structure(&CONDITION));
 const CONDITION_MAP: Shape = Shape::Map(
     &CONDITION_MEMBER,
     "com.amazonaws.dynamodb.v20120810.Condition",
@@ -66,10 +66,10 @@ static UPDATE: Structure = Structure::new(
             Shape::String,
             &[Rule::Enum(&["ADD", "DELETE", "PUT"])],
         ),
-        Member::free("Value", Shape::Structure(&ATTRIBUTE_VALUE)),
+        Member::unconstrained("Value", Shape::Structure(&ATTRIBUTE_VALUE)),
     ],
 );
-static UPDATE_MEMBER: Member = Member::free("", Shape::Structure(&UPDATE));
+static UPDATE_MEMBER: Member = Member::unconstrained("", Shape::Structure(&UPDATE));
 
 const CONDITIONAL_OPERATOR_ENUM: Rule = Rule::Enum(&["OR", "AND"]);
 const CONDITIONAL_OPERATOR: Member = Member::new(
@@ -77,7 +77,7 @@ const CONDITIONAL_OPERATOR: Member = Member::new(
     Shape::String,
     &[CONDITIONAL_OPERATOR_ENUM],
 );
-/// `ALL` is the service's own.
+/// The message really says `ALL` in DynamoDB.
 const CONDITIONAL_OPERATOR_OF_QUERY: Member = Member::new(
     "ConditionalOperator",
     Shape::String,
@@ -89,7 +89,7 @@ const CONDITIONAL_OPERATOR_OF_QUERY: Member = Member::new(
 const RETURN_VALUES_ENUM: Rule =
     Rule::Enum(&["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"]);
 const RETURN_VALUES: Member = Member::new("ReturnValues", Shape::String, &[RETURN_VALUES_ENUM]);
-/// `UPDATE_NEW` is the service's own.
+/// The message really says `UPDATE_NEW` in DynamoDB.
 const RETURN_VALUES_OF_UPDATE: Member = Member::new(
     "ReturnValues",
     Shape::String,
@@ -111,13 +111,14 @@ const ATTRIBUTES_TO_GET: Member = Member::new(
     Shape::List(&ATTRIBUTE_NAME),
     &[Rule::MinLength(1), Rule::MaxLength(255)],
 );
-pub(super) const CONDITION_EXPRESSION: Member = Member::free("ConditionExpression", Shape::String);
-const FILTER_EXPRESSION: Member = Member::free("FilterExpression", Shape::String);
+pub(super) const CONDITION_EXPRESSION: Member =
+    Member::unconstrained("ConditionExpression", Shape::String);
+const FILTER_EXPRESSION: Member = Member::unconstrained("FilterExpression", Shape::String);
 pub(super) const PROJECTION_EXPRESSION: Member =
-    Member::free("ProjectionExpression", Shape::String);
-pub(super) const NAMES: Member = Member::free("ExpressionAttributeNames", NAME_MAP);
-pub(super) const VALUES: Member = Member::free("ExpressionAttributeValues", ATTRIBUTE_MAP);
-const CONSISTENT_READ: Member = Member::free("ConsistentRead", Shape::Boolean);
+    Member::unconstrained("ProjectionExpression", Shape::String);
+pub(super) const NAMES: Member = Member::unconstrained("ExpressionAttributeNames", NAME_MAP);
+pub(super) const VALUES: Member = Member::unconstrained("ExpressionAttributeValues", ATTRIBUTE_MAP);
+const CONSISTENT_READ: Member = Member::unconstrained("ConsistentRead", Shape::Boolean);
 const SELECT: Member = Member::new(
     "Select",
     Shape::String,
@@ -129,11 +130,11 @@ const SELECT: Member = Member::new(
     ])],
 );
 const LIMIT: Member = Member::new("Limit", Shape::Integer, &[Rule::Min(1)]);
-/// `Scan` has the older words still in 28 of 33 regions (October 2026).
+/// `Scan` still uses the older message in 28 of 33 regions (October 2026).
 const LIMIT_OF_QUERY: Member =
     Member::new("Limit", Shape::Integer, &[Rule::Newer(&Rule::Min(1), None)]);
 const INDEX_NAME: Member = Member::new("IndexName", Shape::String, NAME);
-const EXCLUSIVE_START_KEY: Member = Member::free("ExclusiveStartKey", ATTRIBUTE_MAP);
+const EXCLUSIVE_START_KEY: Member = Member::unconstrained("ExclusiveStartKey", ATTRIBUTE_MAP);
 
 pub static PUT_ITEM: Structure = Structure::new(
     "PutItemInput",
@@ -176,7 +177,7 @@ pub static UPDATE_ITEM: Structure = Structure::new(
         KEY,
         RETURN_ON_FAILURE,
         EXPECTED,
-        Member::free(
+        Member::unconstrained(
             "AttributeUpdates",
             Shape::Map(
                 &UPDATE_MEMBER,
@@ -184,7 +185,7 @@ pub static UPDATE_ITEM: Structure = Structure::new(
             ),
         ),
         CONDITION_EXPRESSION,
-        Member::free("UpdateExpression", Shape::String),
+        Member::unconstrained("UpdateExpression", Shape::String),
         VALUES,
         NAMES,
     ],
@@ -207,7 +208,7 @@ pub static DELETE_ITEM: Structure = Structure::new(
     ],
 );
 
-static KEY_OF_LIST: Member = Member::free("", ATTRIBUTE_MAP);
+static KEY_OF_LIST: Member = Member::unconstrained("", ATTRIBUTE_MAP);
 static KEYS_AND_ATTRIBUTES: Structure = Structure::new(
     "KeysAndAttributes",
     &[
@@ -226,7 +227,7 @@ static KEYS_AND_ATTRIBUTES: Structure = Structure::new(
         NAMES,
     ],
 );
-static KEYS_OF_TABLE: Member = Member::free("", Shape::Structure(&KEYS_AND_ATTRIBUTES));
+static KEYS_OF_TABLE: Member = Member::unconstrained("", Shape::Structure(&KEYS_AND_ATTRIBUTES));
 
 pub static BATCH_GET_ITEM: Structure = Structure::new(
     "BatchGetItemInput",
@@ -255,12 +256,12 @@ static PUT_REQUEST: Structure = Structure::new(
 static WRITE_REQUEST: Structure = Structure::new(
     "WriteRequest",
     &[
-        Member::free("DeleteRequest", Shape::Structure(&DELETE_REQUEST)),
-        Member::free("PutRequest", Shape::Structure(&PUT_REQUEST)),
+        Member::unconstrained("DeleteRequest", Shape::Structure(&DELETE_REQUEST)),
+        Member::unconstrained("PutRequest", Shape::Structure(&PUT_REQUEST)),
     ],
 );
-static WRITE_OF_LIST: Member = Member::free("", Shape::Structure(&WRITE_REQUEST));
-static WRITES_OF_TABLE: Member = Member::free("", Shape::List(&WRITE_OF_LIST));
+static WRITE_OF_LIST: Member = Member::unconstrained("", Shape::Structure(&WRITE_REQUEST));
+static WRITES_OF_TABLE: Member = Member::unconstrained("", Shape::List(&WRITE_OF_LIST));
 
 pub static BATCH_WRITE_ITEM: Structure = Structure::new(
     "BatchWriteItemInput",
@@ -289,16 +290,16 @@ pub static QUERY: Structure = Structure::new(
         SELECT,
         INDEX_NAME,
         RETURN_CONSUMED_CAPACITY,
-        Member::free("QueryFilter", CONDITION_MAP),
+        Member::unconstrained("QueryFilter", CONDITION_MAP),
         TABLE_NAME,
         CONDITIONAL_OPERATOR_OF_QUERY,
         ATTRIBUTES_TO_GET,
         LIMIT_OF_QUERY,
-        Member::free("KeyConditions", CONDITION_MAP),
+        Member::unconstrained("KeyConditions", CONDITION_MAP),
         EXCLUSIVE_START_KEY,
         CONSISTENT_READ,
-        Member::free("ScanIndexForward", Shape::Boolean),
-        Member::free("KeyConditionExpression", Shape::String),
+        Member::unconstrained("ScanIndexForward", Shape::Boolean),
+        Member::unconstrained("KeyConditionExpression", Shape::String),
         FILTER_EXPRESSION,
         PROJECTION_EXPRESSION,
         VALUES,
@@ -317,7 +318,7 @@ pub static SCAN: Structure = Structure::new(
             Shape::Integer,
             &[Rule::Min(1), Rule::Max(1_000_000)],
         ),
-        Member::free("ScanFilter", CONDITION_MAP),
+        Member::unconstrained("ScanFilter", CONDITION_MAP),
         TABLE_NAME,
         CONDITIONAL_OPERATOR,
         ATTRIBUTES_TO_GET,

@@ -1,20 +1,30 @@
-//! What each operation's input looks like, as tables; and the check of a request's body against them.
+//! The input schema of each operation, and the validation of request bodies against it.
 //!
 //! ```text
-//!   body ──check (streaming, allocates nothing unless it fails)──► typed request ──operation──► …
-//!     │        └─ SerializationException, or `N validation errors detected: …`
-//!     └─ of one item, plain and without a mistake: checked while it is read (`once`)
+//!   body ─► check (streaming; allocates only on failure) ─► typed request ─► operation
+//!     │       └─► SerializationException, or `N validation errors detected: …`
+//!     └─► fast path for simple, valid single-item requests: validated while parsed (`once`)
 //! ```
-//! The shapes and constraints follow the service model (botocore `data/dynamodb/2012-08-10`); the order of members is the
-//! order in which the service reports violations, as others recorded it (dynalite's tests). Where later records of the service
-//! (paritysuite/dynamodb-conformance, moto's tests against it) disagree with those, for it moves to a newer layer of checks since June 2026,
-//! the later win: [`Rule::Newer`], [`Echo`].
+//!
+//! Shapes and constraints follow DynamoDB's API model (botocore `data/dynamodb/2012-08-10`).
+//! Members are listed in the order in which DynamoDB reports violations, as recorded in dynalite's
+//! tests. DynamoDB has been moving to a newer validation layer since June 2026. Where later
+//! recordings (paritysuite/dynamodb-conformance, and moto's tests against DynamoDB) disagree with
+//! dynalite's, the later ones win: see [`Rule::Newer`] and [`Echo`].
+//!
+//! - `items`, `statements`, `streams`, `tables`, `transactions`: hand-written schemas.
+//! - `generated`: schemas generated from the API model, and `patterns`: their regular expressions.
+//! - `check`: full validation, and `once`: the fast path.
+//! - `violations`, `messages`, `tree`: the construction of error messages.
+//! - `fields`: types for request members.
+//! - `lenient`: non-standard JSON that DynamoDB accepts.
 
 mod check;
 mod fields;
 mod generated;
 mod items;
 mod lenient;
+mod messages;
 mod once;
 mod patterns;
 mod statements;
@@ -23,7 +33,6 @@ mod tables;
 mod transactions;
 mod tree;
 mod violations;
-mod words;
 
 use super::error::Error;
 
@@ -33,17 +42,17 @@ pub use generated::{CREATE_TABLE_INPUT as CREATE_TABLE, UPDATE_TABLE_INPUT as UP
 pub use items::{
     BATCH_GET_ITEM, BATCH_WRITE_ITEM, DELETE_ITEM, GET_ITEM, PUT_ITEM, QUERY, SCAN, UPDATE_ITEM,
 };
-pub use lenient::{read_last, unmarked, with_whole_characters};
+pub use lenient::{read_last, replace_lone_surrogates, strip_bom};
 pub use once::read_once;
 pub use statements::{BATCH_EXECUTE_STATEMENT, EXECUTE_STATEMENT};
 pub use streams::{DESCRIBE_STREAM, GET_RECORDS, GET_SHARD_ITERATOR, LIST_STREAMS};
 pub use tables::{LIST_TABLES, NOTHING, RESOURCE_ARN, TABLE_NAME_ONLY, UPDATE_TIME_TO_LIVE};
 pub use transactions::{EXECUTE_TRANSACTION, TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS};
 
-/// The input of an operation that has a generated table.
+/// Returns the generated input schema of an operation.
 ///
 /// # Errors
-/// [`Error::UnknownOperation`].
+/// Returns [`Error::UnknownOperation`] if the operation has no generated schema.
 pub fn of_generated(operation: &str) -> Result<&'static Structure, Error> {
     let found = generated::ALL.binary_search_by(|(name, _)| (*name).cmp(operation));
     found
@@ -51,35 +60,36 @@ pub fn of_generated(operation: &str) -> Result<&'static Structure, Error> {
         .map_err(|_| Error::UnknownOperation)
 }
 
-/// What JSON is expected.
+/// The expected type of a JSON value.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
     String,
     Boolean,
     Integer,
     Long,
-    /// A number with decimals, or a time as one.
+    /// A floating-point number or a timestamp.
     Double,
     Blob,
     List(&'static Member),
-    /// Values by name; the second is the Java class of the values, which the service names.
+    /// A map with string keys. The second field is the Java class of the values, which appears in
+    /// DynamoDB's error messages.
     Map(&'static Member, &'static str),
     Structure(&'static Structure),
 }
 
-/// A structure by the name of the service model.
+/// The schema of a structure, with its name in the API model.
 #[derive(Debug)]
 pub struct Structure {
     pub name: &'static str,
-    /// At most 32.
+    /// At most 32 members, because they are tracked in a bit mask.
     pub members: &'static [Member],
-    /// No member, however deep, has a rule.
-    pub free: bool,
-    /// A bit for each of `members` that must be there.
-    needed: u32,
+    /// Whether no member at any depth has a rule.
+    pub unconstrained: bool,
+    /// A bit mask of the required `members`.
+    required: u32,
 }
 
-/// A member of a structure, a list or a map; unnamed in the latter two.
+/// A member of a structure, or the unnamed element of a list or map.
 #[derive(Debug)]
 pub struct Member {
     pub name: &'static str,
@@ -91,37 +101,45 @@ pub struct Member {
 #[derive(Clone, Copy, Debug)]
 pub enum Rule {
     NotNull,
-    /// Missing, it is reported before all other violations, in other words.
+    /// Like [`Rule::NotNull`], but takes precedence over all other violations and has its own
+    /// message.
     Required,
-    /// 3 to 255 characters of a table's name, reported in the place of this rule.
+    /// The table name must have 3 to 255 characters. Violations are reported at this rule's
+    /// position.
     TableNameLength,
-    /// 3 to 255 characters, reported as [`Rule::Required`] is, under this name.
+    /// The name must have 3 to 255 characters. A violation takes precedence like
+    /// [`Rule::Required`], and its message uses the given member name.
     NameLength(&'static str),
     Min(i64),
     Max(i64),
     MinLength(usize),
     MaxLength(usize),
-    /// `[a-zA-Z0-9_.-]+`
+    /// The value must match `[a-zA-Z0-9_.-]+`.
     Pattern,
-    /// Another pattern, and the function that tells whether a text is of it.
+    /// The value must match another pattern, given as its text and a function that implements it.
     Matches(&'static str, fn(&str) -> bool),
     Enum(&'static [&'static str]),
-    /// Each key of a map is a table's name.
+    /// Each key of the map must be a table name.
     TableNameKeys(Echo),
-    /// Each value of a map is a list with lengths within.
+    /// Each value of the map must be a list whose length is within these inclusive bounds.
     ValueLengths(usize, usize),
-    /// A rule that the service's newer layer checks (it came in June 2026; recorded by paritysuite/dynamodb-conformance, `error-messages` and
-    /// `validation-ordering`, October 2026). Broken, it is told alone and without the value, or in the words given here; with the others, in
-    /// the older form, if a member that the request must have isn't there.
+    /// A rule that DynamoDB's newer validation layer checks. That layer appeared in June 2026
+    /// (recorded by paritysuite/dynamodb-conformance, `error-messages` and `validation-ordering`,
+    /// October 2026).
+    ///
+    /// A violation is reported alone, either without the value or with the given message. If a
+    /// required member of the request is missing, it is instead reported with the other violations,
+    /// in the older format.
     Newer(&'static Rule, Option<&'static str>),
 }
 
-/// How a map with keys that aren't names of tables is shown (recorded as [`Rule::Newer`] is).
+/// How a map with invalid table names as keys is reported (from the same recordings as
+/// [`Rule::Newer`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Echo {
-    /// As JSON, before all other violations: `BatchGetItem`.
+    /// As JSON, before all other violations. Used by `BatchGetItem`.
     Json,
-    /// As Java prints it, and only if there is no other violation: `BatchWriteItem`.
+    /// As Java prints it, and only if there is no other violation. Used by `BatchWriteItem`.
     Java,
 }
 
@@ -130,7 +148,7 @@ impl Member {
         Member { name, shape, rules }
     }
 
-    const fn free(name: &'static str, shape: Shape) -> Self {
+    const fn unconstrained(name: &'static str, shape: Shape) -> Self {
         Member {
             name,
             shape,
@@ -138,7 +156,7 @@ impl Member {
         }
     }
 
-    const fn is_needed(&self) -> bool {
+    const fn is_required(&self) -> bool {
         let mut rules = self.rules;
         while let [rule, others @ ..] = rules {
             if matches!(rule, Rule::NotNull | Rule::Required) {
@@ -152,51 +170,51 @@ impl Member {
 
 impl Structure {
     const fn new(name: &'static str, members: &'static [Member]) -> Self {
-        let (mut needed, mut order) = (0, 0);
+        let (mut required, mut order) = (0, 0);
         while order < members.len() {
-            needed |= (members[order].is_needed() as u32) << order;
+            required |= (members[order].is_required() as u32) << order;
             order += 1;
         }
         Structure {
             name,
             members,
-            free: false,
-            needed,
+            unconstrained: false,
+            required,
         }
     }
 }
 
-/// A value of the data model; its own rules are the data model's.
+/// The schema of an attribute value. Its constraints are checked by the data model.
 static ATTRIBUTE_VALUE: Structure = Structure {
     name: "AttributeValue",
-    free: true,
-    needed: 0,
+    unconstrained: true,
+    required: 0,
     members: &[
-        Member::free("S", Shape::String),
-        Member::free("N", Shape::String),
-        Member::free("B", Shape::Blob),
-        Member::free("M", Shape::Map(&VALUE, ATTRIBUTE_VALUE_CLASS)),
-        Member::free("L", Shape::List(&VALUE)),
-        Member::free("BOOL", Shape::Boolean),
-        Member::free("NULL", Shape::Boolean),
-        Member::free("SS", Shape::List(&TEXT)),
-        Member::free("NS", Shape::List(&TEXT)),
-        Member::free("BS", Shape::List(&BLOB)),
+        Member::unconstrained("S", Shape::String),
+        Member::unconstrained("N", Shape::String),
+        Member::unconstrained("B", Shape::Blob),
+        Member::unconstrained("M", Shape::Map(&VALUE, ATTRIBUTE_VALUE_CLASS)),
+        Member::unconstrained("L", Shape::List(&VALUE)),
+        Member::unconstrained("BOOL", Shape::Boolean),
+        Member::unconstrained("NULL", Shape::Boolean),
+        Member::unconstrained("SS", Shape::List(&TEXT)),
+        Member::unconstrained("NS", Shape::List(&TEXT)),
+        Member::unconstrained("BS", Shape::List(&BLOB)),
     ],
 };
 
 const ATTRIBUTE_VALUE_CLASS: &str = "com.amazonaws.dynamodb.v20120810.AttributeValue";
 const STRING_CLASS: &str = "java.lang.String";
 
-static VALUE: Member = Member::free("", Shape::Structure(&ATTRIBUTE_VALUE));
-static TEXT: Member = Member::free("", Shape::String);
-/// The name of an attribute, which may be as long as that.
+static VALUE: Member = Member::unconstrained("", Shape::Structure(&ATTRIBUTE_VALUE));
+static TEXT: Member = Member::unconstrained("", Shape::String);
+/// An attribute name.
 static ATTRIBUTE_NAME: Member = Member::new("", Shape::String, &[Rule::MaxLength(65_535)]);
-static BLOB: Member = Member::free("", Shape::Blob);
+static BLOB: Member = Member::unconstrained("", Shape::Blob);
 
 const ATTRIBUTE_MAP: Shape = Shape::Map(&VALUE, ATTRIBUTE_VALUE_CLASS);
-/// What a placeholder stands for (the words were measured in ExtendDB issue 365).
-static NAMED: Member = Member::new(
+/// A value of `ExpressionAttributeNames`. The message was recorded in ExtendDB issue 365.
+static EXPRESSION_ATTRIBUTE_NAME: Member = Member::new(
     "",
     Shape::String,
     &[Rule::Newer(
@@ -206,10 +224,10 @@ static NAMED: Member = Member::new(
         ),
     )],
 );
-const NAME_MAP: Shape = Shape::Map(&NAMED, STRING_CLASS);
+const NAME_MAP: Shape = Shape::Map(&EXPRESSION_ATTRIBUTE_NAME, STRING_CLASS);
 
 const NOT_NULL: &[Rule] = &[Rule::NotNull];
-/// Constraints of names of tables and indexes.
+/// The constraints on table and index names.
 const NAME: &[Rule] = &[Rule::Pattern, Rule::MinLength(3), Rule::MaxLength(255)];
 const REQUIRED_NAME: &[Rule] = &[
     Rule::NotNull,
@@ -218,7 +236,7 @@ const REQUIRED_NAME: &[Rule] = &[
     Rule::MaxLength(255),
 ];
 const TABLE_NAME: Member = Member::new("TableName", Shape::String, REQUIRED_NAME);
-/// The table of an operation that writes one item, of which an empty name is told by the newer layer.
+/// The table name of a single-item write. The newer validation layer reports an empty name.
 const WRITTEN_TABLE: Member = Member::new(
     "TableName",
     Shape::String,

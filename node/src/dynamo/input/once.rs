@@ -1,11 +1,14 @@
-//! Reads a body and holds it against its table in the same pass, where that is simple: so it is with nearly all requests of one item.
+//! The fast path, which parses and validates a simple body in one pass. Nearly all single-item
+//! requests qualify.
 //!
 //! ```text
-//!   member ─► string, boolean: its rules ────────► the request's field
-//!          ├► map of values or names ────────────► the request's field, which reads all of it
-//!          └► anything else, null, a broken rule ► given up: [`check`](super::check) reads the body anew, and has the words
+//!   member ─► string or boolean: check its rules ─► the request's field
+//!          ├► map of values or names ─────────────► the request's field, which parses all of it
+//!          └► anything else, null, or a violation ► fall back to `check`, which reports the error
 //! ```
-//! Invariant: a body that is read here, and whose values are without a mistake, would pass that check.
+//!
+//! Invariant: a body that is accepted here, and whose attribute values are valid, would also pass
+//! [`check`](super::check()).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,13 +19,16 @@ use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor,
 };
 
-use super::check::keeps;
+use super::check::satisfies;
 use super::{ATTRIBUTE_VALUE, Member, Rule, Shape, Structure, Text};
 
-/// The request in `body`; nothing if it has to be checked first. Values are left to `T`, which has them as [`Checked`](kv_model::json::Checked) or
-/// [`Values`](super::Values): if one of them is wrong, the body has to be checked after all, for another mistake may come before it.
+/// Parses `body`, or returns `None` if it needs full validation.
+///
+/// Attribute values are left to `T`, which holds them as [`Checked`](kv_model::json::Checked) or
+/// [`Values`](super::Values). If one of them is invalid, the caller must still run full validation,
+/// because another error may take precedence.
 pub fn read_once<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Option<T> {
-    // All at once: far less work than string by string.
+    // Validating UTF-8 once is much faster than doing it for each string.
     let text = std::str::from_utf8(body).ok()?;
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let visitor = Body {
@@ -35,8 +41,8 @@ pub fn read_once<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u
     Some(request)
 }
 
-fn given_up<E: Error>() -> E {
-    E::custom("to be checked first")
+fn fallback<E: Error>() -> E {
+    E::custom("needs full validation")
 }
 
 struct Body<T> {
@@ -57,32 +63,32 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Body<T> {
             map,
             all: self.input.members,
             bytes: self.bytes,
-            lacking: self.input.needed,
+            missing: self.input.required,
             order: 0,
         }))
     }
 }
 
-/// The members of a body on their way into a request.
+/// Validates the members of a body while they are deserialized into a request.
 struct Members<A> {
     map: A,
     all: &'static [Member],
-    /// Of the whole body.
+    /// The size of the whole body.
     bytes: usize,
-    /// A bit for each of `all` that must yet come.
-    lacking: u32,
-    /// Whose value comes next.
+    /// A bit mask of the required members that have not been seen yet.
+    missing: u32,
+    /// The index of the member whose value comes next.
     order: usize,
 }
 
 impl<A> Members<A> {
-    /// Whether an element of a map that can be read at all is right.
-    fn is_free(&self, element: &Member) -> bool {
-        let is_kept =
-            |rule: &Rule| matches!(rule.told().0, Rule::MaxLength(max) if *max >= self.bytes);
+    /// Returns whether every map element that parses is also valid.
+    fn is_always_valid(&self, element: &Member) -> bool {
+        let is_satisfied =
+            |rule: &Rule| matches!(rule.with_form().0, Rule::MaxLength(max) if *max >= self.bytes);
         match element.shape {
             Shape::Structure(structure) => std::ptr::eq(structure, &ATTRIBUTE_VALUE),
-            Shape::String => element.rules.iter().all(is_kept),
+            Shape::String => element.rules.iter().all(is_satisfied),
             _ => false,
         }
     }
@@ -96,14 +102,14 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<A> {
         seed: K,
     ) -> Result<Option<K::Value>, A::Error> {
         let Some(name) = self.map.next_key::<&'de str>()? else {
-            return match self.lacking {
+            return match self.missing {
                 0 => Ok(None),
-                _ => Err(given_up()),
+                _ => Err(fallback()),
             };
         };
         let order = self.all.iter().position(|member| member.name == name);
-        self.order = order.ok_or_else(given_up::<A::Error>)?;
-        self.lacking &= !(1 << self.order);
+        self.order = order.ok_or_else(fallback::<A::Error>)?;
+        self.missing &= !(1 << self.order);
         seed.deserialize(BorrowedStrDeserializer::new(name))
             .map(Some)
     }
@@ -112,7 +118,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<A> {
         let Member { shape, rules, .. } = self.all[self.order];
         match shape {
             Shape::String => match self.map.next_value::<Text<'de>>()?.0 {
-                text if !rules.is_empty() && !keeps(&text, rules) => Err(given_up()),
+                text if !rules.is_empty() && !satisfies(&text, rules) => Err(fallback()),
                 Cow::Borrowed(text) => {
                     seed.deserialize(Present(BorrowedStrDeserializer::new(text)))
                 }
@@ -123,16 +129,16 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<A> {
                 seed.deserialize(Present(flag.into_deserializer()))
             }
             Shape::Map(element, _)
-                if matches!(rules, [] | [Rule::NotNull]) && self.is_free(element) =>
+                if matches!(rules, [] | [Rule::NotNull]) && self.is_always_valid(element) =>
             {
                 self.map.next_value_seed(NotNull(seed))
             }
-            _ => Err(given_up()),
+            _ => Err(fallback()),
         }
     }
 }
 
-/// Reads a value that is not null.
+/// Deserializes a value, and fails on null.
 struct NotNull<S>(S);
 
 impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for NotNull<S> {
@@ -155,7 +161,8 @@ impl<'de, S: DeserializeSeed<'de>> Visitor<'de> for NotNull<S> {
     }
 }
 
-/// A value that is there. It can be neither skipped nor kept as text: nobody would have looked at it then.
+/// A non-null value. It cannot be skipped or kept as raw JSON, because it would then not be
+/// validated.
 struct Present<D>(D);
 
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Present<D> {
@@ -170,7 +177,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Present<D> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, D::Error> {
-        Err(given_up())
+        Err(fallback())
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -178,7 +185,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Present<D> {
         _: &'static str,
         _: V,
     ) -> Result<V::Value, D::Error> {
-        Err(given_up())
+        Err(fallback())
     }
 
     serde::forward_to_deserialize_any! {
@@ -211,16 +218,16 @@ mod tests {
         expression_attribute_values: Option<Values<'a>>,
     }
 
-    /// The request, if nothing in it asks for a check.
+    /// Returns the request, unless it needs full validation.
     fn read<'b>(input: &'static Structure, body: &'b str) -> Option<Request<'b>> {
         let request: Request<'_> = read_once(input, body.as_bytes())?;
         let values = request.expression_attribute_values.iter();
-        let is_right = request.key.iter().all(|key| key.0.is_ok())
+        let is_valid = request.key.iter().all(|key| key.0.is_ok())
             && values.flat_map(|all| &all.0).all(|(_, one)| one.0.is_ok());
-        is_right.then_some(request)
+        is_valid.then_some(request)
     }
 
-    const LEAST: [&str; 2] = [r#""TableName":"abc""#, r#""Key":{"a":{"S":"b"}}"#];
+    const MINIMAL: [&str; 2] = [r#""TableName":"abc""#, r#""Key":{"a":{"S":"b"}}"#];
     const PLAIN: &[&str] = &[
         r#""ReturnValues":"ALL_NEW""#,
         r#""ReturnValues" : "ALL_\u004fLD""#,
@@ -253,25 +260,25 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_send_is_read_once() {
+    fn typical_requests_take_fast_path() {
         for member in PLAIN {
-            let body = body(&[LEAST[0], member, LEAST[1]]);
+            let body = body(&[MINIMAL[0], member, MINIMAL[1]]);
             assert!(read(&UPDATE_ITEM, &body).is_some(), "{body}");
         }
-        let body = body(&[LEAST[0], LEAST[1], r#""ConsistentRead":true"#]);
+        let body = body(&[MINIMAL[0], MINIMAL[1], r#""ConsistentRead":true"#]);
         assert!(read(&GET_ITEM, &body).is_some());
         assert!(read(&GET_ITEM, &format!("{body}}}")).is_none());
     }
 
     #[test]
-    fn a_name_that_may_be_too_long_is_checked() {
+    fn possibly_oversized_name_falls_back() {
         let name = "a".repeat(65_536);
         let names = format!(r##""ExpressionAttributeNames":{{"#a":"{name}"}}"##);
-        assert!(read(&UPDATE_ITEM, &body(&[LEAST[0], LEAST[1], &names])).is_none());
+        assert!(read(&UPDATE_ITEM, &body(&[MINIMAL[0], MINIMAL[1], &names])).is_none());
     }
 
     #[test]
-    fn values_that_nobody_would_look_at_are_checked() {
+    fn skipped_or_raw_values_fall_back() {
         #[derive(Deserialize)]
         struct Skips {}
         #[derive(Deserialize)]
@@ -281,7 +288,7 @@ mod tests {
             #[serde(rename = "Key", borrow)]
             _key: &'a serde_json::value::RawValue,
         }
-        let body = body(&LEAST);
+        let body = body(&MINIMAL);
         assert!(read_once::<Skips>(&GET_ITEM, body.as_bytes()).is_none());
         assert!(read_once::<Keeps<'_>>(&GET_ITEM, body.as_bytes()).is_none());
     }
@@ -290,11 +297,11 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(4096))]
 
         #[test]
-        fn what_is_read_once_passes_the_check_and_is_the_same(
-            least in prop::sample::subsequence(&LEAST[..], 1..=2),
+        fn fast_path_agrees_with_full_validation(
+            minimal in prop::sample::subsequence(&MINIMAL[..], 1..=2),
             more in prop::collection::vec(prop::sample::select([PLAIN, OTHER].concat()), 0..3),
         ) {
-            let body = body(&[least, more].concat());
+            let body = body(&[minimal, more].concat());
             for input in [&UPDATE_ITEM, &GET_ITEM] {
                 if let Some(request) = read(input, &body) {
                     prop_assert_eq!(check(input, body.as_bytes()), Ok(()), "{}", &body);

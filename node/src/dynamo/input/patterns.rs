@@ -1,4 +1,5 @@
-//! The patterns of the service model beside that of names, each as a function of the whole text.
+//! The API model's regular expressions, other than the one for names. Each function matches the
+//! whole text.
 
 /// `\p{Print}+`
 pub fn printable(text: &str) -> bool {
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_match_as_the_expressions_say() {
+    fn functions_match_their_patterns() {
         type Row = (
             fn(&str) -> bool,
             &'static [&'static str],
@@ -83,11 +84,11 @@ mod tests {
             (delimiter, &["\t", "|"], &["", "a", ",,"]),
             (header, &["", "a b"], &["a,b", "\"", "é"]),
         ];
-        for (matches, right, wrong) in table {
-            for text in *right {
+        for (matches, valid, invalid) in table {
+            for text in *valid {
                 assert!(matches(text), "{text:?}");
             }
-            for text in *wrong {
+            for text in *invalid {
                 assert!(!matches(text), "{text:?}");
             }
         }

@@ -1,4 +1,4 @@
-//! Inputs of the PartiQL operations (botocore `data/dynamodb/2012-08-10`).
+//! Input schemas of the PartiQL operations (botocore `data/dynamodb/2012-08-10`).
 
 use super::{Member, RETURN_CONSUMED_CAPACITY, Rule, Shape, Structure, VALUE};
 
@@ -9,7 +9,7 @@ pub(super) const STATEMENT: Member = Member::new(
 );
 pub(super) const PARAMETERS: Member =
     Member::new("Parameters", Shape::List(&VALUE), &[Rule::MinLength(1)]);
-const CONSISTENT_READ: Member = Member::free("ConsistentRead", Shape::Boolean);
+const CONSISTENT_READ: Member = Member::unconstrained("ConsistentRead", Shape::Boolean);
 const ON_FAILURE: Member = Member::new(
     "ReturnValuesOnConditionCheckFailure",
     Shape::String,
@@ -37,7 +37,7 @@ static BATCH_STATEMENT: Structure = Structure::new(
     "BatchStatementRequest",
     &[STATEMENT, PARAMETERS, CONSISTENT_READ, ON_FAILURE],
 );
-static BATCH_MEMBER: Member = Member::free("", Shape::Structure(&BATCH_STATEMENT));
+static BATCH_MEMBER: Member = Member::unconstrained("", Shape::Structure(&BATCH_STATEMENT));
 
 pub static BATCH_EXECUTE_STATEMENT: Structure = Structure::new(
     "BatchExecuteStatementInput",

@@ -1,4 +1,4 @@
-//! Inputs of the operations on streams.
+//! Input schemas of the DynamoDB Streams operations.
 
 use super::{Member, NAME, Rule, Shape, Structure};
 
@@ -33,7 +33,7 @@ pub static DESCRIBE_STREAM: Structure = Structure::new(
         Member::new("StreamArn", Shape::String, ARN),
         LIMIT,
         Member::new("ExclusiveStartShardId", Shape::String, SHARD),
-        Member::free("ShardFilter", Shape::Structure(&SHARD_FILTER)),
+        Member::unconstrained("ShardFilter", Shape::Structure(&SHARD_FILTER)),
     ],
 );
 
@@ -65,7 +65,7 @@ pub static GET_SHARD_ITERATOR: Structure = Structure::new(
             Shape::String,
             &[Rule::MinLength(21), Rule::MaxLength(40)],
         ),
-        Member::free("Timestamp", Shape::Double),
+        Member::unconstrained("Timestamp", Shape::Double),
     ],
 );
 

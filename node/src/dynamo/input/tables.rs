@@ -1,8 +1,9 @@
-//! Inputs of the older operations on tables; those of `CreateTable` and `UpdateTable` are generated.
+//! Input schemas of the older table operations. Those of `CreateTable` and `UpdateTable` are
+//! generated.
 
 use super::{Member, NAME, NOT_NULL, Rule, Shape, Structure};
 
-/// The name as the older operations on tables check it.
+/// The table name, as the older table operations validate it.
 const TABLE_NAME_FIRST: Member = Member::new(
     "TableName",
     Shape::String,
@@ -17,7 +18,8 @@ pub static LIST_TABLES: Structure = Structure::new(
     ],
 );
 
-/// `DescribeTable`, `DeleteTable`, `DescribeTimeToLive`, `DescribeContinuousBackups`.
+/// The input of `DescribeTable`, `DeleteTable`, `DescribeTimeToLive` and
+/// `DescribeContinuousBackups`.
 pub static TABLE_NAME_ONLY: Structure = Structure::new("TableInput", &[TABLE_NAME_FIRST]);
 
 static TIME_TO_LIVE: Structure = Structure::new(
@@ -44,7 +46,7 @@ pub static UPDATE_TIME_TO_LIVE: Structure = Structure::new(
     ],
 );
 
-/// `ListTagsOfResource`.
+/// The input of `ListTagsOfResource`.
 pub static RESOURCE_ARN: Structure = Structure::new(
     "ListTagsOfResourceInput",
     &[
@@ -53,14 +55,14 @@ pub static RESOURCE_ARN: Structure = Structure::new(
             Shape::String,
             &[Rule::NotNull, Rule::MinLength(1), Rule::MaxLength(1283)],
         ),
-        Member::free("NextToken", Shape::String),
+        Member::unconstrained("NextToken", Shape::String),
     ],
 );
 
-/// `DescribeLimits`, `DescribeEndpoints`.
+/// The empty input of `DescribeLimits` and `DescribeEndpoints`.
 pub static NOTHING: Structure = Structure {
     name: "Input",
     members: &[],
-    free: true,
-    needed: 0,
+    unconstrained: true,
+    required: 0,
 };

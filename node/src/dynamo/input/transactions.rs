@@ -1,4 +1,4 @@
-//! Inputs of the transactional operations (botocore `data/dynamodb/2012-08-10`).
+//! Input schemas of the transactional operations (botocore `data/dynamodb/2012-08-10`).
 
 use super::items::{
     CONDITION_EXPRESSION, KEY, NAMES, PROJECTION_EXPRESSION, RETURN_ON_FAILURE, VALUES,
@@ -64,13 +64,13 @@ static UPDATE: Structure = Structure::new(
 static WRITE: Structure = Structure::new(
     "TransactWriteItem",
     &[
-        Member::free("ConditionCheck", Shape::Structure(&CONDITION_CHECK)),
-        Member::free("Put", Shape::Structure(&PUT)),
-        Member::free("Delete", Shape::Structure(&DELETE)),
-        Member::free("Update", Shape::Structure(&UPDATE)),
+        Member::unconstrained("ConditionCheck", Shape::Structure(&CONDITION_CHECK)),
+        Member::unconstrained("Put", Shape::Structure(&PUT)),
+        Member::unconstrained("Delete", Shape::Structure(&DELETE)),
+        Member::unconstrained("Update", Shape::Structure(&UPDATE)),
     ],
 );
-static WRITE_OF_LIST: Member = Member::free("", Shape::Structure(&WRITE));
+static WRITE_OF_LIST: Member = Member::unconstrained("", Shape::Structure(&WRITE));
 
 pub static TRANSACT_WRITE_ITEMS: Structure = Structure::new(
     "TransactWriteItemsInput",
@@ -87,7 +87,7 @@ static GET_ITEM: Structure = Structure::new(
     "TransactGetItem",
     &[Member::new("Get", Shape::Structure(&GET), NOT_NULL)],
 );
-static GET_OF_LIST: Member = Member::free("", Shape::Structure(&GET_ITEM));
+static GET_OF_LIST: Member = Member::unconstrained("", Shape::Structure(&GET_ITEM));
 
 pub static TRANSACT_GET_ITEMS: Structure = Structure::new(
     "TransactGetItemsInput",
@@ -101,7 +101,8 @@ static STATEMENT_OF_TRANSACTION: Structure = Structure::new(
     "ParameterizedStatement",
     &[STATEMENT, PARAMETERS, RETURN_ON_FAILURE],
 );
-static STATEMENT_OF_LIST: Member = Member::free("", Shape::Structure(&STATEMENT_OF_TRANSACTION));
+static STATEMENT_OF_LIST: Member =
+    Member::unconstrained("", Shape::Structure(&STATEMENT_OF_TRANSACTION));
 
 pub static EXECUTE_TRANSACTION: Structure = Structure::new(
     "ExecuteTransactionInput",

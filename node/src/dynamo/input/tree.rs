@@ -1,5 +1,5 @@
-//! One value of a body as a tree, to show it in an error message. A tree is a hundred times as large
-//! as its text, so it is cut off at a depth and at a number of values.
+//! Parses one value of a body into a tree, to show it in an error message. A tree is a hundred
+//! times as large as its text, so its depth and its number of values are limited.
 
 use std::cell::Cell;
 use std::fmt;
@@ -11,12 +11,12 @@ use serde_json::{Map, Value};
 use super::fields::Text;
 use super::violations::{Step, StepName};
 
-/// Levels of JSON that are kept; `serde_json` goes 128 deep.
-const LEVELS: usize = 100;
-/// A message has no room for more values than this.
-const VALUES: usize = 2048;
-/// What is shown of the rest.
-const REST: &str = "...";
+/// The maximum depth of the tree. The limit of `serde_json` is 128.
+const DEPTH_MAX: usize = 100;
+/// An error message cannot show more values than this.
+const VALUES_MAX: usize = 2048;
+/// Replaces values below the maximum depth.
+const ELLIPSIS: &str = "...";
 
 /// Returns the value at `path` in a JSON text, if there is one.
 pub fn value_at(mut text: &[u8], path: &[Step]) -> Option<Value> {
@@ -26,14 +26,14 @@ pub fn value_at(mut text: &[u8], path: &[Step]) -> Option<Value> {
         text = child.get().as_bytes();
     }
     let root = Branch {
-        levels: LEVELS,
-        values_left: &Cell::new(VALUES),
+        levels: DEPTH_MAX,
+        values_left: &Cell::new(VALUES_MAX),
     };
     root.deserialize(&mut serde_json::Deserializer::from_slice(text))
         .ok()
 }
 
-/// Finds the text of one element or member. Of two members with the same name, the last counts.
+/// Finds the raw JSON of one element or member. For duplicate members, the last one wins.
 struct Child<'s>(&'s StepName);
 
 impl<'de> Visitor<'de> for Child<'_> {
@@ -67,15 +67,15 @@ impl<'de> Visitor<'de> for Child<'_> {
     }
 }
 
-/// A value of which so many levels are kept.
+/// Deserializes a value to a depth of at most `levels`.
 struct Branch<'c> {
     levels: usize,
     values_left: &'c Cell<usize>,
 }
 
 impl<'c> Branch<'c> {
-    /// Returns the seed of the next child, unless the tree has enough values.
-    fn below(&self) -> Option<Branch<'c>> {
+    /// Returns the seed for the next child, or `None` if the tree has reached its limit of values.
+    fn child_seed(&self) -> Option<Branch<'c>> {
         self.values_left.set(self.values_left.get().checked_sub(1)?);
         Some(Branch {
             levels: self.levels - 1,
@@ -89,9 +89,9 @@ impl<'de> DeserializeSeed<'de> for Branch<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         if self.levels == 0 {
-            // Skipped without recursion.
+            // `IgnoredAny` skips the value without recursion.
             deserializer.deserialize_ignored_any(IgnoredAny)?;
-            return Ok(Value::from(REST));
+            return Ok(Value::from(ELLIPSIS));
         }
         deserializer.deserialize_any(self)
     }
@@ -130,7 +130,7 @@ impl<'de> Visitor<'de> for Branch<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut elements = Vec::new();
-        while let Some(child) = self.below() {
+        while let Some(child) = self.child_seed() {
             match list.next_element_seed(child)? {
                 Some(element) => elements.push(element),
                 None => return Ok(Value::Array(elements)),
@@ -143,7 +143,7 @@ impl<'de> Visitor<'de> for Branch<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut members = Map::new();
         while let Some(name) = map.next_key::<String>()? {
-            match self.below() {
+            match self.child_seed() {
                 Some(child) => drop(members.insert(name, map.next_value_seed(child)?)),
                 None => map.next_value::<IgnoredAny>().map(drop)?,
             }

@@ -1,20 +1,21 @@
-//! Violations of constraints, told as the service tells of them: sorted into the table's order, and together, or one of them alone. Only
-//! here are parts of the body parsed into trees, to show their values.
+//! Formats constraint violations as DynamoDB does: either together in schema order, or one of them
+//! alone. This is the only place where parts of the body are parsed into trees, to show their
+//! values.
 
 use std::fmt;
 
+use super::messages::{self, render, render_json};
 use super::tree::value_at;
-use super::words::{self, render, render_json};
 use super::{Rule, Shape, Structure};
 use crate::dynamo::error::Error;
 
-/// Violations told in one message.
+/// The maximum number of violations in one message.
 pub const VIOLATIONS_MAX: usize = 10;
 
-/// One step from the root to a value.
+/// One step of the path from the root to a value.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// Where the service's order has it among its siblings.
+    /// The position among its siblings in DynamoDB's reporting order.
     pub order: usize,
     pub name: StepName,
 }
@@ -26,16 +27,16 @@ pub enum StepName {
     Key(String),
 }
 
-/// How a violation is told.
+/// How a violation is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// With the value, and with the others.
+    /// With its value, together with the other violations.
     Joined,
-    /// Alone and without the value, in words of its own if there are some, as [`Rule::Newer`] has it.
+    /// Alone and without its value, or with the given message. See [`Rule::Newer`].
     Alone(Option<&'static str>),
-    /// As [`Form::Joined`], before all others and with the value as JSON.
+    /// Like [`Form::Joined`], but before all others and with the value as JSON.
     First,
-    /// As [`Form::Joined`], if there is no other.
+    /// Like [`Form::Joined`], but only if there is no other violation.
     Last,
 }
 
@@ -47,23 +48,24 @@ pub struct Violation {
 }
 
 impl Rule {
-    /// The rule itself, and how it is told when it is broken.
-    pub fn told(&self) -> (&Rule, Form) {
+    /// Returns the underlying rule, and the form in which its violations are reported.
+    pub fn with_form(&self) -> (&Rule, Form) {
         match self {
-            Rule::Newer(rule, words) => (rule, Form::Alone(*words)),
+            Rule::Newer(rule, message) => (rule, Form::Alone(*message)),
             rule => (rule, Form::Joined),
         }
     }
 }
 
-/// What a body with these violations, at least one, is answered with.
+/// Returns the error for a body with these violations. There must be at least one.
 pub fn explain(mut violations: Vec<Violation>, input: &'static Structure, body: &[u8]) -> Error {
     violations.sort_by_cached_key(|violation| {
         let orders: Vec<usize> = violation.path.iter().map(|step| step.order).collect();
         (violation.form != Form::First, orders)
     });
-    // The older layer finds that a member of the request is missing, and then tells of all in its way.
-    if !violations.iter().any(Violation::is_of_missing)
+    // A missing request member is detected by the older validation layer, which then reports all
+    // violations in its own format.
+    if !violations.iter().any(Violation::is_missing_member)
         && let Some(message) = violations.iter().find_map(Violation::explain_alone)
     {
         return Error::Validation(message);
@@ -74,26 +76,26 @@ pub fn explain(mut violations: Vec<Violation>, input: &'static Structure, body: 
     violations.truncate(VIOLATIONS_MAX);
     let count = violations.len();
     let plural = if count == 1 { "" } else { "s" };
-    let told: Vec<String> = violations.iter().map(|v| v.explain(input, body)).collect();
+    let parts: Vec<String> = violations.iter().map(|v| v.explain(input, body)).collect();
     Error::Validation(format!(
         "{count} validation error{plural} detected: {}",
-        told.join("; ")
+        parts.join("; ")
     ))
 }
 
 impl Violation {
-    /// Whether a member of the request itself isn't there.
-    fn is_of_missing(&self) -> bool {
-        self.path.len() == 1 && self.constraint == words::NULL
+    /// Returns whether the violation is a missing top-level member.
+    fn is_missing_member(&self) -> bool {
+        self.path.len() == 1 && self.constraint == messages::NULL
     }
 
-    /// The whole message, if it is one that is told alone.
+    /// Returns the whole message, if this violation is reported alone.
     fn explain_alone(&self) -> Option<String> {
         match self.form {
-            Form::Alone(Some(words)) => Some(words.to_owned()),
+            Form::Alone(Some(message)) => Some(message.to_owned()),
             Form::Alone(None) => Some(format!(
                 "1 validation error detected: Value at '{}' failed to satisfy constraint: {}",
-                Place {
+                DisplayPath {
                     path: &self.path,
                     as_sent: true
                 },
@@ -106,7 +108,7 @@ impl Violation {
     fn explain(&self, input: &'static Structure, body: &[u8]) -> String {
         let steps = self.path.iter();
         let shape = steps.fold(Shape::Structure(input), |shape, step| {
-            shape.below(&step.name)
+            shape.child(&step.name)
         });
         let value = value_at(body, &self.path);
         let value = value.as_ref();
@@ -114,20 +116,20 @@ impl Violation {
             Form::First => render_json(value),
             _ => render(value, shape),
         };
-        let place = Place {
+        let path = DisplayPath {
             path: &self.path,
             as_sent: false,
         };
         format!(
-            "Value {shown} at '{place}' failed to satisfy constraint: {}",
+            "Value {shown} at '{path}' failed to satisfy constraint: {}",
             self.constraint
         )
     }
 }
 
 impl Shape {
-    /// The shape one step further.
-    fn below(self, step: &StepName) -> Shape {
+    /// Returns the shape of a child.
+    fn child(self, step: &StepName) -> Shape {
         match (self, step) {
             (Shape::Structure(structure), StepName::Field(name)) => {
                 let mut members = structure.members.iter();
@@ -140,14 +142,14 @@ impl Shape {
     }
 }
 
-/// `requestItems.name.member.keys.1.member`
-struct Place<'p> {
+/// Formats a path, for example `requestItems.name.member.keys.1.member`.
+struct DisplayPath<'p> {
     path: &'p [Step],
-    /// Members have their names as they were sent: `RequestItems.name.member.Keys`.
+    /// Whether to keep member names as they were sent: `RequestItems.name.member.Keys`.
     as_sent: bool,
 }
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for DisplayPath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, step) in self.path.iter().enumerate() {
             if i > 0 {
@@ -155,7 +157,7 @@ impl fmt::Display for Place<'_> {
             }
             match &step.name {
                 StepName::Field(name) if self.as_sent => f.write_str(name)?,
-                StepName::Field(name) => f.write_str(&words::java_name(name))?,
+                StepName::Field(name) => f.write_str(&messages::java_name(name))?,
                 StepName::Element(index) => write!(f, "{}.member", index + 1)?,
                 StepName::Key(name) => write!(f, "{name}.member")?,
             }

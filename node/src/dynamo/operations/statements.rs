@@ -23,7 +23,7 @@ use crate::dynamo::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int
 use crate::dynamo::keys::of_key;
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
-use crate::dynamo::partiql::plan::{self, Keys, Reading, Wish};
+use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
 use crate::dynamo::partiql::{self, Path, Select, Statement, Step, limits};
 use crate::dynamo::values::{self, Layer};
 use crate::frontend::Reservation;
@@ -124,8 +124,8 @@ impl Request<'_> {
         }
     }
 
-    fn wish(&self) -> Wish<'_> {
-        Wish {
+    fn wish(&self) -> RequestOptions<'_> {
+        RequestOptions {
             consistent: matches!(self.consistent_read, Some(Bool(true))),
             limit: self.limit.map(|limit| limit.0),
             start: None,
@@ -199,7 +199,7 @@ async fn keys_of<D: Database>(
             "PartiQL statements cannot be executed on tables with multi-attribute HASH keys or multi-attribute RANGE keys.",
         ));
     }
-    match &select.unfit {
+    match &select.deferred_error {
         Some(error) => Err(error.clone()),
         None => Ok(keys),
     }
@@ -234,15 +234,15 @@ async fn execute_select<D: Database>(
     let (mut limit, mut bytes) = (request.wish().limit, PAGE_BYTES);
     let mut items = Vec::new();
     let mut capacity = Capacity::default();
-    let values = match plan::reading(select, &keys)? {
-        Reading::Scan => None,
-        Reading::Queries(values) => Some(values),
+    let values = match plan::read_plan(select, &keys)? {
+        ReadPlan::Scan => None,
+        ReadPlan::Queries(values) => Some(values),
     };
     let count = values.as_ref().map_or(1, Vec::len);
     let mut last_key = None;
     while token.query < count {
         let key = token.key.take();
-        let wish = Wish {
+        let wish = RequestOptions {
             start: key.as_deref().map(RawValue::get),
             limit,
             ..request.wish()
@@ -346,7 +346,7 @@ fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
 async fn planned_write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
-    wish: &Wish<'_>,
+    wish: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let keys = keys(
         context,
@@ -359,7 +359,7 @@ async fn planned_write<D: Database>(
     // What a failed condition found says what the write costs, and whether a DELETE failed at all.
     let must_know = matches!(statement, Statement::Delete { .. })
         || Report::parse(wish.capacity) != Report::None;
-    let asking = Wish {
+    let asking = RequestOptions {
         on_failure: if must_know {
             Some("ALL_OLD")
         } else {
@@ -389,7 +389,7 @@ async fn write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
     body: &str,
-    wish: &Wish<'_>,
+    wish: &RequestOptions<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let body = body.as_bytes();
@@ -531,11 +531,11 @@ pub async fn batch<D: Database>(
                 deadline,
                 memory: &memory,
             };
-            let wish = Wish {
+            let wish = RequestOptions {
                 consistent,
                 capacity: capacity.as_deref(),
                 on_failure: on_failure.as_deref(),
-                ..Wish::default()
+                ..RequestOptions::default()
             };
             let done = match statement {
                 Ok(statement) => batch_one(&context, statement, &wish).await,
@@ -647,7 +647,7 @@ impl From<Error> for Refusal {
 async fn batch_one<D: Database>(
     context: &Context<'_, D>,
     statement: Statement,
-    wish: &Wish<'_>,
+    wish: &RequestOptions<'_>,
 ) -> Result<Done, Refusal> {
     let mut inner = Vec::new();
     match statement {
@@ -717,7 +717,7 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
 async fn planned_get<D: Database>(
     context: &Context<'_, D>,
     select: &Select,
-    wish: &Wish<'_>,
+    wish: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let keys = keys_of(context, select, wish.consistent).await?;
     plan::get(select, &keys, wish).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! What the expressions of a statement forbid it, whatever its table.
+//! Validates the expressions of a statement, independently of its table.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,16 @@ use super::writer::ExpressionWriter;
 use super::{Condition, Path, Statement};
 use crate::dynamo::error::Error;
 
-/// Judges what is compared, then what is changed, as the expressions that both become; DynamoDB Local 2.6 does so before it looks for the table.
+/// Validates the condition and then the changes, as the expressions that they are translated to.
+/// DynamoDB Local 2.6 does this before it looks up the table.
 ///
 /// # Errors
-/// [`Error::Validation`].
+/// Returns [`Error::Validation`] if an expression is invalid.
 pub fn check(statement: &Statement) -> Result<(), Error> {
     let mut writer = ExpressionWriter::default();
     let (update, condition): (Option<String>, Option<&Condition>) = match statement {
         Statement::Select(select) => {
-            check_shown(select.paths.as_deref().unwrap_or_default())?;
+            check_projection(select.paths.as_deref().unwrap_or_default())?;
             (None, select.condition.as_ref())
         }
         Statement::Update {
@@ -28,16 +29,16 @@ pub fn check(statement: &Statement) -> Result<(), Error> {
     let condition = condition.map(|condition| writer.condition(condition));
     let mut placeholders = writer.placeholders()?;
     if let Some(text) = condition {
-        judged(parse_condition(Kind::Condition, &text, &mut placeholders))?;
+        convert_error(parse_condition(Kind::Condition, &text, &mut placeholders))?;
     }
     if let Some(text) = update {
-        judged(parse_update(&text, &mut placeholders))?;
+        convert_error(parse_update(&text, &mut placeholders))?;
     }
     Ok(())
 }
 
-/// Refuses to show two things under one name, or one within the other.
-fn check_shown(paths: &[Path]) -> Result<(), Error> {
+/// Rejects a projection with duplicate output names or overlapping paths.
+fn check_projection(paths: &[Path]) -> Result<(), Error> {
     let mut names = BTreeSet::new();
     if let Some(path) = paths.iter().find(|path| !names.insert(path.shown())) {
         return Err(Error::validation(format!(
@@ -46,20 +47,21 @@ fn check_shown(paths: &[Path]) -> Result<(), Error> {
         )));
     }
     let mut writer = ExpressionWriter::default();
-    // Of two that overlap the later is told first.
+    // The error message names the later of two overlapping paths first.
     let texts = paths.iter().rev().map(|path| writer.path(path));
     let texts: Vec<String> = texts.collect();
     match texts.is_empty() {
         true => Ok(()),
-        false => judged(parse_projection(
+        false => convert_error(parse_projection(
             &texts.join(", "),
             &mut writer.placeholders()?,
         )),
     }
 }
 
-/// A statement has no expression to name. How large one may be is a matter of what it is planned into.
-fn judged<T>(parsed: Result<T, expression::Error>) -> Result<(), Error> {
+/// Converts an expression error, omitting the expression's name, which a statement does not have.
+/// Size limits are ignored here and checked on the planned request.
+fn convert_error<T>(parsed: Result<T, expression::Error>) -> Result<(), Error> {
     match parsed {
         Ok(_)
         | Err(expression::Error::Invalid {

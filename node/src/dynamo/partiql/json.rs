@@ -1,4 +1,4 @@
-//! JSON of the data model, in which values of a statement are kept.
+//! Helpers for DynamoDB JSON, the format in which a statement's values are held.
 
 use kv_model::AttributeValue;
 use kv_model::json::{self, Checked};
@@ -9,7 +9,7 @@ pub fn json_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// An object of members that are JSON already.
+/// Builds a JSON object from members whose values are already serialized.
 pub fn json_object(members: &[(String, String)]) -> String {
     let all: Vec<String> = members
         .iter()
@@ -18,10 +18,10 @@ pub fn json_object(members: &[(String, String)]) -> String {
     format!("{{{}}}", all.join(","))
 }
 
-/// Reads a value in the words that the service has for parameters.
+/// Parses an attribute value.
 ///
 /// # Errors
-/// The first mistake in it.
+/// Returns the first error in the value, with the message that DynamoDB uses for parameters.
 pub fn read(value: &str) -> Result<AttributeValue, Error> {
     match serde_json::from_str::<Checked<AttributeValue>>(value) {
         Ok(checked) => checked.into_result().map_err(|error| match error {
@@ -32,7 +32,7 @@ pub fn read(value: &str) -> Result<AttributeValue, Error> {
     }
 }
 
-/// The type of a value; `None` if it is none, which [`read`] tells of.
+/// Returns the type of a value, or `None` if it is invalid. [`read`] reports the error.
 pub fn type_of(value: &str) -> Option<&'static str> {
     read(value).ok().map(|value| value.type_name())
 }

@@ -1,4 +1,4 @@
-//! Words, names, literals and signs of a statement, each with its place.
+//! Splits a statement into tokens, each with its source location.
 
 use std::fmt;
 
@@ -7,47 +7,48 @@ use crate::dynamo::error::Error;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Token {
-    /// Unquoted: a keyword or a name.
+    /// An unquoted keyword or identifier.
     Word(String),
-    /// In double quotes: a name.
+    /// An identifier in double quotes.
     Quoted(String),
-    /// In single quotes.
+    /// A string literal in single quotes.
     Text(String),
     Number(String),
     Parameter,
-    Sign(&'static str),
+    Symbol(&'static str),
 }
 
-/// Where a token is, in characters; lines and columns count from 1.
+/// The location and length of a token, in characters. Lines and columns start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct At {
+pub struct Location {
     line: usize,
     column: usize,
     length: usize,
 }
 
-/// `line:column:length`, as messages have it.
-impl fmt::Display for At {
+/// Formats as `line:column:length`, as in error messages.
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.line, self.column, self.length)
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Placed {
+pub struct LocatedToken {
     pub token: Token,
-    pub at: At,
+    pub at: Location,
 }
 
-/// The longer ones first.
-const SIGNS: &[&str] = &[
+/// Operators and punctuation, with the longer ones first.
+const SYMBOLS: &[&str] = &[
     "<<", ">>", "<>", "!=", "<=", ">=", "||", "<", ">", "=", "(", ")", "[", "]", "{", "}", ",",
     ":", ".", "*", "/", "%", "+", "-", ";", "@",
 ];
-/// Between tokens; other blanks are unknown characters (partiql-lang-kotlin).
-const BLANKS: [char; 6] = [' ', '\t', '\n', '\r', '\u{b}', '\u{c}'];
+/// The whitespace allowed between tokens. Other whitespace characters are invalid, as in
+/// partiql-lang-kotlin.
+const WHITESPACE: [char; 6] = [' ', '\t', '\n', '\r', '\u{b}', '\u{c}'];
 
-/// What is left of the text, and where it begins.
+/// The remaining text and its location.
 struct Cursor<'t> {
     rest: &'t str,
     line: usize,
@@ -55,10 +56,10 @@ struct Cursor<'t> {
 }
 
 impl<'t> Cursor<'t> {
-    /// Goes past so many bytes, and gives them.
+    /// Consumes and returns `length` bytes.
     fn skip(&mut self, length: usize) -> &'t str {
-        let (passed, rest) = self.rest.split_at(length);
-        for c in passed.chars() {
+        let (consumed, rest) = self.rest.split_at(length);
+        for c in consumed.chars() {
             if c == '\n' {
                 self.line += 1;
                 self.column = 1;
@@ -67,42 +68,44 @@ impl<'t> Cursor<'t> {
             }
         }
         self.rest = rest;
-        passed
+        consumed
     }
 
-    fn skip_blanks(&mut self) -> Result<(), Error> {
-        let rest = after_blanks(self.rest)?;
+    fn skip_whitespace(&mut self) -> Result<(), Error> {
+        let rest = after_whitespace(self.rest)?;
         self.skip(self.rest.len() - rest.len());
         Ok(())
     }
 }
 
+/// Splits `text` into tokens.
+///
 /// # Errors
-/// [`Error::Validation`]: an unknown character, or a quote or a comment without an end.
-pub fn lex(text: &str) -> Result<Vec<Placed>, Error> {
+/// Returns [`Error::Validation`] for an invalid character, or an unterminated quote or comment.
+pub fn lex(text: &str) -> Result<Vec<LocatedToken>, Error> {
     let mut tokens = Vec::new();
     let mut cursor = Cursor {
         rest: text,
         line: 1,
         column: 1,
     };
-    cursor.skip_blanks()?;
+    cursor.skip_whitespace()?;
     while let Some(first) = cursor.rest.chars().next() {
         let (token, length) = token(cursor.rest, first)?;
         let (line, column) = (cursor.line, cursor.column);
         let length = cursor.skip(length).chars().count();
-        let at = At {
+        let at = Location {
             line,
             column,
             length,
         };
-        tokens.push(Placed { token, at });
-        cursor.skip_blanks()?;
+        tokens.push(LocatedToken { token, at });
+        cursor.skip_whitespace()?;
     }
     Ok(tokens)
 }
 
-/// The token that a text begins with, and its length in bytes.
+/// Returns the token at the start of `text`, and its length in bytes.
 fn token(text: &str, first: char) -> Result<(Token, usize), Error> {
     Ok(match first {
         '\'' => {
@@ -117,49 +120,51 @@ fn token(text: &str, first: char) -> Result<(Token, usize), Error> {
         c if c.is_ascii_digit() || is_fraction(text) => {
             let length = number_len(text);
             if text[length..].starts_with(['e', 'E']) {
-                // An exponent without digits.
+                // The exponent has no digits.
                 return Err(malformed(""));
             }
             (Token::Number(text[..length].to_owned()), length)
         }
-        // Names with other letters need quotes.
+        // Identifiers with non-ASCII letters must be quoted.
         c if c.is_ascii_alphabetic() || c == '_' || c == '$' => {
             let is_inside = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '$';
             let length = text.find(|c| !is_inside(c)).unwrap_or(text.len());
             (Token::Word(text[..length].to_owned()), length)
         }
-        _ => match SIGNS.iter().find(|sign| text.starts_with(**sign)) {
-            Some(sign) => (Token::Sign(sign), sign.len()),
+        _ => match SYMBOLS.iter().find(|sign| text.starts_with(**sign)) {
+            Some(sign) => (Token::Symbol(sign), sign.len()),
             None => return Err(malformed("")),
         },
     })
 }
 
-/// What is behind blanks and comments: `-- …` to the end of the line, and `/* … */`.
-fn after_blanks(text: &str) -> Result<&str, Error> {
-    let mut rest = text.trim_start_matches(BLANKS);
+/// Returns the text after any whitespace and comments (`-- …` to the end of the line, and `/* …
+/// */`).
+fn after_whitespace(text: &str) -> Result<&str, Error> {
+    let mut rest = text.trim_start_matches(WHITESPACE);
     loop {
         if let Some(comment) = rest.strip_prefix("--") {
             rest = comment
                 .split_once(['\n', '\r'])
                 .map_or("", |(_, rest)| rest);
         } else if let Some(comment) = rest.strip_prefix("/*") {
-            let (_, behind) = comment.split_once("*/").ok_or_else(|| malformed(""))?;
-            rest = behind;
+            let (_, after) = comment.split_once("*/").ok_or_else(|| malformed(""))?;
+            rest = after;
         } else {
             return Ok(rest);
         }
-        rest = rest.trim_start_matches(BLANKS);
+        rest = rest.trim_start_matches(WHITESPACE);
     }
 }
 
-/// A number may begin with its point.
+/// Returns whether `text` starts with a number such as `.5`.
 fn is_fraction(text: &str) -> bool {
     text.strip_prefix('.')
         .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-/// The text between quotes, a doubled quote being one of the text, and how many bytes all of it takes.
+/// Parses quoted text, in which a doubled quote stands for one. Returns the contents and the length
+/// in bytes, including the quotes.
 fn quoted(text: &str, quote: char) -> Result<(String, usize), Error> {
     let mut inner = String::new();
     let mut chars = text.char_indices().skip(1).peekable();

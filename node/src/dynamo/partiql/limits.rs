@@ -1,13 +1,16 @@
-//! How many operators a statement has. Its condition and its changes may each have as many as an expression of a request, the key's tests
-//! among them, while its length has a limit of its own (as in DynamoDB Local 2.6).
+//! Limits the number of operators in a statement. The condition, including its key conditions, and
+//! the changes may each have as many as one request expression. The statement's length has a
+//! separate limit (as in DynamoDB Local 2.6).
 
 use kv_model::expression::{MAX_OPERATORS, Reason};
 
 use super::{Change, Condition, Operand, Source, Statement};
 use crate::dynamo::error::Error;
 
+/// Checks the number of operators in a statement.
+///
 /// # Errors
-/// [`Error::Validation`].
+/// Returns [`Error::Validation`] if there are too many.
 pub fn check(statement: &Statement) -> Result<(), Error> {
     let (condition, changes) = match statement {
         Statement::Select(select) => (select.condition.as_ref(), &[][..]),
@@ -18,12 +21,12 @@ pub fn check(statement: &Statement) -> Result<(), Error> {
         Statement::Insert { .. } => return Ok(()),
     };
     let counts = [
-        condition.map_or(0, of_condition),
-        changes.iter().map(of_change).sum(),
+        condition.map_or(0, count_in_condition),
+        changes.iter().map(count_in_change).sum(),
     ];
     match counts.iter().any(|count| *count > MAX_OPERATORS) {
         true => {
-            // The service stops counting at the first one too many.
+            // DynamoDB stops counting at the first operator over the limit.
             let count = MAX_OPERATORS + 1;
             Err(Error::validation(
                 Reason::TooManyOperators { count }.to_string(),
@@ -33,41 +36,43 @@ pub fn check(statement: &Statement) -> Result<(), Error> {
     }
 }
 
-fn of_condition(condition: &Condition) -> usize {
+fn count_in_condition(condition: &Condition) -> usize {
     let joined = |all: &[Condition]| {
-        let inner: usize = all.iter().map(of_condition).sum();
+        let inner: usize = all.iter().map(count_in_condition).sum();
         inner + all.len().saturating_sub(1)
     };
     match condition {
         Condition::And(all) | Condition::Or(all) => joined(all),
-        // `attribute_exists` is one function, and so is what is there.
+        // `IS NOT MISSING` counts as one function, like `attribute_exists`.
         Condition::Not(inner) if matches!(**inner, Condition::Missing(_)) => 1,
-        Condition::Not(inner) => 1 + of_condition(inner),
-        Condition::Compare(left, _, right) => 1 + of_operand(left) + of_operand(right),
+        Condition::Not(inner) => 1 + count_in_condition(inner),
+        Condition::Compare(left, _, right) => 1 + count_in_operand(left) + count_in_operand(right),
         Condition::Between(operand, low, high) => {
-            1 + of_operand(operand) + of_operand(low) + of_operand(high)
+            1 + count_in_operand(operand) + count_in_operand(low) + count_in_operand(high)
         }
         Condition::In(operand, values) => {
-            1 + of_operand(operand) + values.iter().map(of_operand).sum::<usize>()
+            1 + count_in_operand(operand) + values.iter().map(count_in_operand).sum::<usize>()
         }
-        Condition::Call(_, _, operand) => 1 + of_operand(operand),
+        Condition::Call(_, _, operand) => 1 + count_in_operand(operand),
         Condition::Missing(_) => 1,
     }
 }
 
-fn of_operand(operand: &Operand) -> usize {
+fn count_in_operand(operand: &Operand) -> usize {
     match operand {
         Operand::Size(_) => 1,
-        Operand::Default(_, otherwise) => 1 + of_operand(otherwise),
-        Operand::Append(first, second) => 1 + of_operand(first) + of_operand(second),
+        Operand::Default(_, otherwise) => 1 + count_in_operand(otherwise),
+        Operand::Append(first, second) => 1 + count_in_operand(first) + count_in_operand(second),
         Operand::Path(_) | Operand::Value(_) => 0,
     }
 }
 
-fn of_change(change: &Change) -> usize {
+fn count_in_change(change: &Change) -> usize {
     match change {
-        Change::Set(_, Source::Operand(operand)) => of_operand(operand),
-        Change::Set(_, Source::Sum(left, _, right)) => 1 + of_operand(left) + of_operand(right),
+        Change::Set(_, Source::Operand(operand)) => count_in_operand(operand),
+        Change::Set(_, Source::Sum(left, _, right)) => {
+            1 + count_in_operand(left) + count_in_operand(right)
+        }
         Change::Remove(_) | Change::SetAdd(..) | Change::SetDelete(..) => 0,
     }
 }

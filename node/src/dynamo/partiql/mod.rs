@@ -1,47 +1,55 @@
-//! PartiQL statements, planned into the operations that are there already.
+//! PartiQL statements, which are translated to the existing DynamoDB operations.
 //!
 //! ```text
-//!   text ──lex, parse──► tree ──meaning, checks─► Statement ──plan (with the table's keys)──► body of a Query, Scan, PutItem,
-//!                                  └ parameters take the places of `?`                       UpdateItem or DeleteItem, with its
-//!                                                                                            checks and limits
+//!   text ─► lex, parse ─► syntax tree ─► analyze, bind the `?` parameters ─► Statement ─►
+//!   plan, with the table's keys ─► the body of a Query, Scan, PutItem, UpdateItem or DeleteItem
 //! ```
-//! A statement never does more than the operation would: a table is read whole only if nothing fixes the partition key.
-//! Language: the service's "PartiQL for DynamoDB" reference.
+//!
+//! The operation's own checks and limits then apply. A statement never does more work than that
+//! operation would: it scans a table only if the condition does not fix the partition key. The
+//! language is described in AWS's "PartiQL for DynamoDB" reference.
+//!
+//! - `lexer`, `reserved` and `parser`: from text to a syntax tree.
+//! - `analyzer`: from the syntax tree to a [`Statement`].
+//! - `checks` and [`limits`]: validation that does not depend on the table.
+//! - [`plan`] and `writer`: from a statement to a request body and its expressions.
+//! - `json`: helpers for DynamoDB JSON.
 
+mod analyzer;
 mod checks;
 mod json;
 mod lexer;
 pub mod limits;
-mod meaning;
 mod parser;
 pub mod plan;
 mod reserved;
 mod writer;
 
-use lexer::At;
+use lexer::Location;
 use parser::tree::{Kind, Node};
 
 use super::error::Error;
 
-/// How deep a statement may nest: enough for an item whose values have the 32 levels that the service allows.
+/// The maximum nesting depth of a statement. It is enough for an item with the 32 levels that
+/// DynamoDB allows.
 const DEPTH_MAX: usize = 36;
-/// Values of one `IN`.
+/// The maximum number of values in one `IN`.
 const IN_MAX: usize = 100;
 
-/// A statement with its parameters in place.
+/// A statement with its parameters bound.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
     Select(Select),
     Insert {
         table: String,
-        /// Members of the new item: name and value as JSON of the data model.
+        /// The attributes of the new item: names, and values in DynamoDB JSON.
         item: Vec<(String, String)>,
     },
     Update {
         table: String,
         changes: Vec<Change>,
         condition: Condition,
-        /// As `ReturnValues` has it.
+        /// The equivalent value of `ReturnValues`.
         returning: Option<&'static str>,
     },
     Delete {
@@ -52,7 +60,7 @@ pub enum Statement {
 }
 
 impl Statement {
-    /// The table that it is about.
+    /// Returns the name of the table that the statement accesses.
     pub fn table(&self) -> &str {
         match self {
             Statement::Select(select) => &select.table,
@@ -66,7 +74,7 @@ impl Statement {
         matches!(self, Statement::Select(_))
     }
 
-    /// The operation that does it, at its simplest.
+    /// Returns the name of the simplest operation that implements this kind of statement.
     pub fn action(&self) -> &'static str {
         match self {
             Statement::Select(_) => "GetItem",
@@ -81,13 +89,13 @@ impl Statement {
 pub struct Select {
     pub table: String,
     pub index: Option<String>,
-    /// None is `*`.
+    /// The projection, or `None` for `*`.
     pub paths: Option<Vec<Path>>,
     pub condition: Option<Condition>,
-    /// Attribute and whether it descends.
+    /// The `ORDER BY` attributes, each with whether it is descending.
     pub order: Vec<(String, bool)>,
-    /// What it is refused with once its table and index are found fit for statements.
-    pub unfit: Option<Error>,
+    /// An error to return only after the table and index have been validated.
+    pub deferred_error: Option<Error>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,12 +104,12 @@ pub enum Step {
     Index(u32),
 }
 
-/// A path into an item; its first step is a name.
+/// A document path. Its first step is an attribute name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path(pub Vec<Step>);
 
 impl Path {
-    /// The attribute's name if the path is only that.
+    /// Returns the attribute name, if the path has no further steps.
     fn as_attribute(&self) -> Option<&str> {
         match &self.0[..] {
             [Step::Name(name)] => Some(name),
@@ -109,7 +117,8 @@ impl Path {
         }
     }
 
-    /// What a `SELECT` calls what is there: the last name, with the indexes behind it.
+    /// Returns the name under which `SELECT` returns the value: the path's last name and any
+    /// indexes after it.
     pub fn shown(&self) -> String {
         let last = self
             .0
@@ -123,7 +132,7 @@ impl Path {
         steps.iter().map(text).collect()
     }
 
-    /// The attribute that it leads into.
+    /// Returns the name of the top-level attribute.
     fn head(&self) -> &str {
         match self.0.first() {
             Some(Step::Name(name)) => name,
@@ -135,12 +144,12 @@ impl Path {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operand {
     Path(Path),
-    /// JSON of the data model.
+    /// A value in DynamoDB JSON.
     Value(String),
     Size(Path),
-    /// `if_not_exists`, in `SET` alone.
+    /// `if_not_exists`, which is allowed only in `SET`.
     Default(Path, Box<Operand>),
-    /// `list_append`, in `SET` alone.
+    /// `list_append`, which is allowed only in `SET`.
     Append(Box<Operand>, Box<Operand>),
 }
 
@@ -152,55 +161,58 @@ pub enum Condition {
     Compare(Operand, &'static str, Operand),
     Between(Operand, Operand, Operand),
     In(Operand, Vec<Operand>),
-    /// `begins_with`, `contains` or `attribute_type`.
+    /// A call of `begins_with`, `contains` or `attribute_type`.
     Call(&'static str, Path, Operand),
     Missing(Path),
 }
 
-/// What an `UPDATE` does.
+/// One action of an `UPDATE`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Set(Path, Source),
     Remove(Path),
-    /// `set_add` and `set_delete`.
+    /// `set_add`, with its set in DynamoDB JSON.
     SetAdd(Path, String),
+    /// `set_delete`, with its set in DynamoDB JSON.
     SetDelete(Path, String),
 }
 
-/// What an attribute is set to.
+/// The right-hand side of a `SET` action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
     Operand(Operand),
     Sum(Operand, char, Operand),
 }
 
-/// How the words begin for what is no statement.
+/// The prefix of all syntax error messages.
 pub const MALFORMED: &str = "Statement wasn't well formed, can't be processed: ";
 
 fn malformed(what: impl std::fmt::Display) -> Error {
     Error::validation(format!("{MALFORMED}{what}"))
 }
 
-fn unrecognized(function: &str, at: At) -> Error {
+fn unrecognized(function: &str, at: Location) -> Error {
     Error::validation(format!("Unrecognized function: {function} at {at}"))
 }
 
-/// Reads a statement; `parameters` are JSON of the data model.
+/// Parses a statement and binds its `parameters`, which are in DynamoDB JSON.
 ///
 /// # Errors
-/// [`Error::Validation`]: of the statement's text, else of its parameters in their order, else of what they are compared with; or
-/// that a parameter has a wrong type of JSON.
+/// Returns [`Error::Validation`] for the first error in the statement's text, then in the
+/// parameters in order, then in how they are used. Returns a serialization error if a parameter has
+/// the wrong JSON type.
 pub fn parse(text: &str, parameters: &[&str]) -> Result<Statement, Error> {
-    let (node, places) = parser::parse(lexer::lex(text)?)?;
-    meant(&node, places, parameters)
+    let (node, parameter_count) = parser::parse(lexer::lex(text)?)?;
+    analyze(&node, parameter_count, parameters)
 }
 
-/// As [`parse`], in a transaction. There `EXISTS(…)` may stand around a statement: then that is given, and true.
+/// Like [`parse`], for a statement in a transaction, which may be wrapped in `EXISTS(…)`. Returns
+/// the inner statement and whether it was wrapped.
 ///
 /// # Errors
-/// As [`parse`].
+/// The same as for [`parse`].
 pub fn parse_in_transaction(text: &str, parameters: &[&str]) -> Result<(Statement, bool), Error> {
-    let (node, places) = parser::parse(lexer::lex(text)?)?;
+    let (node, parameter_count) = parser::parse(lexer::lex(text)?)?;
     let inner = match &node.kind {
         Kind::Call(name, arguments) if name == "exists" => match &arguments[..] {
             [only] => Some(only),
@@ -208,22 +220,22 @@ pub fn parse_in_transaction(text: &str, parameters: &[&str]) -> Result<(Statemen
         },
         _ => None,
     };
-    let statement = meant(inner.unwrap_or(&node), places, parameters)?;
+    let statement = analyze(inner.unwrap_or(&node), parameter_count, parameters)?;
     Ok((statement, inner.is_some()))
 }
 
-/// What `IN` is refused with.
-fn too_many(operands: usize) -> Error {
+/// Returns the error for an `IN` with too many operands.
+fn too_many_operands(operands: usize) -> Error {
     Error::validation(format!(
         "The IN operator is provided with too many operands; number of operands: {operands}"
     ))
 }
 
-/// `places` are the parameters that the text has.
-fn meant(node: &Node, places: usize, parameters: &[&str]) -> Result<Statement, Error> {
-    let statement = meaning::statement(node, parameters)?;
-    if places != parameters.len() {
-        return Err(meaning::miscounted());
+/// Analyzes and validates a syntax tree that contains `parameter_count` parameters.
+fn analyze(node: &Node, parameter_count: usize, parameters: &[&str]) -> Result<Statement, Error> {
+    let statement = analyzer::statement(node, parameters)?;
+    if parameter_count != parameters.len() {
+        return Err(analyzer::parameter_count_error());
     }
     parameters
         .iter()
@@ -232,8 +244,10 @@ fn meant(node: &Node, places: usize, parameters: &[&str]) -> Result<Statement, E
     Ok(statement)
 }
 
+/// Validates a parameter in DynamoDB JSON.
+///
 /// # Errors
-/// The first mistake in the JSON of a parameter.
+/// Returns the first error in the parameter.
 pub fn check_parameter(json: &str) -> Result<(), Error> {
     json::read(json).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Which operation does what a statement says, and the body of its request.
+//! Chooses the operation that implements a statement, and builds its request body.
 
 use std::cmp::Ordering;
 
@@ -9,10 +9,10 @@ use super::writer::ExpressionWriter;
 use super::{Change, Condition, Operand, Path, Select, Statement};
 use crate::dynamo::error::Error;
 
-/// Partition keys that one `IN` may name (developer guide, "PartiQL operators").
+/// The maximum number of partition keys in one `IN` (Developer Guide, "PartiQL operators").
 const PARTITIONS_MAX: usize = 50;
 
-/// Names of the key attributes of a table or an index.
+/// The names of the key attributes of a table or an index.
 #[derive(Clone, Debug)]
 pub struct Keys {
     pub hash: Vec<String>,
@@ -25,23 +25,24 @@ impl Keys {
     }
 }
 
-/// What surrounds a statement in its request.
+/// The options of the request that contains a statement.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wish<'w> {
+pub struct RequestOptions<'w> {
     pub consistent: bool,
     pub limit: Option<i64>,
-    /// JSON of the key to go on behind.
+    /// The exclusive start key, in DynamoDB JSON.
     pub start: Option<&'w str>,
     pub capacity: Option<&'w str>,
-    /// `ReturnValuesOnConditionCheckFailure`.
+    /// The value of `ReturnValuesOnConditionCheckFailure`.
     pub on_failure: Option<&'w str>,
 }
 
-/// How a `SELECT` reads.
+/// How a `SELECT` is executed.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reading {
-    /// A query for each value of the partition key, one behind the other: a sort key orders what each finds, not all of it. So it is in
-    /// DynamoDB Local 2.6, which goes through the keys as they are listed.
+pub enum ReadPlan {
+    /// One query per partition key value, run in sequence. A sort key orders the results of each
+    /// query, not the combined result. This matches DynamoDB Local 2.6, which visits the keys in
+    /// the order listed. Each element is the `hash` argument for [`query`].
     Queries(Vec<Option<String>>),
     Scan,
 }
@@ -54,8 +55,8 @@ fn conjuncts(condition: Option<&Condition>) -> Vec<&Condition> {
     }
 }
 
-/// The value that a condition fixes an attribute to.
-fn fixed<'c>(condition: &'c Condition, name: &str) -> Option<&'c str> {
+/// Returns the value if `condition` has the form `name = value`.
+fn equality_value<'c>(condition: &'c Condition, name: &str) -> Option<&'c str> {
     match condition {
         Condition::Compare(Operand::Path(path), "=", Operand::Value(value))
             if path.as_attribute() == Some(name) =>
@@ -66,44 +67,45 @@ fn fixed<'c>(condition: &'c Condition, name: &str) -> Option<&'c str> {
     }
 }
 
-/// Takes the first condition that fixes the attribute.
-fn take_fixed<'c>(conditions: &mut Vec<&'c Condition>, name: &str) -> Option<&'c str> {
+/// Removes the first condition of the form `name = value`, and returns the value.
+fn take_equality<'c>(conditions: &mut Vec<&'c Condition>, name: &str) -> Option<&'c str> {
     let at = conditions
         .iter()
-        .position(|condition| fixed(condition, name).is_some())?;
-    fixed(conditions.remove(at), name)
+        .position(|condition| equality_value(condition, name).is_some())?;
+    equality_value(conditions.remove(at), name)
 }
 
-/// Whether a query can test a sort key by it.
-fn tests_range(condition: &Condition, name: &str) -> bool {
-    let is_it = |path: &Path| path.as_attribute() == Some(name);
+/// Returns whether `condition` can be a key condition on the sort key `name`.
+fn is_sort_key_condition(condition: &Condition, name: &str) -> bool {
+    let is_key = |path: &Path| path.as_attribute() == Some(name);
     match condition {
         Condition::Compare(Operand::Path(path), sign, Operand::Value(_)) => {
-            is_it(path) && *sign != "<>"
+            is_key(path) && *sign != "<>"
         }
         Condition::Between(Operand::Path(path), Operand::Value(_), Operand::Value(_))
-        | Condition::Call("begins_with", path, Operand::Value(_)) => is_it(path),
+        | Condition::Call("begins_with", path, Operand::Value(_)) => is_key(path),
         _ => false,
     }
 }
 
-/// How a `SELECT` reads: by queries where the partition key is fixed, else by a scan.
+/// Plans a `SELECT` as queries if its condition fixes the partition key, and otherwise as a scan.
 ///
 /// # Errors
-/// [`Error::Validation`]: an order that only queries of partition keys have.
-pub fn reading(select: &Select, keys: &Keys) -> Result<Reading, Error> {
+/// Returns [`Error::Validation`] if queries cannot provide the requested order, or an `IN` lists
+/// too many partition keys.
+pub fn read_plan(select: &Select, keys: &Keys) -> Result<ReadPlan, Error> {
     let mut rest = conjuncts(select.condition.as_ref());
     let is_fixed = keys
         .hash
         .iter()
-        .all(|name| take_fixed(&mut rest, name).is_some());
+        .all(|name| take_equality(&mut rest, name).is_some());
     if let Some((name, _)) = select.order.iter().find(|(name, _)| !keys.has(name)) {
         return Err(Error::validation(format!(
             "Variable reference {name} in ORDER BY clause must be part of the primary key"
         )));
     }
     if is_fixed {
-        return Ok(Reading::Queries(vec![None]));
+        return Ok(ReadPlan::Queries(vec![None]));
     }
     if !select.order.is_empty() && select.condition.is_none() {
         return Err(Error::validation(
@@ -118,25 +120,25 @@ pub fn reading(select: &Select, keys: &Keys) -> Result<Reading, Error> {
     };
     match listed {
         Some((_, values, Condition::In(..))) if values.len() > PARTITIONS_MAX => {
-            Err(super::too_many(values.len()))
+            Err(super::too_many_operands(values.len()))
         }
         Some((hash, mut values, _)) => {
-            if let Some((_, descends)) = select.order.iter().find(|(by, _)| by == hash) {
+            if let Some((_, is_descending)) = select.order.iter().find(|(by, _)| by == hash) {
                 values.sort_by(|one, other| compare_keys(one, other));
-                if *descends {
+                if *is_descending {
                     values.reverse();
                 }
             }
-            Ok(Reading::Queries(values.into_iter().map(Some).collect()))
+            Ok(ReadPlan::Queries(values.into_iter().map(Some).collect()))
         }
         None if !select.order.is_empty() => Err(Error::validation(
             "Must have at least one non-optional hash key condition in WHERE clause when using ORDER BY clause.",
         )),
-        None => Ok(Reading::Scan),
+        None => Ok(ReadPlan::Scan),
     }
 }
 
-/// The values of `name IN […]` or `name = … OR name = …`, each once.
+/// Returns the distinct values of `name IN […]` or `name = … OR name = …`.
 fn listed(condition: &Condition, name: &str) -> Option<Vec<String>> {
     let named: Vec<&str> = match condition {
         Condition::In(Operand::Path(path), operands) if path.as_attribute() == Some(name) => {
@@ -148,13 +150,13 @@ fn listed(condition: &Condition, name: &str) -> Option<Vec<String>> {
         }
         Condition::Or(all) => all
             .iter()
-            .map(|one| fixed(one, name))
+            .map(|one| equality_value(one, name))
             .collect::<Option<_>>()?,
         _ => return None,
     };
     let (mut seen, mut values) = (Vec::new(), Vec::new());
     for json in named {
-        // JSON has many ways to write a value.
+        // Compare parsed values, because the same value has many JSON representations.
         let value = json::read(json).ok();
         if !seen.contains(&value) {
             seen.push(value);
@@ -164,7 +166,7 @@ fn listed(condition: &Condition, name: &str) -> Option<Vec<String>> {
     Some(values)
 }
 
-/// How two partition keys are ordered; those of different types, which no table has, are not.
+/// Compares two partition keys. Keys of different types, which no table has, compare as equal.
 fn compare_keys(one: &str, other: &str) -> Ordering {
     match (json::read(one), json::read(other)) {
         (Ok(AttributeValue::S(one)), Ok(AttributeValue::S(other))) => one.cmp(&other),
@@ -184,28 +186,29 @@ fn body(members: Members) -> String {
     json_object(&members)
 }
 
-fn page_members(select: &Select, wish: &Wish<'_>) -> Members {
+fn page_members(select: &Select, options: &RequestOptions<'_>) -> Members {
     let mut members: Members = vec![("TableName", json_string(&select.table))];
     if let Some(index) = &select.index {
         members.push(("IndexName", json_string(index)));
     }
-    if wish.consistent {
+    if options.consistent {
         members.push(("ConsistentRead", "true".into()));
     }
-    if let Some(limit) = wish.limit {
+    if let Some(limit) = options.limit {
         members.push(("Limit", limit.to_string()));
     }
-    if let Some(start) = wish.start {
+    if let Some(start) = options.start {
         members.push(("ExclusiveStartKey", start.to_owned()));
     }
-    if let Some(capacity) = wish.capacity {
+    if let Some(capacity) = options.capacity {
         members.push(("ReturnConsumedCapacity", json_string(capacity)));
     }
     members
 }
 
-/// Whole attributes: of pages, what lies in them is taken out later and shown under its own name.
-fn whole_attributes(select: &Select, expressions: &mut ExpressionWriter) -> Option<String> {
+/// Returns a projection of whole top-level attributes. Nested values are later extracted from each
+/// page and returned under their own names.
+fn top_level_projection(select: &Select, expressions: &mut ExpressionWriter) -> Option<String> {
     let mut heads: Vec<&str> = select.paths.iter().flatten().map(Path::head).collect();
     heads.sort_unstable();
     heads.dedup();
@@ -221,11 +224,17 @@ fn filter(rest: &[&Condition], expressions: &mut ExpressionWriter) -> Option<Str
     Some(json_string(&expressions.condition(&all)))
 }
 
-/// The body of a `Query`; `hash` stands for the partition key where a list has its value.
-pub fn query(select: &Select, keys: &Keys, hash: Option<&str>, wish: &Wish<'_>) -> String {
+/// Builds the body of a `Query`. `hash` is the partition key's value, if it comes from a list of
+/// values.
+pub fn query(
+    select: &Select,
+    keys: &Keys,
+    hash: Option<&str>,
+    options: &RequestOptions<'_>,
+) -> String {
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, wish);
-    if let Some(names) = whole_attributes(select, &mut expressions) {
+    let mut members = page_members(select, options);
+    if let Some(names) = top_level_projection(select, &mut expressions) {
         members.push(("ProjectionExpression", names));
     }
     let mut rest = conjuncts(select.condition.as_ref());
@@ -233,13 +242,13 @@ pub fn query(select: &Select, keys: &Keys, hash: Option<&str>, wish: &Wish<'_>) 
     for name in &keys.hash {
         let value = match hash {
             Some(value) => {
-                // The list is done with: each query has one of its values.
+                // Drop the list condition, because each query handles one of its values.
                 if let Some(at) = rest.iter().position(|c| listed(c, name).is_some()) {
                     rest.remove(at);
                 }
                 Some(value)
             }
-            None => take_fixed(&mut rest, name),
+            None => take_equality(&mut rest, name),
         };
         if let Some(value) = value {
             clauses.push(format!(
@@ -250,7 +259,7 @@ pub fn query(select: &Select, keys: &Keys, hash: Option<&str>, wish: &Wish<'_>) 
         }
     }
     for name in &keys.range {
-        if let Some(value) = take_fixed(&mut rest, name) {
+        if let Some(value) = take_equality(&mut rest, name) {
             clauses.push(format!(
                 "{} = {}",
                 expressions.name(name),
@@ -258,7 +267,7 @@ pub fn query(select: &Select, keys: &Keys, hash: Option<&str>, wish: &Wish<'_>) 
             ));
             continue;
         }
-        if let Some(at) = rest.iter().position(|c| tests_range(c, name)) {
+        if let Some(at) = rest.iter().position(|c| is_sort_key_condition(c, name)) {
             let test = rest.remove(at);
             clauses.push(expressions.condition(test));
         }
@@ -271,19 +280,19 @@ pub fn query(select: &Select, keys: &Keys, hash: Option<&str>, wish: &Wish<'_>) 
     if let Some(filter) = filter(&rest, &mut expressions) {
         members.push(("FilterExpression", filter));
     }
-    let descends = |name: &String| select.order.iter().any(|(by, down)| by == name && *down);
-    if keys.range.iter().any(descends) {
+    let is_descending = |name: &String| select.order.iter().any(|(by, down)| by == name && *down);
+    if keys.range.iter().any(is_descending) {
         members.push(("ScanIndexForward", "false".into()));
     }
     members.extend(expressions.members());
     body(members)
 }
 
-/// The body of a `Scan`.
-pub fn scan(select: &Select, wish: &Wish<'_>) -> String {
+/// Builds the body of a `Scan`.
+pub fn scan(select: &Select, options: &RequestOptions<'_>) -> String {
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, wish);
-    if let Some(names) = whole_attributes(select, &mut expressions) {
+    let mut members = page_members(select, options);
+    if let Some(names) = top_level_projection(select, &mut expressions) {
         members.push(("ProjectionExpression", names));
     }
     let rest = conjuncts(select.condition.as_ref());
@@ -294,7 +303,8 @@ pub fn scan(select: &Select, wish: &Wish<'_>) -> String {
     body(members)
 }
 
-/// A condition's primary key as JSON, and what else it says; `None` unless it fixes the whole key.
+/// Splits a condition into the primary key, as JSON, and the remaining conditions. Returns `None`
+/// unless the condition fixes the whole key.
 fn primary_key<'c>(
     condition: Option<&'c Condition>,
     keys: &Keys,
@@ -302,21 +312,23 @@ fn primary_key<'c>(
     let mut rest = conjuncts(condition);
     let mut key = Vec::new();
     for name in keys.hash.iter().chain(&keys.range) {
-        let value = take_fixed(&mut rest, name)?;
+        let value = take_equality(&mut rest, name)?;
         key.push((name.clone(), value.to_owned()));
     }
     Some((json_object(&key), rest))
 }
 
-/// The body of a `GetItem`, if the statement names one item by its key and nothing else.
-pub fn get(select: &Select, keys: &Keys, wish: &Wish<'_>) -> Option<String> {
+/// Builds the body of a `GetItem`. Returns `None` unless the statement selects one item by its
+/// primary key alone.
+pub fn get(select: &Select, keys: &Keys, options: &RequestOptions<'_>) -> Option<String> {
     let (key, rest) = primary_key(select.condition.as_ref(), keys)?;
     if !rest.is_empty() || select.index.is_some() {
         return None;
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, wish);
-    // One item is shown as `GetItem` shows it, with attributes around what lies in them (as DynamoDB Local does).
+    let mut members = page_members(select, options);
+    // A single item is returned as `GetItem` returns it, with nested values inside their attributes
+    // (as in DynamoDB Local).
     if let Some(paths) = &select.paths {
         let paths: Vec<String> = paths.iter().map(|path| expressions.path(path)).collect();
         members.push(("ProjectionExpression", json_string(&paths.join(", "))));
@@ -326,7 +338,8 @@ pub fn get(select: &Select, keys: &Keys, wish: &Wish<'_>) -> Option<String> {
     Some(body(members))
 }
 
-/// The primary key, as JSON, of the one item that a statement is about; `None` if it names none.
+/// Returns the primary key, as JSON, of the single item that a statement accesses, or `None` if it
+/// does not specify one.
 pub fn key(statement: &Statement, keys: &Keys) -> Option<String> {
     let condition = match statement {
         Statement::Select(select) => select.condition.as_ref(),
@@ -344,17 +357,17 @@ pub fn key(statement: &Statement, keys: &Keys) -> Option<String> {
     primary_key(condition, keys).map(|(key, _)| key)
 }
 
-/// What a write without a whole key is told.
+/// Returns the error for a write that does not specify the whole primary key.
 pub fn key_missing() -> Error {
     Error::validation("Where clause does not contain a mandatory equality on all key attributes")
 }
 
-fn write_members(table: &str, wish: &Wish<'_>) -> Members {
+fn write_members(table: &str, options: &RequestOptions<'_>) -> Members {
     let mut members: Members = vec![("TableName", json_string(table))];
-    if let Some(capacity) = wish.capacity {
+    if let Some(capacity) = options.capacity {
         members.push(("ReturnConsumedCapacity", json_string(capacity)));
     }
-    if let Some(on_failure) = wish.on_failure {
+    if let Some(on_failure) = options.on_failure {
         members.push((
             "ReturnValuesOnConditionCheckFailure",
             json_string(on_failure),
@@ -363,31 +376,33 @@ fn write_members(table: &str, wish: &Wish<'_>) -> Members {
     members
 }
 
-/// A function of the partition key, which every item of a table has.
-fn tests_key(function: &str, keys: &Keys, expressions: &mut ExpressionWriter) -> String {
+/// Applies `function` to the partition key, which every item has, to test whether the item exists.
+fn existence_test(function: &str, keys: &Keys, expressions: &mut ExpressionWriter) -> String {
     let name = keys.hash.first().map_or("", String::as_str);
     format!("{function}({})", expressions.name(name))
 }
 
-/// A test of whether there is an item, joined with what else a statement says of it.
+/// Combines an existence test with the statement's remaining conditions, using
+/// `operator`.
 fn guarded(
     function: &str,
-    joint: &str,
+    operator: &str,
     rest: Vec<&Condition>,
     keys: &Keys,
     expressions: &mut ExpressionWriter,
 ) -> String {
-    let test = tests_key(function, keys, expressions);
+    let test = existence_test(function, keys, expressions);
     if rest.is_empty() {
         return test;
     }
-    // What is within has its own parentheses where it needs them, and `AND` binds tighter than `OR`: more would be redundant.
+    // No parentheses are needed: nested conditions have their own, and `AND` binds more tightly
+    // than `OR`.
     let all = Condition::And(rest.into_iter().cloned().collect());
-    format!("{test} {joint} {}", expressions.condition(&all))
+    format!("{test} {operator} {}", expressions.condition(&all))
 }
 
-/// The body of a write.
-fn written(
+/// Completes the body of a write.
+fn write_body(
     mut members: Members,
     returning: Option<&str>,
     expressions: &ExpressionWriter,
@@ -399,15 +414,15 @@ fn written(
     body(members)
 }
 
-/// The body of a `PutItem` of an item that must be new.
+/// Builds the body of a `PutItem` that requires the item not to exist.
 ///
 /// # Errors
-/// [`Error::Validation`]: the item lacks a key attribute.
+/// Returns [`Error::Validation`] if the item lacks a key attribute.
 pub fn insert(
     table: &str,
     item: &[(String, String)],
     keys: &Keys,
-    wish: &Wish<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let mut names = keys.hash.iter().chain(&keys.range);
     if let Some(name) = names.find(|name| item.iter().all(|(member, _)| member != *name)) {
@@ -416,28 +431,28 @@ pub fn insert(
         )));
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, wish);
+    let mut members = write_members(table, options);
     members.push(("Item", json_object(item)));
-    let condition = tests_key("attribute_not_exists", keys, &mut expressions);
+    let condition = existence_test("attribute_not_exists", keys, &mut expressions);
     members.push(("ConditionExpression", json_string(&condition)));
-    Ok(written(members, None, &expressions))
+    Ok(write_body(members, None, &expressions))
 }
 
-/// The body of an `UpdateItem` of an item that must be there.
+/// Builds the body of an `UpdateItem` that requires the item to exist.
 ///
 /// # Errors
-/// [`Error::Validation`]: the condition does not fix the whole key.
+/// Returns [`Error::Validation`] if the condition does not fix the whole key.
 pub fn update(
     table: &str,
     changes: &[Change],
     condition: &Condition,
     returning: Option<&str>,
     keys: &Keys,
-    wish: &Wish<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, wish);
+    let mut members = write_members(table, options);
     members.push(("Key", key));
     members.push((
         "UpdateExpression",
@@ -445,62 +460,68 @@ pub fn update(
     ));
     let text = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
     members.push(("ConditionExpression", json_string(&text)));
-    Ok(written(members, returning, &expressions))
+    Ok(write_body(members, returning, &expressions))
 }
 
-/// The body of a `DeleteItem`.
+/// Builds the body of a `DeleteItem`.
 ///
 /// # Errors
-/// [`Error::Validation`]: the condition does not fix the whole key.
+/// Returns [`Error::Validation`] if the condition does not fix the whole key.
 pub fn delete(
     table: &str,
     condition: &Condition,
     returning: Option<&str>,
     keys: &Keys,
-    wish: &Wish<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, wish);
+    let mut members = write_members(table, options);
     members.push(("Key", key));
     if let Some(condition) = filter(&rest, &mut expressions) {
         members.push(("ConditionExpression", condition));
     }
-    Ok(written(members, returning, &expressions))
+    Ok(write_body(members, returning, &expressions))
 }
 
-/// The body of a `Delete` of a transaction: what is not there fails no condition.
+/// Builds the body of a transaction's `Delete`, whose condition does not fail if the item is
+/// absent.
 ///
 /// # Errors
-/// [`Error::Validation`]: the condition does not fix the whole key.
-pub fn delete_if_there(
+/// Returns [`Error::Validation`] if the condition does not fix the whole key.
+pub fn delete_if_exists(
     table: &str,
     condition: &Condition,
     keys: &Keys,
-    wish: &Wish<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, wish);
+    let mut members = write_members(table, options);
     members.push(("Key", key));
     if !rest.is_empty() {
         let text = guarded("attribute_not_exists", "OR", rest, keys, &mut expressions);
         members.push(("ConditionExpression", json_string(&text)));
     }
-    Ok(written(members, None, &expressions))
+    Ok(write_body(members, None, &expressions))
 }
 
-/// The body of a `ConditionCheck`: there is an item of this key, and it is as the condition says. `None` unless that fixes the
-/// whole key and says more.
-pub fn check(table: &str, condition: &Condition, keys: &Keys, wish: &Wish<'_>) -> Option<String> {
+/// Builds the body of a `ConditionCheck` that requires the item to exist and satisfy the condition.
+/// Returns `None` unless the condition fixes the whole key and has at least one other term.
+pub fn check(
+    table: &str,
+    condition: &Condition,
+    keys: &Keys,
+    options: &RequestOptions<'_>,
+) -> Option<String> {
     let (key, rest) = primary_key(Some(condition), keys)?;
     if rest.is_empty() {
         return None;
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, wish);
+    let mut members = write_members(table, options);
     members.push(("Key", key));
     let text = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
     members.push(("ConditionExpression", json_string(&text)));
-    Some(written(members, None, &expressions))
+    Some(write_body(members, None, &expressions))
 }

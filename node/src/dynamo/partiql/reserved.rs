@@ -1,4 +1,4 @@
-//! Words that mean something by themselves.
+//! Reserved words, function names and type names.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -9,7 +9,7 @@ fn words(text: &'static str) -> HashSet<&'static str> {
     text.split_ascii_whitespace().collect()
 }
 
-/// Words that name nothing unless quoted: those of SQL-92, and PartiQL's own.
+/// Words that are identifiers only when quoted: those of SQL-92 and PartiQL's own.
 static RESERVED: Words = LazyLock::new(|| {
     words("
     absolute action add all allocate alter and any are as asc assertion at authorization avg begin between bit bit_length by cascade
@@ -29,14 +29,14 @@ static RESERVED: Words = LazyLock::new(|| {
     struct symbol tuple unpivot")
 });
 
-/// Of these, functions.
+/// The reserved words that are function names.
 static FUNCTIONS: Words = LazyLock::new(|| {
     words("
     avg bag bit_length char_length character_length coalesce count exists list lower max min nullif octet_length sexp size sum upper")
 });
 
-/// Functions that are called in ways of their own.
-const FUNCTIONS_APART: [&str; 6] = [
+/// Functions with a special call syntax.
+const SPECIAL_FUNCTIONS: [&str; 6] = [
     "cast",
     "date_add",
     "date_diff",
@@ -45,7 +45,7 @@ const FUNCTIONS_APART: [&str; 6] = [
     "trim",
 ];
 
-/// Types.
+/// The canonical type names.
 static TYPES: Words = LazyLock::new(|| {
     words("
     bag blob boolean character character_varying clob date decimal float integer list missing null numeric real sexp smallint string
@@ -61,12 +61,12 @@ pub fn is_function(word: &str) -> bool {
 }
 
 pub fn has_own_syntax(function: &str) -> bool {
-    FUNCTIONS_APART
+    SPECIAL_FUNCTIONS
         .iter()
         .any(|one| one.eq_ignore_ascii_case(function))
 }
 
-/// The name of the type that a word means.
+/// Returns the canonical name of the type that `word` denotes, if any.
 pub fn as_type(word: &str) -> Option<String> {
     let upper = word.to_ascii_uppercase();
     let name = match upper.as_str() {

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use super::plan::{Keys, Reading, Wish};
+use super::plan::{Keys, ReadPlan, RequestOptions};
 use super::*;
 
 fn keys() -> Keys {
@@ -13,22 +13,22 @@ fn keys() -> Keys {
 fn select(text: &str, parameters: &[&str]) -> Select {
     match parse(text, parameters).expect("a statement") {
         Statement::Select(select) => select,
-        other => panic!("no SELECT: {other:?}"),
+        other => panic!("not a SELECT: {other:?}"),
     }
 }
 
 #[test]
-fn a_fixed_partition_key_is_a_query() {
+fn fixed_partition_key_plans_query() {
     let select = select(
         "SELECT a, b.c[1] FROM \"T\".\"by-b\" WHERE pk = ? AND begins_with(\"sk\", 'x') AND 3 < n ORDER BY sk DESC",
         &["{\"N\":\"7\"}"],
     );
     assert_eq!(
-        plan::reading(&select, &keys()).expect("planned"),
-        Reading::Queries(vec![None])
+        plan::read_plan(&select, &keys()).expect("planned"),
+        ReadPlan::Queries(vec![None])
     );
     assert_eq!(
-        plan::query(&select, &keys(), None, &Wish::default()),
+        plan::query(&select, &keys(), None, &RequestOptions::default()),
         "{\"TableName\":\"T\",\"IndexName\":\"by-b\",\"ProjectionExpression\":\"#n0, #n1\",\
          \"KeyConditionExpression\":\"#n2 = :v0 AND begins_with(#n3, :v1)\",\"FilterExpression\":\"#n4 > :v2\",\
          \"ScanIndexForward\":\"false\",\"ExpressionAttributeNames\":{\"#n0\":\"a\",\"#n1\":\"b\",\"#n4\":\"n\",\"#n2\":\"pk\",\
@@ -38,25 +38,30 @@ fn a_fixed_partition_key_is_a_query() {
 }
 
 #[test]
-fn a_list_of_partition_keys_is_a_query_each_and_anything_else_a_scan() {
+fn key_list_plans_queries_and_other_conditions_scan() {
     let many = select(
         "SELECT * FROM T WHERE pk IN ['a', 'b', 'a'] AND sk = 1",
         &[],
     );
-    let Reading::Queries(values) = plan::reading(&many, &keys()).expect("planned") else {
+    let ReadPlan::Queries(values) = plan::read_plan(&many, &keys()).expect("planned") else {
         panic!("a scan");
     };
     assert_eq!(values.len(), 2);
-    let body = plan::query(&many, &keys(), values[1].as_deref(), &Wish::default());
+    let body = plan::query(
+        &many,
+        &keys(),
+        values[1].as_deref(),
+        &RequestOptions::default(),
+    );
     assert!(body.contains("\"#n0 = :v0 AND #n1 = :v1\"") && !body.contains("Filter"));
     for (text, expected) in [
         ("pk = 'b' OR pk = 'c' OR pk = 'a'", ["b", "c", "a"]),
         ("pk IN ['b', 'c', 'a'] ORDER BY pk", ["a", "b", "c"]),
         ("pk IN ['b', 'c', 'a'] ORDER BY pk DESC", ["c", "b", "a"]),
-        // Of several partitions each is ordered by itself.
+        // With several partitions, each is ordered separately.
         ("pk IN ['b', 'c', 'a'] ORDER BY sk DESC", ["b", "c", "a"]),
         ("pk IN [9, 10, 1.5] ORDER BY pk", ["1.5", "9", "10"]),
-        // However it is written, a key is read once.
+        // A key is read once, however it is written.
         ("pk IN [1, 1.0, 2, 10e-1, 3]", ["1", "2", "3"]),
         (
             "pk = 'a' OR pk = ? OR pk = 'b' OR pk = 'c'",
@@ -68,8 +73,8 @@ fn a_list_of_partition_keys_is_a_query_each_and_anything_else_a_scan() {
             &format!("SELECT * FROM T WHERE {text}"),
             parameters.as_slice(),
         );
-        let reading = plan::reading(&select, &keys()).expect("planned");
-        let Reading::Queries(values) = reading else {
+        let reading = plan::read_plan(&select, &keys()).expect("planned");
+        let ReadPlan::Queries(values) = reading else {
             panic!("a scan: {text}");
         };
         let values = values.iter().flatten().map(|json| {
@@ -87,8 +92,8 @@ fn a_list_of_partition_keys_is_a_query_each_and_anything_else_a_scan() {
     ] {
         let select = select(text, &[]);
         assert_eq!(
-            plan::reading(&select, &keys()).expect("planned"),
-            Reading::Scan
+            plan::read_plan(&select, &keys()).expect("planned"),
+            ReadPlan::Scan
         );
     }
 }
@@ -107,7 +112,7 @@ fn writes_need_the_whole_key() {
     )
     .expect("a statement")
     else {
-        panic!("no UPDATE");
+        panic!("not an UPDATE");
     };
     let plan = |condition: &Condition| {
         plan::update(
@@ -116,7 +121,7 @@ fn writes_need_the_whole_key() {
             condition,
             returning,
             &keys(),
-            &Wish::default(),
+            &RequestOptions::default(),
         )
     };
     let body = plan(&condition).expect("planned");
@@ -133,13 +138,13 @@ fn writes_need_the_whole_key() {
     let Statement::Delete { condition, .. } =
         parse("DELETE FROM T WHERE pk = 'p' AND sk > 1", &[]).expect("a statement")
     else {
-        panic!("no DELETE");
+        panic!("not a DELETE");
     };
     assert!(plan(&condition).is_err());
 }
 
 #[test]
-fn what_is_no_statement_is_refused() {
+fn rejects_invalid_statements() {
     for text in [
         "",
         "SELECT",
@@ -155,7 +160,7 @@ fn what_is_no_statement_is_refused() {
         "DELETE FROM T WHERE pk = 1 RETURNING ALL NEW *",
         "SELECT * FROM T WHERE a = ?",
     ] {
-        assert!(parse(text, &[]).is_err(), "{text} passes");
+        assert!(parse(text, &[]).is_err(), "{text} was accepted");
     }
     let deep = format!("SELECT * FROM T WHERE {}a = 1", "(".repeat(4000));
     assert!(parse(&deep, &[]).is_err());
@@ -164,7 +169,7 @@ fn what_is_no_statement_is_refused() {
 }
 
 #[test]
-fn quotes_are_doubled_and_names_may_be_words() {
+fn parses_escaped_quotes_and_quoted_keywords() {
     let select = select("select \"from\" from \"a-b\" where x = 'it''s'", &[]);
     assert_eq!(select.table, "a-b");
     assert_eq!(
@@ -180,16 +185,16 @@ fn quotes_are_doubled_and_names_may_be_words() {
 const OVERFLOW: &str =
     "Number overflow. Attempting to store a number with magnitude larger than supported range";
 
-fn refused(text: &str, parameters: &[&str]) -> String {
+fn error_message(text: &str, parameters: &[&str]) -> String {
     match parse(text, parameters) {
-        Ok(statement) => panic!("{text} passes: {statement:?}"),
+        Ok(statement) => panic!("{text} was accepted: {statement:?}"),
         Err(error) => error.to_string(),
     }
 }
 
 #[test]
-fn malformed_statements_are_told_as_the_service_does() {
-    for (text, words) in [
+fn syntax_errors_match_dynamodb() {
+    for (text, message) in [
         ("SLECT * FROM T", "Expected data manipulation"),
         ("SELECT * FROM T WHERE", "Unexpected term"),
         ("SELECT * FROM T WHERE a = )", "Unexpected term"),
@@ -241,18 +246,22 @@ fn malformed_statements_are_told_as_the_service_does() {
         ("SELECT * FROM T WHERE pk = 1e2147483648", ""),
         ("SELECT * FROM T WHERE pk = 1.5e-2147483647", ""),
     ] {
-        assert_eq!(refused(text, &[]), format!("{MALFORMED}{words}"), "{text}");
+        assert_eq!(
+            error_message(text, &[]),
+            format!("{MALFORMED}{message}"),
+            "{text}"
+        );
     }
 }
 
-/// The words of partiql-lang-kotlin's `SqlParser`, whose refusals the service passes on.
+/// The messages come from `SqlParser` in partiql-lang-kotlin, whose errors DynamoDB passes on.
 #[test]
-fn what_is_missing_is_told_as_the_parser_does() {
+fn syntax_errors_match_reference_parser() {
     const PATH: &str = "Expected identifier for simple path";
     const RIGHT: &str = "Missing right-hand side expression of infix operator";
     const LEFT_OVER: &str = "Unexpected token after expression";
     const RETURNING: &str = "Expected ( MODIFIED | ALL ) ( NEW | OLD ) in each returning element.";
-    for (text, words) in [
+    for (text, message) in [
         ("UPDATE T SET value = 1 WHERE pk = 1", PATH),
         ("UPDATE T SET timestamp = 1 WHERE pk = 1", PATH),
         ("UPDATE T SET 'n' = 1 WHERE pk = 1", PATH),
@@ -305,22 +314,26 @@ fn what_is_missing_is_told_as_the_parser_does() {
         ),
         ("DELETE FROM T WHERE pk = 1 RETURNING ALL", RETURNING),
         ("DELETE FROM T WHERE pk = 1 RETURNING ALL_OLD *", RETURNING),
-        // Names of other letters, or with a blank that is none, are no tokens.
+        // Non-ASCII letters and whitespace are not valid tokens.
         ("SELECT gr\u{f6}\u{df}e FROM T", ""),
         ("SELECT\u{a0}pk FROM T", ""),
         ("SELECT * FROM T WHERE a = 1e", ""),
-        // All of a statement is read before it is judged.
+        // Syntax errors take precedence over unsupported features.
         ("SELECT pk p FROM T t WHERE pk LIKE 'a' AND", RIGHT),
         ("SELECT DISTINCT pk FROM T, U WHERE pk = 1)", LEFT_OVER),
         ("SELECT * FROM T WHERE pk = ? AND", RIGHT),
     ] {
-        assert_eq!(refused(text, &[]), format!("{MALFORMED}{words}"), "{text}");
+        assert_eq!(
+            error_message(text, &[]),
+            format!("{MALFORMED}{message}"),
+            "{text}"
+        );
     }
 }
 
-/// What DynamoDB Local 2.6 takes for the same.
+/// DynamoDB Local 2.6 treats each pair as equivalent.
 #[test]
-fn parentheses_and_signs_change_nothing() {
+fn ignores_redundant_parentheses_and_signs() {
     for (one, other) in [
         (
             "SELECT (pk), ((a.b)) FROM (T) WHERE (pk) = ('a') AND ((a) > (1))",
@@ -354,7 +367,7 @@ fn parentheses_and_signs_change_nothing() {
 }
 
 #[test]
-fn a_statement_names_fifty_partitions_at_most() {
+fn limits_in_to_fifty_partition_keys() {
     for (values, is_read) in [(50, true), (51, false)] {
         let keys: Vec<String> = (0..values).map(|key| key.to_string()).collect();
         let text = format!("SELECT * FROM T WHERE pk IN [{}]", keys.join(", "));
@@ -362,7 +375,7 @@ fn a_statement_names_fifty_partitions_at_most() {
             panic!("a SELECT");
         };
         assert_eq!(
-            plan::reading(&select, &self::keys()).is_ok(),
+            plan::read_plan(&select, &self::keys()).is_ok(),
             is_read,
             "{values}"
         );
@@ -370,7 +383,7 @@ fn a_statement_names_fifty_partitions_at_most() {
 }
 
 #[test]
-fn what_partiql_means_by_sums_fits_an_update() {
+fn folds_sums_into_update_expression() {
     for (value, expected) in [
         ("n + 1", "#n1 + {1}"),
         ("1 - n", "{1} - #n1"),
@@ -401,16 +414,16 @@ fn what_partiql_means_by_sums_fits_an_update() {
         assert_eq!(update, format!("SET #n0 = {expected}"), "{value}");
     }
     assert_eq!(
-        refused("UPDATE T SET c = a + b + d WHERE pk = 1", &[]),
-        "A sum may have two terms that are no numbers at most"
+        error_message("UPDATE T SET c = a + b + d WHERE pk = 1", &[]),
+        "A sum may have at most two terms that are not numbers"
     );
 }
 
 #[test]
-fn a_transaction_may_look_at_an_item() {
+fn parses_exists_in_transaction() {
     let select = "SELECT * FROM T WHERE pk = ? AND a = 1";
     let parameters = ["{\"N\":\"1\"}"];
-    let looked_at = parse(select, &parameters).expect("a statement");
+    let expected = parse(select, &parameters).expect("a statement");
     for (text, is_test) in [
         (select.to_owned(), false),
         (format!("EXISTS({select})"), true),
@@ -419,7 +432,7 @@ fn a_transaction_may_look_at_an_item() {
     ] {
         assert_eq!(
             parse_in_transaction(&text, &parameters),
-            Ok((looked_at.clone(), is_test)),
+            Ok((expected.clone(), is_test)),
             "{text}"
         );
     }
@@ -429,18 +442,21 @@ fn a_transaction_may_look_at_an_item() {
         "EXISTS(SELECT * FROM T",
         "NOT EXISTS(SELECT * FROM T)",
     ] {
-        assert!(parse_in_transaction(text, &[]).is_err(), "{text} passes");
+        assert!(
+            parse_in_transaction(text, &[]).is_err(),
+            "{text} was accepted"
+        );
     }
 }
 
-/// As DynamoDB Local 2.6.1 tells of them.
+/// The messages are those of DynamoDB Local 2.6.1.
 #[test]
-fn what_partiql_has_and_the_service_has_not_is_named() {
+fn reports_unsupported_features() {
     let condition =
         |operator| format!("Unsupported operator in Condition Expression. Operator: {operator}");
     let single = "Only select from a single table or index is supported.";
     let missing = "MISSING must be compared using IS operator";
-    for (text, words) in [
+    for (text, message) in [
         (
             "SELECT * FROM T WHERE pk = 'a' LIMIT 10",
             "Unsupported clause: LIMIT at 1:38:2",
@@ -537,13 +553,13 @@ fn what_partiql_has_and_the_service_has_not_is_named() {
             "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a, name], path two: [a]",
         ),
     ] {
-        assert_eq!(refused(text, &[]), words, "{text}");
+        assert_eq!(error_message(text, &[]), message, "{text}");
     }
     assert!(parse("SELECT l[0], l[1], a.name FROM T", &[]).is_ok());
 }
 
 #[test]
-fn an_update_may_take_another_value_for_what_is_not_there() {
+fn update_supports_if_not_exists() {
     let text = "UPDATE T SET n = if_not_exists(n, 0) + 1 WHERE pk = 1";
     let Statement::Update { changes, .. } = parse(text, &[]).expect("a statement") else {
         panic!("an update");
@@ -554,10 +570,10 @@ fn an_update_may_take_another_value_for_what_is_not_there() {
 }
 
 #[test]
-fn sources_and_numbers_are_told_as_the_service_does() {
+fn source_and_number_errors_match_dynamodb() {
     let one = "SELECT * FROM T WHERE pk = 1";
     assert!(parse(one, &[]).is_ok());
-    for (text, words) in [
+    for (text, message) in [
         (
             "SELECT * FROM T t WHERE pk = 1",
             "Aliasing is not supported",
@@ -596,7 +612,7 @@ fn sources_and_numbers_are_told_as_the_service_does() {
             "Attempting to store more than 38 significant digits in a Number under root",
         ),
     ] {
-        assert_eq!(refused(text, &[]), words, "{text}");
+        assert_eq!(error_message(text, &[]), message, "{text}");
     }
     for (text, place) in [
         ("SELECT * FROM T WHERE pk = 1e126", ""),
@@ -610,7 +626,7 @@ fn sources_and_numbers_are_told_as_the_service_does() {
         ),
     ] {
         assert_eq!(
-            refused(text, &[]),
+            error_message(text, &[]),
             format!("{OVERFLOW} under root{place}"),
             "{text}"
         );
@@ -618,15 +634,15 @@ fn sources_and_numbers_are_told_as_the_service_does() {
 }
 
 #[test]
-fn functions_are_told_as_the_service_does() {
+fn function_errors_match_dynamodb() {
     const PATH: &str =
         "Operator or function requires a document path; operator or function: attribute_exists";
     const COUNT: &str = "Incorrect number of operands for operator or function; operator or function: attribute_exists, number of operands: ";
-    for (condition, words) in [
+    for (condition, message) in [
         ("attribute_exists('ss')", PATH.to_owned()),
         ("attribute_exists()", format!("{COUNT}0")),
         ("attribute_exists(a, b)", format!("{COUNT}2")),
-        // Places are of characters, and lines count.
+        // Locations count characters and lines.
         (
             "a = '\u{e9}' AND EXISTS(a)",
             "Unrecognized function: exists at 1:35:6".into(),
@@ -637,9 +653,9 @@ fn functions_are_told_as_the_service_does() {
         ),
     ] {
         let text = format!("SELECT * FROM T WHERE {condition}");
-        assert_eq!(refused(&text, &[]), words, "{text}");
+        assert_eq!(error_message(&text, &[]), message, "{text}");
     }
-    for (change, words) in [
+    for (change, message) in [
         (
             "t = set_add(s, <<'x'>>)",
             "The first argument to SET_ADD must equal the assignment value at 1:18:7",
@@ -667,29 +683,29 @@ fn functions_are_told_as_the_service_does() {
         ("s = set_add(s, <<>>)", "Empty bags are not supported"),
     ] {
         let text = format!("UPDATE T SET {change} WHERE pk = 1");
-        assert_eq!(refused(&text, &[]), words, "{text}");
+        assert_eq!(error_message(&text, &[]), message, "{text}");
     }
     assert_eq!(
-        refused("INSERT INTO T VALUE {'s': set_add(<<'a'>>, <<'b'>>)}", &[]),
+        error_message("INSERT INTO T VALUE {'s': set_add(<<'a'>>, <<'b'>>)}", &[]),
         "Unsupported data type: set_add under key root at 1:27:7"
     );
     assert_eq!(
-        refused(
+        error_message(
             "INSERT INTO T VALUE {'pk': ?, 'm': {'x': [1, ?]}}",
             &["{\"N\":\"1\"}"; 2]
         ),
         "Unsupported data type: Parameter under key root.x.1 at 1:46:1"
     );
-    // What is shown is judged once the index is known.
+    // The projection's error is deferred until the index has been resolved.
     let counted = select("SELECT COUNT(*) FROM T.i", &[]);
     assert_eq!(
-        counted.unfit,
+        counted.deferred_error,
         Some(Error::validation("Unexpected path component at 1:8:5"))
     );
 }
 
 #[test]
-fn parameters_are_judged_in_their_order_and_behind_the_text() {
+fn validates_parameters_in_order_after_text() {
     let text = "SELECT * FROM T WHERE x = ? AND y < ?";
     let deep = format!(
         "{}{{\"S\":\"x\"}}{}",
@@ -700,7 +716,7 @@ fn parameters_are_judged_in_their_order_and_behind_the_text() {
     let wrong = "{\"N\":\"abc\"}";
     const NUMERIC: &str = "The parameter cannot be converted to a numeric value";
     const DEEP: &str = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";
-    for (parameters, words) in [
+    for (parameters, message) in [
         ([deep, wrong], DEEP.to_owned()),
         ([wrong, deep], format!("{NUMERIC}: abc")),
         (
@@ -714,14 +730,14 @@ fn parameters_are_judged_in_their_order_and_behind_the_text() {
             "Incorrect operand type for operator or function; operator or function: <, operand type: BOOL".to_owned(),
         ),
     ] {
-        assert_eq!(refused(text, &parameters), words);
+        assert_eq!(error_message(text, &parameters), message);
     }
     assert_eq!(
-        refused("SELECT * FROM T WHERE x = ? AND", &[wrong]),
+        error_message("SELECT * FROM T WHERE x = ? AND", &[wrong]),
         format!("{MALFORMED}Missing right-hand side expression of infix operator")
     );
     assert_eq!(
-        refused(
+        error_message(
             "UPDATE T SET s = set_add(s, ?) WHERE pk = 1",
             &["{\"N\":\"1\"}"]
         ),
@@ -731,23 +747,23 @@ fn parameters_are_judged_in_their_order_and_behind_the_text() {
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in ".{0,200}") {
+    fn parse_never_panics(text in ".{0,200}") {
         let _ = parse(&text, &[]);
     }
 
     #[test]
-    fn any_row_of_words_is_read_or_refused(words in prop::collection::vec(
+    fn random_token_sequences_plan_to_valid_json(tokens in prop::collection::vec(
         prop::sample::select(vec![
             "SELECT", "*", "FROM", "T", "WHERE", "a", "=", "1", "AND", "OR", "NOT", "(", ")", "[", "]", "{", "}", "'x'", ":", ",",
             "IN", "BETWEEN", "IS", "MISSING", "UPDATE", "SET", "REMOVE", "size", "set_add", "<<", ">>", "-", ".", "RETURNING", "ALL",
             "OLD", "DELETE", "COUNT", "contains", "list_append", "INSERT", "INTO", "VALUE", "ORDER", "BY", "\"q\"", "1.5e-7", "+", "@", "EXISTS",
         ]), 0..24)
     ) {
-        if let Ok(Statement::Select(select)) = parse(&words.join(" "), &[]) {
-            let Ok(reading) = plan::reading(&select, &keys()) else { return Ok(()) };
+        if let Ok(Statement::Select(select)) = parse(&tokens.join(" "), &[]) {
+            let Ok(reading) = plan::read_plan(&select, &keys()) else { return Ok(()) };
             let body = match reading {
-                Reading::Scan => plan::scan(&select, &Wish::default()),
-                Reading::Queries(values) => plan::query(&select, &keys(), values[0].as_deref(), &Wish::default()),
+                ReadPlan::Scan => plan::scan(&select, &RequestOptions::default()),
+                ReadPlan::Queries(values) => plan::query(&select, &keys(), values[0].as_deref(), &RequestOptions::default()),
             };
             prop_assert!(serde_json::from_str::<serde_json::Value>(&body).is_ok(), "{body}");
         }

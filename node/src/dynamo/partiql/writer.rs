@@ -1,4 +1,4 @@
-//! Conditions and changes as expressions with placeholders.
+//! Translates conditions and changes to DynamoDB expressions with placeholders.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::json::{self, json_object, json_string};
 use super::{Change, Condition, Operand, Path, Source, Step};
 use crate::dynamo::error::Error;
 
-/// Writes the expressions of one request: text is made, names and values are gathered.
+/// Writes the expressions of one request, and collects the names and values of their placeholders.
 #[derive(Debug, Default)]
 pub struct ExpressionWriter {
     names: BTreeMap<String, String>,
@@ -102,7 +102,7 @@ impl ExpressionWriter {
         texts.join(by)
     }
 
-    /// An `UpdateExpression`.
+    /// Writes an `UpdateExpression`.
     pub fn update(&mut self, changes: &[Change]) -> String {
         let mut clauses: [(&str, Vec<String>); 4] =
             ["SET", "REMOVE", "ADD", "DELETE"].map(|word| (word, Vec::new()));
@@ -135,10 +135,10 @@ impl ExpressionWriter {
         texts.join(" ")
     }
 
-    /// What the placeholders so far stand for.
+    /// Returns the placeholders collected so far.
     ///
     /// # Errors
-    /// [`Error::Validation`]: a value that is none, or a name without a letter.
+    /// Returns [`Error::Validation`] for an invalid value or an empty name.
     pub fn placeholders(&self) -> Result<Placeholders, Error> {
         let names = self.names.iter();
         let names = names.map(|(name, placeholder)| (placeholder.clone(), name.clone()));
@@ -152,7 +152,8 @@ impl ExpressionWriter {
         )?)
     }
 
-    /// Members `ExpressionAttributeNames` and `ExpressionAttributeValues` of a request.
+    /// Returns the request members `ExpressionAttributeNames` and `ExpressionAttributeValues`,
+    /// where they are not empty.
     pub fn members(&self) -> Vec<(&'static str, String)> {
         let mut members = Vec::new();
         if !self.names.is_empty() {

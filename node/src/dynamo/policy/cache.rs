@@ -1,7 +1,7 @@
-//! Policies that were read already, so that no request reads one anew.
+//! A cache of parsed policies, so that requests do not parse them again.
 //!
-//! Looked up by table, part and revision, and taken only if the text is the same: so nothing here can be stale, and what is thrown
-//! away is only read again.
+//! Entries are keyed by table, stream and revision, and are used only if the policy text is
+//! identical. An entry therefore cannot be stale, and eviction only causes another parse.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,49 +11,49 @@ use parking_lot::RwLock;
 
 use super::document::{Document, Kind};
 
-/// Policies that are kept; beyond that all go.
-const KEPT_MAX: usize = 1024;
+/// The maximum number of entries. A full cache is cleared.
+const ENTRIES_MAX: usize = 1024;
 
-/// Table, stream, revision.
+/// The table ID, the stream ID (0 for the table itself) and the policy's revision.
 type Key = (u64, u64, u64);
 
-static KEPT: RwLock<BTreeMap<Key, Arc<Kept>>> = RwLock::new(BTreeMap::new());
+static CACHE: RwLock<BTreeMap<Key, Arc<CachedPolicy>>> = RwLock::new(BTreeMap::new());
 
 #[derive(Debug)]
-pub struct Kept {
+pub struct CachedPolicy {
     text: String,
     document: Option<Document>,
 }
 
-impl Kept {
-    /// Nothing if it can't be read.
+impl CachedPolicy {
+    /// Returns `None` if the policy could not be parsed.
     pub fn document(&self) -> Option<&Document> {
         self.document.as_ref()
     }
 }
 
-/// The policy of a table of this id, read.
-pub fn document(table: u64, policy: &Policy) -> Arc<Kept> {
+/// Returns the parsed form of a policy of the table with the ID `table`.
+pub fn document(table: u64, policy: &Policy) -> Arc<CachedPolicy> {
     let key = (table, policy.stream, policy.revision);
-    if let Some(kept) = KEPT.read().get(&key)
-        && kept.text == policy.document
+    if let Some(cached) = CACHE.read().get(&key)
+        && cached.text == policy.document
     {
-        return Arc::clone(kept);
+        return Arc::clone(cached);
     }
     let kind = match policy.stream {
         0 => Kind::Table,
         _ => Kind::Stream,
     };
-    let kept = Arc::new(Kept {
+    let cached = Arc::new(CachedPolicy {
         text: policy.document.clone(),
         document: Document::read(&policy.document, kind).ok(),
     });
-    let mut all = KEPT.write();
-    if all.len() >= KEPT_MAX {
-        all.clear();
+    let mut cache = CACHE.write();
+    if cache.len() >= ENTRIES_MAX {
+        cache.clear();
     }
-    all.insert(key, Arc::clone(&kept));
-    kept
+    cache.insert(key, Arc::clone(&cached));
+    cached
 }
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_is_read_once_and_another_text_anew() {
+    fn reparses_only_if_text_changes() {
         let statement =
             r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}}"#;
         let mut policy = Policy {

@@ -1,14 +1,15 @@
-//! The one text that the service has for all documents that say the same in other words: without space, members in a fixed order, a list
-//! of one as what it holds (ack-api-quirks, DDB-TABLE-208 and DDB-TABLE-351 to -355).
+//! DynamoDB's canonical form of a policy: no whitespace, members in a fixed order, and
+//! single-element lists replaced by their element (ack-api-quirks, DDB-TABLE-208 and DDB-TABLE-351
+//! to -355).
 
 use serde_json::{Map, Value};
 
 use super::document::is_account;
 
-/// The version of a policy that names none.
+/// The default version of a policy.
 const VERSION: &str = "2008-10-17";
-/// Members of a statement, in order.
-const OF_STATEMENT: [&str; 9] = [
+/// The members of a statement, in canonical order.
+const STATEMENT_MEMBERS: [&str; 9] = [
     "Sid",
     "Effect",
     "Principal",
@@ -20,19 +21,20 @@ const OF_STATEMENT: [&str; 9] = [
     "Condition",
 ];
 
-/// The text that a policy is kept as: two that are equal so are one policy. A version that was left out stays so, since the service
-/// takes a policy without one for another than the same of 2008 (DDB-TABLE-354).
+/// Returns the form in which a policy is stored. Two policies are the same if these forms are
+/// equal. A missing version is not filled in, because DynamoDB distinguishes such a policy from one
+/// with the version of 2008 (DDB-TABLE-354).
 pub fn canonical(document: &str) -> String {
-    written(document, None)
+    normalize(document, None)
 }
 
-/// The text that clients are shown, always with a version.
+/// Returns the form that is returned to clients, which always has a version.
 pub fn shown(document: &str) -> String {
-    written(document, Some(VERSION))
+    normalize(document, Some(VERSION))
 }
 
-/// What is no policy stays as it is.
-fn written(document: &str, version: Option<&str>) -> String {
+/// Normalizes a document. Text that is not a JSON object is returned unchanged.
+fn normalize(document: &str, version: Option<&str>) -> String {
     let Ok(Value::Object(mut members)) = serde_json::from_str(document) else {
         return document.to_owned();
     };
@@ -62,32 +64,31 @@ fn statement(value: Value) -> String {
                     .is_some_and(|effect| effect.eq_ignore_ascii_case("Allow"));
                 *value = Value::from(if allows { "Allow" } else { "Deny" });
             }
-            "Principal" | "NotPrincipal" => values_of(value).for_each(name_each_once),
-            "Condition" => values_of(value)
-                .flat_map(values_of)
-                .for_each(take_out_of_list),
-            _ => take_out_of_list(value),
+            "Principal" | "NotPrincipal" => values_of(value).for_each(normalize_principals),
+            "Condition" => values_of(value).flat_map(values_of).for_each(unwrap_single),
+            _ => unwrap_single(value),
         }
     }
-    format!("{{{}}}", in_order(&members, &OF_STATEMENT).join(","))
+    format!("{{{}}}", in_order(&members, &STATEMENT_MEMBERS).join(","))
 }
 
-/// Those members that are there, as JSON.
+/// Serializes the members that are present, in the given order.
 fn in_order(members: &Map<String, Value>, order: &[&str]) -> Vec<String> {
-    let there = order.iter().filter_map(|name| {
+    let present = order.iter().filter_map(|name| {
         let value = members.get(*name)?;
         Some(format!("\"{name}\":{value}"))
     });
-    there.collect()
+    present.collect()
 }
 
-/// Values of an object's members; none of anything else.
+/// Iterates over the values of an object. Yields nothing for other JSON types.
 fn values_of(value: &mut Value) -> impl Iterator<Item = &mut Value> {
     value.as_object_mut().into_iter().flat_map(Map::values_mut)
 }
 
-/// Accounts are named by the ARNs of their roots. Only principals are not repeated (DDB-TABLE-352, -353).
-fn name_each_once(principals: &mut Value) {
+/// Replaces account IDs with their root ARNs, and removes duplicates. Only principals are
+/// deduplicated (DDB-TABLE-352, -353).
+fn normalize_principals(principals: &mut Value) {
     let sent = match principals.take() {
         Value::Array(all) => all,
         one => vec![one],
@@ -103,11 +104,11 @@ fn name_each_once(principals: &mut Value) {
         }
     }
     *principals = Value::Array(all);
-    take_out_of_list(principals);
+    unwrap_single(principals);
 }
 
-/// A list of one becomes what it holds.
-fn take_out_of_list(value: &mut Value) {
+/// Replaces a single-element list with its element.
+fn unwrap_single(value: &mut Value) {
     if let Value::Array(all) = value
         && all.len() == 1
         && let Some(one) = all.pop()
@@ -123,7 +124,7 @@ mod tests {
     const CANONICAL: &str = r#"{"Version":"2012-10-17","Id":"x","Statement":[{"Sid":"one","Effect":"Allow","Principal":{"AWS":"arn:aws:iam::111111111111:root"},"Action":"dynamodb:GetItem","Resource":"*","Condition":{"StringEquals":{"aws:PrincipalAccount":"1"}}}]}"#;
 
     #[test]
-    fn what_says_the_same_is_one_text() {
+    fn equivalent_policies_have_same_canonical_form() {
         for same in [
             CANONICAL,
             r#"{
@@ -145,13 +146,13 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_more_keep_their_order_and_what_is_in_them_twice() {
+    fn longer_lists_keep_order_and_duplicates() {
         let text = r#"{"Version":"2008-10-17","Statement":[{"Effect":"Deny","NotPrincipal":{"AWS":["arn:aws:iam::222222222222:root","arn:aws:iam::111111111111:user/x"]},"NotAction":["dynamodb:query","dynamodb:GetItem","dynamodb:GetItem"],"NotResource":["b","a"]},{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}]}"#;
         assert_eq!(canonical(text), text);
     }
 
     #[test]
-    fn a_version_that_was_left_out_is_shown_and_not_kept() {
+    fn default_version_is_returned_but_not_stored() {
         let sent = r#"{"Statement":[{"Effect":"Deny"}]}"#;
         assert_eq!(canonical(sent), sent);
         assert_eq!(

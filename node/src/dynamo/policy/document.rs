@@ -1,7 +1,7 @@
-//! The document of a policy: JSON as IAM has it, read into what [`evaluate`](super::evaluate) can decide by.
+//! Parses an IAM policy document into the form that `evaluate` uses.
 //!
-//! Whatever has no meaning here is refused by name: roles and services as principals, keys of conditions that are not known of a
-//! caller, policy variables.
+//! Unsupported features are rejected with an error that names them: roles and services as
+//! principals, condition keys that are not known for a caller, and policy variables.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use kv_core::tables::POLICY_BYTES_MAX;
 use serde_json::Value;
 
 use super::pattern::{has_wildcard, parts};
-use super::syntax::{Error, Members, Result, invalid, shown, strings};
+use super::syntax::{Error, Members, Result, display_value, invalid, strings};
 
-/// What a policy is attached to.
+/// The kind of resource that a policy is attached to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A table, with its indexes.
+    /// A table and its indexes.
     Table,
     Stream,
 }
 
-/// A policy that can be evaluated.
+/// A parsed policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
     pub(super) statements: Vec<Statement>,
@@ -29,11 +29,11 @@ pub struct Document {
 pub(super) struct Statement {
     pub id: Option<String>,
     pub effect: Effect,
-    pub principals: Named<Principal>,
-    /// Patterns in lower case, without `dynamodb:`.
-    pub actions: Named<String>,
-    pub resources: Named<Resource>,
-    /// All must hold.
+    pub principals: Matcher<Principal>,
+    /// Lowercase patterns, without the prefix `dynamodb:`.
+    pub actions: Matcher<String>,
+    pub resources: Matcher<Resource>,
+    /// The statement applies only if all conditions hold.
     pub conditions: Vec<Condition>,
 }
 
@@ -43,17 +43,18 @@ pub(super) enum Effect {
     Deny,
 }
 
-/// What a statement names; or, as `NotAction` does, all but that.
+/// The values that a statement lists. If `inverted`, as for `NotAction`, it matches everything
+/// else.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Named<T> {
-    named: Vec<T>,
-    all_but: bool,
+pub(super) struct Matcher<T> {
+    listed: Vec<T>,
+    inverted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Principal {
     Anyone,
-    /// All of an account.
+    /// Any user of an account.
     Account(String),
     User {
         account: String,
@@ -61,7 +62,7 @@ pub(super) enum Principal {
     },
 }
 
-/// Patterns; the region does not count.
+/// A resource pattern. The region is ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
     Any,
@@ -73,17 +74,17 @@ pub(super) enum Resource {
     },
 }
 
-/// A comparison of what is known of the caller with any of some values.
+/// Compares a property of the caller with a list of values. It holds if any value matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Condition {
     pub key: Key,
     pub compare: Compare,
-    /// It holds if none of them is alike.
+    /// If set, the condition holds if no value matches.
     pub negated: bool,
     pub values: Vec<String>,
 }
 
-/// What is known of a caller.
+/// A supported condition key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     PrincipalAccount,
@@ -97,12 +98,13 @@ pub(super) enum Compare {
     IgnoringCase,
     Like,
     Arn,
-    /// `Null`: whether the caller lacks the key.
+    /// The `Null` operator, which tests whether the key is absent.
     Absent,
 }
 
-/// Actions that a policy of a table may name: those of the service, whether they are offered here or not.
-const OF_TABLES: [&str; 41] = [
+/// The actions that a table's policy may name: all of DynamoDB's, whether or not they are supported
+/// here.
+const TABLE_ACTIONS: [&str; 41] = [
     "batchgetitem",
     "batchwriteitem",
     "conditioncheckitem",
@@ -146,7 +148,7 @@ const OF_TABLES: [&str; 41] = [
     "updatetimetolive",
 ];
 
-const OF_STREAMS: [&str; 6] = [
+const STREAM_ACTIONS: [&str; 6] = [
     "deleteresourcepolicy",
     "describestream",
     "getrecords",
@@ -155,17 +157,18 @@ const OF_STREAMS: [&str; 6] = [
     "putresourcepolicy",
 ];
 
-impl<T> Named<T> {
+impl<T> Matcher<T> {
     pub fn holds(&self, is: impl FnMut(&T) -> bool) -> bool {
-        self.named.iter().any(is) != self.all_but
+        self.listed.iter().any(is) != self.inverted
     }
 }
 
 impl Document {
-    /// Reads a policy that a table or stream is to get.
+    /// Parses and validates a new policy for a table or stream.
     ///
     /// # Errors
-    /// [`Error`].
+    /// Fails if the policy is too long, malformed, unsupported or public, or has duplicate
+    /// statement IDs.
     pub fn parse(text: &str, kind: Kind) -> Result<Document> {
         if text.len() > POLICY_BYTES_MAX {
             return Err(Error::TooLong);
@@ -180,18 +183,19 @@ impl Document {
         }
     }
 
-    /// Reads the policy that a table or stream has: one that was taken before a rule came stays in force.
+    /// Parses a stored policy. This skips the checks for new policies, so that a policy accepted
+    /// before a check was introduced stays in force.
     ///
     /// # Errors
-    /// [`Error`].
+    /// Fails if the policy is malformed or unsupported.
     pub fn read(text: &str, kind: Kind) -> Result<Document> {
-        let mut members = Members::of(text)?;
+        let mut members = Members::parse(text)?;
         match members.text("Version")?.as_deref() {
             None | Some("2012-10-17" | "2008-10-17") => {}
             Some(_) => return invalid("The policy must contain a valid version string"),
         }
         members.text("Id")?;
-        let sent = match members.needed("Statement")? {
+        let sent = match members.required("Statement")? {
             Value::Array(all) => all,
             one => vec![one],
         };
@@ -205,7 +209,7 @@ impl Document {
         })
     }
 
-    /// Tools write an empty id where there is none.
+    /// Empty IDs may repeat, because some tools write them for statements without an ID.
     fn has_unique_ids(&self) -> bool {
         let mut seen = BTreeSet::new();
         let mut ids = self.statements.iter().filter_map(|one| one.id.as_deref());
@@ -220,30 +224,30 @@ impl Statement {
         };
         let mut members = Members(members);
         let id = members.text("Sid")?;
-        let effect = match members.needed("Effect")? {
+        let effect = match members.required("Effect")? {
             Value::String(word) if word.eq_ignore_ascii_case("Allow") => Effect::Allow,
             Value::String(word) if word.eq_ignore_ascii_case("Deny") => Effect::Deny,
-            other => return invalid(format!("Invalid effect: {}", shown(&other))),
+            other => return invalid(format!("Invalid effect: {}", display_value(&other))),
         };
-        let (principals, all_but) = members.either("Principal", "NotPrincipal")?;
-        if all_but && effect == Effect::Allow {
+        let (principals, inverted) = members.either("Principal", "NotPrincipal")?;
+        if inverted && effect == Effect::Allow {
             return invalid("NotPrincipal is not supported with the effect Allow");
         }
-        let principals = Named {
-            named: read_principals(principals)?,
-            all_but,
+        let principals = Matcher {
+            listed: read_principals(principals)?,
+            inverted,
         };
-        let (actions, all_but) = members.either("Action", "NotAction")?;
-        let actions = Named {
-            named: read_actions(strings("Action", actions)?, kind)?,
-            all_but,
+        let (actions, inverted) = members.either("Action", "NotAction")?;
+        let actions = Matcher {
+            listed: read_actions(strings("Action", actions)?, kind)?,
+            inverted,
         };
-        let (resources, all_but) = members.either("Resource", "NotResource")?;
+        let (resources, inverted) = members.either("Resource", "NotResource")?;
         let resources = strings("Resource", resources)?;
         let resources = resources.iter().map(|one| Resource::read(one, kind));
-        let resources = Named {
-            named: resources.collect::<Result<_>>()?,
-            all_but,
+        let resources = Matcher {
+            listed: resources.collect::<Result<_>>()?,
+            inverted,
         };
         let conditions = match members.take("Condition") {
             Some(value) => read_conditions(value)?,
@@ -268,14 +272,14 @@ fn read_principals(value: Value) -> Result<Vec<Principal>> {
         _ => return Err(Error::Principal),
     };
     let mut all = Vec::new();
-    for (kind, named) in members {
+    for (kind, listed) in members {
         match kind.as_str() {
             "AWS" => {}
             "Service" => return invalid("Policy contains invalid service principal"),
             _ => return Err(Error::Principal),
         }
-        let named = strings("AWS", named).map_err(|_| Error::Principal)?;
-        for one in &named {
+        let listed = strings("AWS", listed).map_err(|_| Error::Principal)?;
+        for one in &listed {
             all.push(Principal::read(one).ok_or(Error::Principal)?);
         }
     }
@@ -290,16 +294,16 @@ impl Principal {
         if is_account(text) {
             return Some(Principal::Account(text.to_owned()));
         }
-        let ["arn", "aws", "iam", "", account, named] = parts(text)? else {
+        let ["arn", "aws", "iam", "", account, resource] = parts(text)? else {
             return None;
         };
         let account = is_account(account).then(|| account.to_owned())?;
-        if named == "root" {
+        if resource == "root" {
             return Some(Principal::Account(account));
         }
-        let name = named.strip_prefix("user/")?;
-        let is_one = !name.is_empty() && !has_wildcard(name);
-        is_one.then(|| Principal::User {
+        let name = resource.strip_prefix("user/")?;
+        let is_single_user = !name.is_empty() && !has_wildcard(name);
+        is_single_user.then(|| Principal::User {
             account,
             name: name.to_owned(),
         })
@@ -312,8 +316,8 @@ pub(super) fn is_account(text: &str) -> bool {
 
 fn read_actions(sent: Vec<String>, kind: Kind) -> Result<Vec<String>> {
     let known: &[&str] = match kind {
-        Kind::Table => &OF_TABLES,
-        Kind::Stream => &OF_STREAMS,
+        Kind::Table => &TABLE_ACTIONS,
+        Kind::Stream => &STREAM_ACTIONS,
     };
     let read = |text: &str| {
         let lower = text.to_ascii_lowercase();
@@ -324,18 +328,18 @@ fn read_actions(sent: Vec<String>, kind: Kind) -> Result<Vec<String>> {
         };
         (has_wildcard(action) || known.contains(&action)).then(|| action.to_owned())
     };
-    let (mut actions, mut wrong) = (Vec::new(), Vec::new());
+    let (mut actions, mut unknown) = (Vec::new(), Vec::new());
     for text in sent {
         match read(&text) {
             Some(action) => actions.push(action),
-            None => wrong.push(format!("\"{text}\"")),
+            None => unknown.push(format!("\"{text}\"")),
         }
     }
-    match wrong.is_empty() {
+    match unknown.is_empty() {
         true => Ok(actions),
         false => invalid(format!(
             "The following action names are invalid: {}",
-            wrong.join(", ")
+            unknown.join(", ")
         )),
     }
 }
@@ -349,13 +353,13 @@ impl Resource {
         let Some([_, partition, service, _, account, relative]) = parts(text) else {
             return invalid(format!("Resource {text} must be in ARN format or \"*\"."));
         };
-        // A pattern may be of both; what is none names one thing.
-        let of_stream = relative.contains("/stream/");
-        let right = match kind {
-            Kind::Table => relative.starts_with("table/") && !of_stream,
-            Kind::Stream => relative.starts_with("table/") && of_stream,
+        // A pattern may match both tables and streams. An ARN without wildcards names one resource.
+        let is_stream = relative.contains("/stream/");
+        let is_valid = match kind {
+            Kind::Table => relative.starts_with("table/") && !is_stream,
+            Kind::Stream => relative.starts_with("table/") && is_stream,
         };
-        if !right && (!has_wildcard(relative) || kind == Kind::Table && of_stream) {
+        if !is_valid && (!has_wildcard(relative) || kind == Kind::Table && is_stream) {
             return invalid(format!(
                 "The relative-id \"{relative}\" is invalid for ARN \"{text}\""
             ));
@@ -406,9 +410,9 @@ fn read_conditions(value: Value) -> Result<Vec<Condition>> {
     Ok(all)
 }
 
-/// How values are compared, and whether none of them may be alike.
+/// Returns the comparison that an operator performs, and whether it is negated.
 fn read_operator(operator: &str) -> Result<(Compare, bool)> {
-    // All keys are there for every caller.
+    // `IfExists` has no effect, because every caller has all supported keys.
     let name = operator.strip_suffix("IfExists").unwrap_or(operator);
     Ok(match name {
         "StringEquals" => (Compare::Exact, false),
@@ -467,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn one_statement_and_a_list_of_them_are_the_same() {
+    fn single_statement_equals_list_of_one() {
         let one = parse(&statement(), Kind::Table).expect("a policy");
         let list = parse(&json!([statement()]), Kind::Table).expect("a policy");
         assert_eq!(one, list);
@@ -475,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn whitespace_counts_for_the_length() {
+    fn whitespace_counts_toward_size_limit() {
         let text = json!({"Statement": statement()}).to_string();
         let padded = |len: usize| format!("{text}{}", " ".repeat(len - text.len()));
         let longest = Document::parse(&padded(POLICY_BYTES_MAX), Kind::Table);
@@ -489,9 +493,9 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_policies_are_refused() {
+    fn rejects_malformed_documents() {
         let json = "Invalid policy document: This policy contains invalid Json";
-        for (text, words) in [
+        for (text, message) in [
             ("", json),
             ("{not json", json),
             ("[]", json),
@@ -520,15 +524,15 @@ mod tests {
                 "Invalid policy document: Unknown field More",
             ),
         ] {
-            let refused = Document::parse(text, Kind::Table).expect_err(text);
-            assert_eq!(refused.to_string(), words, "{text}");
+            let error = Document::parse(text, Kind::Table).expect_err(text);
+            assert_eq!(error.to_string(), message, "{text}");
         }
     }
 
     #[test]
-    fn statements_that_mean_nothing_here_are_refused_by_name() {
+    fn rejects_invalid_or_unsupported_statements() {
         let stream = format!("{TABLE}/stream/2026-01-01T00:00:00.000");
-        for (statement, words) in [
+        for (statement, message) in [
             (without("Effect"), "Missing required field Effect"),
             (without("Principal"), "Missing required field Principal"),
             (without("Action"), "Missing required field Action"),
@@ -578,17 +582,17 @@ mod tests {
                 "ArnLike compares with ARNs",
             ),
         ] {
-            let refused = parse(&statement, Kind::Table).expect_err(words);
-            let whole = format!("Invalid policy document: {words}");
-            assert_eq!(refused.to_string(), whole, "{statement}");
+            let error = parse(&statement, Kind::Table).expect_err(message);
+            let whole = format!("Invalid policy document: {message}");
+            assert_eq!(error.to_string(), whole, "{statement}");
         }
-        let of_stream = parse(&with("Resource", json!(stream)), Kind::Table);
-        let refused = of_stream.expect_err("a stream").to_string();
-        assert!(refused.contains("The relative-id \"table/rides/stream/2026"));
+        let result = parse(&with("Resource", json!(stream)), Kind::Table);
+        let error = result.expect_err("a stream").to_string();
+        assert!(error.contains("The relative-id \"table/rides/stream/2026"));
     }
 
     #[test]
-    fn principals_that_nobody_is_are_refused() {
+    fn rejects_unsupported_principals() {
         for principal in [
             json!({}),
             json!({"AWS": "AKID"}),
@@ -597,39 +601,40 @@ mod tests {
             json!({"AWS": []}),
             json!({"CanonicalUser": "x"}),
         ] {
-            let refused = parse(&with("Principal", principal.clone()), Kind::Table);
-            assert_eq!(refused, Err(Error::Principal), "{principal}");
+            let error = parse(&with("Principal", principal.clone()), Kind::Table);
+            assert_eq!(error, Err(Error::Principal), "{principal}");
         }
     }
 
     #[test]
-    fn a_principal_that_is_a_text_is_told_by_its_place() {
+    fn reports_position_of_string_principal() {
         let text = r#"{"Version":"2012-10-17","Statement":[{"Sid":"one","Effect":"Allow","Principal":"111111111111","Action":"*","Resource":"*"}]}"#;
-        let refused = |text: &str| Document::parse(text, Kind::Table).map_err(|e| e.to_string());
-        let words = |place: &str| {
+        let parse_error =
+            |text: &str| Document::parse(text, Kind::Table).map_err(|e| e.to_string());
+        let message = |place: &str| {
             Err(format!(
                 "Invalid policy document: Syntax error at position {place}"
             ))
         };
-        assert_eq!(refused(text), words("(1,94)"));
+        assert_eq!(parse_error(text), message("(1,94)"));
         assert_eq!(
-            refused(&text.replace("[{", "{").replace("}]", "}")),
-            words("(1,93)")
+            parse_error(&text.replace("[{", "{").replace("}]", "}")),
+            message("(1,93)")
         );
         assert_eq!(
-            refused(&text.replace(r#""Principal":"#, "\n\"Principal\": ")),
-            words("(2,28)")
+            parse_error(&text.replace(r#""Principal":"#, "\n\"Principal\": ")),
+            message("(2,28)")
         );
     }
 
     #[test]
-    fn effects_are_read_in_any_case() {
+    fn effect_is_case_insensitive() {
         let (upper, lower) = (statement(), with("Effect", json!("deny")));
         assert_eq!(parse(&upper, Kind::Table), parse(&lower, Kind::Table));
     }
 
     #[test]
-    fn ids_of_statements_are_unique() {
+    fn rejects_duplicate_statement_ids() {
         let two = |first: Value, second: Value| {
             let both = json!([with("Sid", first), with("Sid", second)]);
             parse(&both, Kind::Table).map(drop)
@@ -643,7 +648,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lets_in_anyone_is_not_taken_anew() {
+    fn rejects_new_public_policy() {
         let mut open = with("Effect", json!("Allow"));
         assert_eq!(parse(&open, Kind::Table), Err(Error::Public));
         let text = json!({"Statement": open}).to_string();
@@ -653,17 +658,17 @@ mod tests {
     }
 
     #[test]
-    fn policies_of_streams_are_about_streams() {
+    fn stream_policy_must_name_stream_resources_and_actions() {
         let stream = format!("{TABLE}/stream/2026-01-01T00:00:00.000");
-        let mut right = with("Action", json!("dynamodb:GetRecords"));
-        right["Resource"] = json!(stream);
-        assert!(parse(&right, Kind::Stream).is_ok());
-        right["Resource"] = json!(format!("{TABLE}/*"));
-        assert!(parse(&right, Kind::Stream).is_ok());
-        right["Resource"] = json!(TABLE);
-        assert!(parse(&right, Kind::Stream).is_err());
-        right["Resource"] = json!(stream);
-        right["Action"] = json!("dynamodb:GetItem");
-        assert!(parse(&right, Kind::Stream).is_err());
+        let mut policy = with("Action", json!("dynamodb:GetRecords"));
+        policy["Resource"] = json!(stream);
+        assert!(parse(&policy, Kind::Stream).is_ok());
+        policy["Resource"] = json!(format!("{TABLE}/*"));
+        assert!(parse(&policy, Kind::Stream).is_ok());
+        policy["Resource"] = json!(TABLE);
+        assert!(parse(&policy, Kind::Stream).is_err());
+        policy["Resource"] = json!(stream);
+        policy["Action"] = json!("dynamodb:GetItem");
+        assert!(parse(&policy, Kind::Stream).is_err());
     }
 }

@@ -1,68 +1,68 @@
-//! What a policy says to a request.
+//! Evaluates a policy for a request.
 
 use super::document::{Compare, Condition, Document, Effect, Key, Principal, Resource, Statement};
 use super::pattern::{has_wildcard, matches, matches_arn};
 
-/// A request, as policies see it.
+/// The properties of a request that a policy is evaluated against.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
-    /// 12 digits of the account that asks.
+pub struct RequestContext<'a> {
+    /// The caller's 12-digit account ID.
     pub account: &'a str,
-    /// The access key that asks.
+    /// The caller's access key ID.
     pub user: &'a str,
-    /// Without `dynamodb:`.
+    /// The action, without the prefix `dynamodb:`.
     pub action: &'a str,
-    /// 12 digits of the account that the table is of.
+    /// The 12-digit ID of the account that owns the table.
     pub owner: &'a str,
-    /// `table/NAME`, `table/NAME/index/NAME`, `table/NAME/stream/LABEL`.
+    /// `table/NAME`, `table/NAME/index/NAME` or `table/NAME/stream/LABEL`.
     pub resource: &'a str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// A statement denies it, whatever others say.
+pub enum Decision {
+    /// A statement explicitly denies the request. This overrides any that allow it.
     Denied,
     Allowed,
-    /// No statement is about it.
-    Silent,
+    /// No statement applies to the request.
+    NotApplicable,
 }
 
-/// An access key is a user of its account.
+/// Returns the user ARN of an access key. Each key counts as a user of its account.
 pub fn user_arn(account: &str, access_key: &str) -> String {
     format!("arn:aws:iam::{account}:user/{access_key}")
 }
 
 impl Document {
-    pub fn verdict(&self, asked: &Asked<'_>) -> Verdict {
-        let action = asked.action.to_ascii_lowercase();
-        let mut verdict = Verdict::Silent;
+    pub fn decision(&self, context: &RequestContext<'_>) -> Decision {
+        let action = context.action.to_ascii_lowercase();
+        let mut decision = Decision::NotApplicable;
         for statement in &self.statements {
-            if statement.is_about(asked, &action) {
+            if statement.applies_to(context, &action) {
                 match statement.effect {
-                    Effect::Deny => return Verdict::Denied,
-                    Effect::Allow => verdict = Verdict::Allowed,
+                    Effect::Deny => return Decision::Denied,
+                    Effect::Allow => decision = Decision::Allowed,
                 }
             }
         }
-        verdict
+        decision
     }
 
-    /// Whether it lets in anyone, whoever that is.
+    /// Returns whether the policy grants access to everyone.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
     }
 }
 
 impl Statement {
-    /// To name everyone is no harm where a condition says who may be meant.
+    /// A wildcard principal is not public if a condition restricts it to specific callers.
     fn is_public(&self) -> bool {
         self.effect == Effect::Allow
             && self.principals.holds(|one| *one == Principal::Anyone)
-            && !self.conditions.iter().any(Condition::bounds)
+            && !self.conditions.iter().any(Condition::restricts_principal)
     }
 
-    /// `action` is in lower case.
-    fn is_about(&self, asked: &Asked<'_>, action: &str) -> bool {
+    /// Returns whether the statement applies to a request. `action` must be lowercase.
+    fn applies_to(&self, context: &RequestContext<'_>, action: &str) -> bool {
         let Statement {
             id: _,
             effect: _,
@@ -72,24 +72,24 @@ impl Statement {
             conditions,
         } = self;
         actions.holds(|pattern| matches(pattern, action))
-            && resources.holds(|resource| resource.is(asked))
-            && principals.holds(|principal| principal.is(asked))
-            && conditions.iter().all(|condition| condition.holds(asked))
+            && resources.holds(|resource| resource.matches_request(context))
+            && principals.holds(|principal| principal.matches_request(context))
+            && conditions.iter().all(|condition| condition.holds(context))
     }
 }
 
 impl Principal {
-    fn is(&self, asked: &Asked<'_>) -> bool {
+    fn matches_request(&self, context: &RequestContext<'_>) -> bool {
         match self {
             Principal::Anyone => true,
-            Principal::Account(account) => account == asked.account,
-            Principal::User { account, name } => account == asked.account && name == asked.user,
+            Principal::Account(account) => account == context.account,
+            Principal::User { account, name } => account == context.account && name == context.user,
         }
     }
 }
 
 impl Resource {
-    fn is(&self, asked: &Asked<'_>) -> bool {
+    fn matches_request(&self, context: &RequestContext<'_>) -> bool {
         match self {
             Resource::Any => true,
             Resource::Arn {
@@ -100,24 +100,25 @@ impl Resource {
             } => {
                 matches(partition, "aws")
                     && matches(service, "dynamodb")
-                    && matches(account, asked.owner)
-                    && matches(relative, asked.resource)
+                    && matches(account, context.owner)
+                    && matches(relative, context.resource)
             }
         }
     }
 }
 
 impl Condition {
-    /// Whether it leaves only accounts or users that it names ("Blocking public access with resource-based policies in DynamoDB": the keys
-    /// that are trusted, without wildcards in their values).
-    fn bounds(&self) -> bool {
+    /// Returns whether the condition restricts access to specific accounts or users. It must use a
+    /// trusted key and values without wildcards (see "Blocking public access with resource-based
+    /// policies in DynamoDB").
+    fn restricts_principal(&self) -> bool {
         matches!(self.key, Key::PrincipalAccount | Key::PrincipalArn)
             && self.compare != Compare::Absent
             && !self.negated
             && !self.values.iter().any(|value| has_wildcard(value))
     }
 
-    fn holds(&self, asked: &Asked<'_>) -> bool {
+    fn holds(&self, context: &RequestContext<'_>) -> bool {
         let Condition {
             key,
             compare,
@@ -126,22 +127,22 @@ impl Condition {
         } = self;
         let arn;
         let value: &str = match key {
-            Key::PrincipalAccount => asked.account,
+            Key::PrincipalAccount => context.account,
             Key::PrincipalArn => {
-                arn = user_arn(asked.account, asked.user);
+                arn = user_arn(context.account, context.user);
                 &arn
             }
-            Key::Username => asked.user,
+            Key::Username => context.user,
         };
-        let is = |wanted: &String| match compare {
+        let is_match = |wanted: &String| match compare {
             Compare::Exact => wanted == value,
             Compare::IgnoringCase => wanted.to_lowercase() == value.to_lowercase(),
             Compare::Like => matches(wanted, value),
             Compare::Arn => matches_arn(wanted, value),
-            // Every caller has all the keys.
+            // Every caller has all supported keys.
             Compare::Absent => wanted.eq_ignore_ascii_case("false"),
         };
-        values.iter().any(is) != *negated
+        values.iter().any(is_match) != *negated
     }
 }
 
@@ -154,7 +155,7 @@ mod tests {
 
     const OWNER: &str = "111111111111";
     const OTHER: &str = "222222222222";
-    const ASKED: Asked<'_> = Asked {
+    const REQUEST: RequestContext<'_> = RequestContext {
         account: OTHER,
         user: "AKID",
         action: "GetItem",
@@ -167,7 +168,7 @@ mod tests {
         Document::read(&text, Kind::Table).expect("a policy")
     }
 
-    /// A statement that allows the request of [`ASKED`], but for `changes`.
+    /// Returns a statement that allows [`REQUEST`], with `changes` applied.
     fn allowing(changes: &[(&str, Value)]) -> Value {
         let mut statement = json!({
             "Effect": "Allow",
@@ -188,103 +189,107 @@ mod tests {
     }
 
     #[track_caller]
-    fn says(verdict: Verdict, changes: &[(&str, Value)]) {
+    fn assert_decision(decision: Decision, changes: &[(&str, Value)]) {
         assert_eq!(
-            document(allowing(changes)).verdict(&ASKED),
-            verdict,
+            document(allowing(changes)).decision(&REQUEST),
+            decision,
             "{changes:?}"
         );
     }
 
     #[test]
-    fn principals_are_anyone_accounts_and_users() {
-        for (principal, verdict) in [
-            (json!("*"), Verdict::Allowed),
-            (json!({"AWS": "*"}), Verdict::Allowed),
-            (json!({"AWS": OTHER}), Verdict::Allowed),
+    fn matches_wildcard_account_and_user_principals() {
+        for (principal, decision) in [
+            (json!("*"), Decision::Allowed),
+            (json!({"AWS": "*"}), Decision::Allowed),
+            (json!({"AWS": OTHER}), Decision::Allowed),
             (
                 json!({"AWS": "arn:aws:iam::222222222222:root"}),
-                Verdict::Allowed,
+                Decision::Allowed,
             ),
             (
                 json!({"AWS": "arn:aws:iam::222222222222:user/AKID"}),
-                Verdict::Allowed,
+                Decision::Allowed,
             ),
-            (json!({"AWS": [OWNER, OTHER]}), Verdict::Allowed),
-            (json!({"AWS": OWNER}), Verdict::Silent),
+            (json!({"AWS": [OWNER, OTHER]}), Decision::Allowed),
+            (json!({"AWS": OWNER}), Decision::NotApplicable),
             (
                 json!({"AWS": "arn:aws:iam::222222222222:user/OTHER"}),
-                Verdict::Silent,
+                Decision::NotApplicable,
             ),
             (
                 json!({"AWS": "arn:aws:iam::111111111111:user/AKID"}),
-                Verdict::Silent,
+                Decision::NotApplicable,
             ),
         ] {
-            says(verdict, &[("Principal", principal)]);
+            assert_decision(decision, &[("Principal", principal)]);
         }
     }
 
     #[test]
-    fn all_but_those_named_are_meant_by_the_negations() {
+    fn negated_elements_match_everything_else() {
         let deny = ("Effect", json!("Deny"));
-        for (member, value, verdict) in [
-            ("NotPrincipal", json!({"AWS": OWNER}), Verdict::Denied),
-            ("NotPrincipal", json!({"AWS": OTHER}), Verdict::Silent),
-            ("NotAction", json!("dynamodb:PutItem"), Verdict::Denied),
-            ("NotAction", json!("dynamodb:Get*"), Verdict::Silent),
+        for (member, value, decision) in [
+            ("NotPrincipal", json!({"AWS": OWNER}), Decision::Denied),
+            (
+                "NotPrincipal",
+                json!({"AWS": OTHER}),
+                Decision::NotApplicable,
+            ),
+            ("NotAction", json!("dynamodb:PutItem"), Decision::Denied),
+            ("NotAction", json!("dynamodb:Get*"), Decision::NotApplicable),
             (
                 "NotResource",
                 json!("arn:aws:dynamodb:eu-test-1:111111111111:table/other"),
-                Verdict::Denied,
+                Decision::Denied,
             ),
-            ("NotResource", json!("*"), Verdict::Silent),
+            ("NotResource", json!("*"), Decision::NotApplicable),
         ] {
-            says(verdict, &[deny.clone(), (member, value)]);
+            assert_decision(decision, &[deny.clone(), (member, value)]);
         }
     }
 
     #[test]
-    fn actions_are_patterns_in_any_case() {
-        for (action, verdict) in [
-            (json!("*"), Verdict::Allowed),
-            (json!("dynamodb:*"), Verdict::Allowed),
-            (json!("DynamoDB:getitem"), Verdict::Allowed),
-            (json!("dynamodb:Get?tem"), Verdict::Allowed),
+    fn actions_are_case_insensitive_patterns() {
+        for (action, decision) in [
+            (json!("*"), Decision::Allowed),
+            (json!("dynamodb:*"), Decision::Allowed),
+            (json!("DynamoDB:getitem"), Decision::Allowed),
+            (json!("dynamodb:Get?tem"), Decision::Allowed),
             (
                 json!(["dynamodb:PutItem", "dynamodb:Get*"]),
-                Verdict::Allowed,
+                Decision::Allowed,
             ),
-            (json!("dynamodb:PutItem"), Verdict::Silent),
-            (json!("dynamodb:Put*"), Verdict::Silent),
+            (json!("dynamodb:PutItem"), Decision::NotApplicable),
+            (json!("dynamodb:Put*"), Decision::NotApplicable),
         ] {
-            says(verdict, &[("Action", action)]);
+            assert_decision(decision, &[("Action", action)]);
         }
     }
 
     #[test]
-    fn resources_are_patterns_and_of_every_region() {
-        for (resource, verdict) in [
-            ("*", Verdict::Allowed),
+    fn resources_are_patterns_that_ignore_region() {
+        for (resource, decision) in [
+            ("*", Decision::Allowed),
             (
                 "arn:aws:dynamodb:other-region:111111111111:table/rides",
-                Verdict::Allowed,
+                Decision::Allowed,
             ),
-            ("arn:aws:dynamodb:*:*:table/ri*", Verdict::Allowed),
+            ("arn:aws:dynamodb:*:*:table/ri*", Decision::Allowed),
             (
                 "arn:aws:dynamodb:eu-test-1:222222222222:table/rides",
-                Verdict::Silent,
+                Decision::NotApplicable,
             ),
             (
                 "arn:aws:dynamodb:eu-test-1:111111111111:table/rides/index/*",
-                Verdict::Silent,
+                Decision::NotApplicable,
             ),
             (
                 "arn:aws:dynamodb:eu-test-1:111111111111:table/RIDES",
-                Verdict::Silent,
+                Decision::NotApplicable,
             ),
         ] {
-            says(verdict, &[("Resource", json!(resource))]);
+            assert_decision(decision, &[("Resource", json!(resource))]);
         }
     }
 
@@ -342,16 +347,16 @@ mod tests {
                 false,
             ),
         ] {
-            let verdict = match holds {
-                true => Verdict::Allowed,
-                false => Verdict::Silent,
+            let decision = match holds {
+                true => Decision::Allowed,
+                false => Decision::NotApplicable,
             };
-            says(verdict, &[("Condition", condition)]);
+            assert_decision(decision, &[("Condition", condition)]);
         }
     }
 
     #[test]
-    fn who_is_let_in_has_to_be_said_by_principals_or_conditions() {
+    fn detects_public_policies() {
         let user = "arn:aws:iam::222222222222:user/AKID";
         let everyone = ("Principal", json!({"AWS": [OTHER, "*"]}));
         let public = |changes: &[(&str, Value)]| document(allowing(changes)).is_public();
@@ -382,10 +387,10 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_wins_wherever_it_stands() {
+    fn deny_overrides_allow() {
         let (allow, deny) = (allowing(&[]), allowing(&[("Effect", json!("Deny"))]));
         for statements in [json!([allow, deny]), json!([deny, allow])] {
-            assert_eq!(document(statements).verdict(&ASKED), Verdict::Denied);
+            assert_eq!(document(statements).decision(&REQUEST), Decision::Denied);
         }
     }
 }

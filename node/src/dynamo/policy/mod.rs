@@ -1,15 +1,22 @@
-//! Resource-based policies of tables and streams: who else may ask, and who may not.
+//! Resource-based policies for tables and streams.
 //!
 //! ```text
-//!   PutResourcePolicy ─► document: text ─► Document, or why not ─► canonical: the text of all that say the same ─► the table's record
-//!   request ─► its table ─┬─ own, without policies ──────────────────────────────────► goes on
-//!                         └─ cache: text ─► Document ─► evaluate: Denied, Allowed, Silent ─► goes on, or AccessDeniedException
+//!   PutResourcePolicy ─► parse and validate ─► canonical text ─► the table's metadata
+//!   request ─► own table without a policy ─► allowed
+//!           └► cached Document ─► evaluate ─► allowed, or AccessDeniedException
 //! ```
-//! Whoever is of the table's own account may do all that no statement denies; others may do what a statement allows and none
-//! denies, and have to name the table by its ARN. What can't be evaluated is refused when it is sent, never passed over later.
 //!
-//! A cluster is one region, whatever regions its clients sign for: so the region in a `Resource` does not count, and nobody escapes
-//! a statement by signing for another one.
+//! Callers in the table's own account may do anything that no statement denies. Other accounts may
+//! do only what a statement allows and none denies, and must refer to the table by its ARN. A
+//! policy that cannot be evaluated is rejected when it is submitted, and is never ignored later.
+//!
+//! A cluster is one region, whichever regions its clients sign for. The region in a `Resource` is
+//! therefore ignored, so that a client cannot evade a statement by signing for another region.
+//!
+//! - `syntax` and `document`: parsing and validation.
+//! - `canonical`: the normalized text of a policy.
+//! - `evaluate` and `pattern`: evaluation and wildcard matching.
+//! - `cache`: the cache of parsed policies.
 
 mod cache;
 mod canonical;
@@ -26,18 +33,18 @@ use super::describe::label;
 use super::error::Error;
 pub use canonical::{canonical, shown};
 pub use document::{Document, Kind};
-use evaluate::{Asked, Verdict, user_arn};
+use evaluate::{Decision, RequestContext, user_arn};
 
-/// What the operations on policies are called, as actions.
-const ON_POLICIES: [&str; 3] = [
+/// The actions that manage policies.
+const POLICY_ACTIONS: [&str; 3] = [
     "GetResourcePolicy",
     "PutResourcePolicy",
     "DeleteResourcePolicy",
 ];
 
-/// Actions that another account can be allowed; all others are the owner's alone ("DynamoDB API operations supported by
-/// resource-based policies").
-const ACROSS_ACCOUNTS: [&str; 19] = [
+/// The actions that can be granted to another account. All others are restricted to the owner (see
+/// "DynamoDB API operations supported by resource-based policies").
+const CROSS_ACCOUNT_ACTIONS: [&str; 19] = [
     "GetItem",
     "PutItem",
     "UpdateItem",
@@ -59,7 +66,7 @@ const ACROSS_ACCOUNTS: [&str; 19] = [
     "GetRecords",
 ];
 
-/// The part of a table that a request is about.
+/// The resource that a request accesses: a table, one of its indexes, or its stream.
 #[derive(Clone, Copy, Debug)]
 pub enum Part<'p> {
     Table,
@@ -67,25 +74,25 @@ pub enum Part<'p> {
     Stream(&'p Stream),
 }
 
-/// Who asks for what.
+/// A request to authorize.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'r> {
     pub caller: &'r Caller,
-    /// It is the root of its account: it can always get, put and delete policies.
+    /// Whether the caller is its account's root user, who can always get, put and delete policies.
     pub root: bool,
-    /// Without `dynamodb:`.
+    /// The action, without the prefix `dynamodb:`.
     pub action: &'r str,
-    /// Shown in ARNs.
+    /// The region to show in ARNs.
     pub region: &'r str,
 }
 
 impl Request<'_> {
-    /// Whether a policy of a table of another account can allow it.
+    /// Checks that the action can be granted across accounts.
     ///
     /// # Errors
-    /// [`Error::Validation`].
+    /// Returns [`Error::Validation`] if only the owner may perform it.
     pub fn check_across_accounts(&self) -> Result<(), Error> {
-        match ACROSS_ACCOUNTS.contains(&self.action) {
+        match CROSS_ACCOUNT_ACTIONS.contains(&self.action) {
             true => Ok(()),
             false => Err(Error::validation(
                 "This action is only supported by accounts that match the resource owner\u{2019}s account.",
@@ -93,13 +100,13 @@ impl Request<'_> {
         }
     }
 
-    /// Asks the policy of the part of a table.
+    /// Authorizes the request against the policy of `part`.
     ///
     /// # Errors
-    /// [`Error::AccessDenied`].
+    /// Returns [`Error::AccessDenied`] if the request is not allowed.
     pub fn check(&self, table: &Table, part: Part<'_>) -> Result<(), Error> {
         let own = table.account == self.caller.account;
-        if own && self.root && ON_POLICIES.contains(&self.action) {
+        if own && self.root && POLICY_ACTIONS.contains(&self.action) {
             return Ok(());
         }
         let stream = match part {
@@ -107,36 +114,37 @@ impl Request<'_> {
             Part::Table | Part::Index(_) => 0,
         };
         let (owner, resource) = (digits_of(&table.account), relative_id(&table.name, part));
-        let verdict = match table.extras.policy(stream) {
-            None => Verdict::Silent,
+        let decision = match table.extras.policy(stream) {
+            None => Decision::NotApplicable,
             Some(policy) => {
-                let kept = cache::document(table.id.0, policy);
-                // One that this build can't read may deny anything.
-                kept.document().map_or(Verdict::Denied, |document| {
-                    document.verdict(&self.asked(owner, &resource))
+                let cached = cache::document(table.id.0, policy);
+                // Deny if this build cannot parse the policy, because it might contain a deny
+                // statement.
+                cached.document().map_or(Decision::Denied, |document| {
+                    document.decision(&self.context(owner, &resource))
                 })
             }
         };
-        match verdict {
-            Verdict::Allowed => Ok(()),
-            Verdict::Silent if own => Ok(()),
-            Verdict::Silent => Err(self.not_allowed(owner, &resource)),
-            Verdict::Denied => Err(Error::AccessDenied(format!(
+        match decision {
+            Decision::Allowed => Ok(()),
+            Decision::NotApplicable if own => Ok(()),
+            Decision::NotApplicable => Err(self.not_allowed(owner, &resource)),
+            Decision::Denied => Err(Error::AccessDenied(format!(
                 "{} with an explicit deny in a resource-based policy",
                 self.not_authorized(owner, &resource)
             ))),
         }
     }
 
-    /// Whether this policy, once it is there, keeps the caller from putting another one. The root is told so too: that it may all the
-    /// same is no doing of the policy.
+    /// Returns whether `document`, once attached, would prevent the caller from replacing it. This
+    /// also applies to the root user, whose exemption does not come from the policy.
     pub fn is_locked_out(&self, document: &Document, table: &Table, part: Part<'_>) -> bool {
         let (owner, resource) = (digits_of(&table.account), relative_id(&table.name, part));
-        document.verdict(&self.asked(owner, &resource)) == Verdict::Denied
+        document.decision(&self.context(owner, &resource)) == Decision::Denied
     }
 
-    fn asked<'a>(&'a self, owner: &'a str, resource: &'a str) -> Asked<'a> {
-        Asked {
+    fn context<'a>(&'a self, owner: &'a str, resource: &'a str) -> RequestContext<'a> {
+        RequestContext {
             account: digits_of(&self.caller.account),
             user: &self.caller.principal,
             action: self.action,
@@ -145,7 +153,8 @@ impl Request<'_> {
         }
     }
 
-    /// What another account is answered where no policy says anything; also for what is not there, so that it does not learn so.
+    /// Returns the error for another account's request that no policy allows. It is also used for
+    /// resources that do not exist, so that their existence is not revealed.
     pub fn not_allowed(&self, owner: &str, resource: &str) -> Error {
         Error::AccessDenied(format!(
             "{} because no resource-based policy allows the dynamodb:{} action",
@@ -173,7 +182,7 @@ impl From<syntax::Error> for Error {
     }
 }
 
-/// What stands behind the account in the ARN of a part of a table.
+/// Returns the part of a resource's ARN after the account ID.
 pub fn relative_id(table: &str, part: Part<'_>) -> String {
     match part {
         Part::Table => format!("table/{table}"),

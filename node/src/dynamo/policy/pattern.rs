@@ -1,10 +1,11 @@
-//! Patterns: `*` stands for any run of characters, `?` for one.
+//! Wildcard patterns: `*` matches any sequence of characters, and `?` matches one character.
 
-/// Whether a text is of a pattern. Takes time in the product of their lengths at most, and no memory.
+/// Returns whether `text` matches `pattern`. Takes time at most proportional to the product of
+/// their lengths, and does not allocate.
 pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
-    // Where the last `*` stands, and how far the text goes that it has taken.
+    // The position of the last `*`, and the end of the text that it has consumed.
     let mut star: Option<(usize, usize)> = None;
     while t < text.len() {
         match pattern.get(p) {
@@ -30,7 +31,7 @@ pub fn has_wildcard(text: &str) -> bool {
     text.contains(['*', '?'])
 }
 
-/// The six parts of an ARN: `arn`, partition, service, region, account, and what is named there.
+/// Splits an ARN into its six fields: `arn`, partition, service, region, account and resource.
 pub fn parts(arn: &str) -> Option<[&str; 6]> {
     let mut parts = arn.splitn(6, ':');
     let mut next = || parts.next();
@@ -38,7 +39,7 @@ pub fn parts(arn: &str) -> Option<[&str; 6]> {
     (all[0] == "arn").then_some(all)
 }
 
-/// Whether an ARN is of a pattern, part by part.
+/// Returns whether an ARN matches a pattern, field by field.
 pub fn matches_arn(pattern: &str, arn: &str) -> bool {
     match (parts(pattern), parts(arn)) {
         (Some(pattern), Some(arn)) => pattern
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcards_stand_for_what_they_should() {
+    fn matches_wildcards() {
         for (pattern, text, expected) in [
             ("", "", true),
             ("", "a", false),
@@ -77,18 +78,18 @@ mod tests {
     }
 
     #[test]
-    fn many_wildcards_take_no_more_than_their_product() {
+    fn many_wildcards_do_not_take_exponential_time() {
         let pattern = "*a".repeat(2000);
         assert!(!matches(&pattern, &"a".repeat(1999)));
         assert!(matches(&pattern, &"a".repeat(2000)));
     }
 
     #[test]
-    fn the_parts_of_an_arn_are_matched_each_by_itself() {
+    fn matches_arn_fields_separately() {
         let arn = "arn:aws:iam::123456789012:user/AKID";
         assert!(matches_arn("arn:aws:iam::*:user/*", arn));
         assert!(matches_arn("arn:*:iam:*:123456789012:user/AK??", arn));
-        // A wildcard does not reach over a colon.
+        // A wildcard does not match across fields.
         assert!(!matches_arn("arn:aws:*:user/AKID", arn));
         assert!(!matches_arn("*", arn));
     }

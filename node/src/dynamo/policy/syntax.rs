@@ -1,11 +1,11 @@
-//! The JSON of a policy, taken apart member by member, and what is said of one that can't be.
+//! Helpers that take a policy's JSON apart member by member, and the errors for invalid policies.
 
 use kv_core::tables::POLICY_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-/// Why a document is refused; the words are the service's where it has some.
+/// Why a policy is rejected. The messages are DynamoDB's, where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("Maximum policy size of {} bytes exceeded", POLICY_BYTES_MAX)]
@@ -26,20 +26,22 @@ pub fn invalid<T>(what: impl Into<String>) -> Result<T> {
     Err(Error::Invalid(what.into()))
 }
 
-/// Members of an object that were not looked at yet.
+/// The members of a JSON object that have not been consumed yet.
 pub struct Members(pub Map<String, Value>);
 
 impl Members {
-    /// Those of a whole policy.
-    pub fn of(text: &str) -> Result<Members> {
+    /// Parses the top-level members of a policy.
+    pub fn parse(text: &str) -> Result<Members> {
         let members = match serde_json::from_str(text) {
-            Ok(Value::Object(members)) if members.is_empty() => return stopped(text.trim_end()),
+            Ok(Value::Object(members)) if members.is_empty() => {
+                return syntax_error_after(text.trim_end());
+            }
             Ok(Value::Object(members)) => members,
             Ok(Value::Null) => return invalid("This text appears not to be a policy"),
             _ => return invalid("This policy contains invalid Json"),
         };
         match end_of_bare_principal(text) {
-            Some(end) => stopped(&text[..end]),
+            Some(end) => syntax_error_after(&text[..end]),
             None => Ok(Members(members)),
         }
     }
@@ -48,7 +50,7 @@ impl Members {
         self.0.remove(name)
     }
 
-    pub fn needed(&mut self, name: &str) -> Result<Value> {
+    pub fn required(&mut self, name: &str) -> Result<Value> {
         match self.take(name) {
             Some(value) => Ok(value),
             None => invalid(format!("Missing required field {name}")),
@@ -63,7 +65,8 @@ impl Members {
         }
     }
 
-    /// The one of two that is there, and whether it is the second.
+    /// Takes exactly one of the members `name` and `not`. Returns its value, and whether it was
+    /// `not`.
     pub fn either(&mut self, name: &str, not: &str) -> Result<(Value, bool)> {
         match (self.take(name), self.take(not)) {
             (Some(value), None) => Ok((value, false)),
@@ -83,33 +86,33 @@ impl Members {
     }
 }
 
-pub fn shown(value: &Value) -> String {
+pub fn display_value(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     }
 }
 
-/// A string, or a list of some.
+/// Converts a string or a non-empty list of strings.
 pub fn strings(name: &str, value: Value) -> Result<Vec<String>> {
-    let wrong = || Error::Invalid(format!("{name} must be a string or a list of strings"));
+    let type_error = || Error::Invalid(format!("{name} must be a string or a list of strings"));
     let values = match value {
         Value::Array(values) => values,
         one => vec![one],
     };
     if values.is_empty() {
-        return Err(wrong());
+        return Err(type_error());
     }
     let each = values.into_iter().map(|value| match value {
         Value::String(text) => Ok(text),
-        _ => Err(wrong()),
+        _ => Err(type_error()),
     });
     each.collect()
 }
 
-/// A syntax error, told by where the service's parser stops: behind what it has read, as line and column (ack-api-quirks,
-/// DDB-TABLE-356 and -457).
-fn stopped<T>(read: &str) -> Result<T> {
+/// Returns a syntax error at the line and column just after `read`, which is where DynamoDB's
+/// parser stops (ack-api-quirks, DDB-TABLE-356 and -457).
+fn syntax_error_after<T>(read: &str) -> Result<T> {
     let line = read.split('\n').count();
     let last = read.rsplit('\n').next().unwrap_or_default();
     let column = last.chars().count() + 1;
@@ -128,7 +131,7 @@ struct Principals<'a> {
     named: Option<&'a RawValue>,
 }
 
-/// Where the first principal ends that is a text, as only `*` may be one.
+/// Returns the end offset of the first principal that is a plain string other than `*`.
 fn end_of_bare_principal(text: &str) -> Option<usize> {
     let all = serde_json::from_str::<Statements<'_>>(text).ok()?.all.get();
     let each: Vec<Principals<'_>> = serde_json::from_str(all)

@@ -25,8 +25,8 @@ use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
 use super::LogConfig;
 use super::record::FILE_HEADER_BYTES;
-use super::scan::parse_name;
 use super::recycle::{RecyclePool, zero};
+use super::scan::parse_name;
 use super::synced::{FilePosition, Queue, WatermarkFile};
 
 /// A spare file is prepared once the active file exceeds this size, so an idle node needs none.
@@ -40,7 +40,11 @@ pub struct LogFiles {
 }
 
 impl LogFiles {
-    pub fn open(dir: &Path, synced: Arc<WatermarkFile>, config: &LogConfig) -> io::Result<LogFiles> {
+    pub fn open(
+        dir: &Path,
+        synced: Arc<WatermarkFile>,
+        config: &LogConfig,
+    ) -> io::Result<LogFiles> {
         Ok(LogFiles {
             synced,
             spares: Arc::new(RecyclePool::open(dir, config)?),
@@ -240,7 +244,8 @@ impl WriteExt for Cursor {
         if offset as u64 >= SPARE_THRESHOLD_BYTES && self.handle.queue == Queue::Append {
             let spares = &self.handle.spares;
             // Never rotate at the start of a file, because raft-engine tries only one other file.
-            self.must_rotate = self.offset >= SPARE_THRESHOLD_BYTES && spares.should_rotate(offset as u64);
+            self.must_rotate =
+                self.offset >= SPARE_THRESHOLD_BYTES && spares.should_rotate(offset as u64);
             if self.must_rotate {
                 return Ok(());
             }

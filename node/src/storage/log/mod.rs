@@ -25,11 +25,11 @@
 //! later ones, and a log without entries gets an empty entry at its base.
 
 mod files;
-mod verify;
 mod record;
-mod scan;
 mod recycle;
+mod scan;
 mod synced;
+mod verify;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -123,7 +123,8 @@ impl EngineLog {
         scan::apply(&cuts)?;
         let watermark_file = WatermarkFile::open(&dir)
             .map_err(|error| io_error("opening the sync watermark in", &dir, &error))?;
-        scan::make_durable(&dir, &watermark_file).map_err(|error| io_error("syncing", &dir, &error))?;
+        scan::make_durable(&dir, &watermark_file)
+            .map_err(|error| io_error("syncing", &dir, &error))?;
         let synced = Arc::new(watermark_file);
         let files = LogFiles::open(&dir, synced.clone(), config)
             .map_err(|error| io_error("opening", &dir, &error))?;

@@ -118,7 +118,9 @@ impl RecyclePool {
     pub fn prepare(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let is_running = |creator: &JoinHandle<()>| !creator.is_finished();
-        if !state.paths.is_empty() || self.files_max == 0 || state.creator.as_ref().is_some_and(is_running)
+        if !state.paths.is_empty()
+            || self.files_max == 0
+            || state.creator.as_ref().is_some_and(is_running)
         {
             return;
         }

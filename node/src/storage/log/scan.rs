@@ -26,8 +26,8 @@ use std::path::{Path, PathBuf};
 
 use kv_core::store::{Error, Result};
 
+use super::synced::{FilePosition, Queue, WatermarkFile, Watermarks};
 use super::verify::{FileStatus, verify_file};
-use super::synced::{FilePosition, Queue, Watermarks, WatermarkFile};
 use crate::storage::{io_error, sync_dir};
 
 /// A repair to make before raft-engine opens the files.
@@ -134,7 +134,11 @@ pub fn parse_name(path: &Path) -> Option<(u64, Queue)> {
     }
 }
 
-fn inspect_queue(files: &[(u64, PathBuf)], synced: FilePosition, repairs: &mut Vec<Repair>) -> Result<()> {
+fn inspect_queue(
+    files: &[(u64, PathBuf)],
+    synced: FilePosition,
+    repairs: &mut Vec<Repair>,
+) -> Result<()> {
     for pair in files.windows(2) {
         if pair[1].0 != pair[0].0 + 1 {
             return Err(corrupt(
@@ -158,7 +162,9 @@ fn inspect_queue(files: &[(u64, PathBuf)], synced: FilePosition, repairs: &mut V
         }
         match verify_file(&bytes, *seq) {
             FileStatus::Valid => last = false,
-            FileStatus::NoHeader if last && needed == 0 => repairs.push(Repair::Remove(path.clone())),
+            FileStatus::NoHeader if last && needed == 0 => {
+                repairs.push(Repair::Remove(path.clone()))
+            }
             FileStatus::NoHeader => return Err(corrupt(path, "its header is damaged".into())),
             FileStatus::InvalidBatch { at, synced_later }
                 if last

@@ -114,7 +114,10 @@ pub fn read(dir: &Path) -> io::Result<(u64, Watermarks)> {
 
 /// Returns the valid slot with the higher generation, or zeros if neither slot is valid.
 pub fn newest(file: &[u8]) -> (u64, Watermarks) {
-    let slots = file.chunks(SLOT_BYTES).take(2).filter_map(Watermarks::decode);
+    let slots = file
+        .chunks(SLOT_BYTES)
+        .take(2)
+        .filter_map(Watermarks::decode);
     slots
         .max_by_key(|(generation, _)| *generation)
         .unwrap_or_default()

@@ -26,12 +26,12 @@
 //! a memtable overlaps the file's range. Small installs, which include most partition moves,
 //! therefore use no files, and large installs flush their range deletes before ingesting.
 
-mod row_cache;
+mod headroom;
 mod job;
 mod options;
 mod pace;
 mod read;
-mod headroom;
+mod row_cache;
 mod sample;
 mod stage;
 
@@ -49,12 +49,12 @@ use rocksdb::{
     SingleThreaded, WriteBatch, WriteOptions,
 };
 
-use self::row_cache::RowCache;
+use self::headroom::Headroom;
 use self::job::Job;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
 use self::read::{LiveReader, OwnedSnapshot};
-use self::headroom::Headroom;
+use self::row_cache::RowCache;
 use self::stage::{Stage, Staging};
 use super::space::file_system_space;
 
@@ -86,7 +86,8 @@ fn family(db: &Db, keyspace: Keyspace) -> &ColumnFamily {
 }
 
 fn jobs(db: &Db) -> &ColumnFamily {
-    db.cf_handle(JOBS).expect("RocksDB always has the default column family")
+    db.cf_handle(JOBS)
+        .expect("RocksDB always has the default column family")
 }
 
 /// A node's storage engine.

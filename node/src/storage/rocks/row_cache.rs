@@ -235,7 +235,9 @@ mod tests {
     fn read_concurrent_with_write_is_not_cached() {
         for batch in changes(Keyspace::Data) {
             let cache = RowCache::new(BYTES);
-            read_repeatedly(&cache, KEY, &"old".into(), || drop(cache.begin_write(&batch)));
+            read_repeatedly(&cache, KEY, &"old".into(), || {
+                drop(cache.begin_write(&batch))
+            });
             assert!(!is_cached(&cache, KEY), "{batch:?}");
         }
     }

@@ -59,10 +59,17 @@ fn split_by_scanning(store: &RocksStore, range: &KeyRange, count: usize) -> Resu
 }
 
 /// Returns a key that has about `target` bytes of the range before it.
-fn bisect(store: &RocksStore, range: &KeyRange, target: u64, tolerance: u64) -> Result<Option<Bytes>> {
+fn bisect(
+    store: &RocksStore,
+    range: &KeyRange,
+    target: u64,
+    tolerance: u64,
+) -> Result<Option<Bytes>> {
     use kv_core::store::Store;
-    let (Some(mut low), Some(mut high)) = (boundary_key(store, range, false)?, boundary_key(store, range, true)?)
-    else {
+    let (Some(mut low), Some(mut high)) = (
+        boundary_key(store, range, false)?,
+        boundary_key(store, range, true)?,
+    ) else {
         return Ok(None);
     };
     let mut best = None;

@@ -70,8 +70,7 @@ fn recovers_appended_entries<H: LogHarness>(harness: &mut H) {
     let log = harness.fresh();
     assert_eq!(log.recover().expect("recover"), []);
     log.append(&[], true).expect("an empty append");
-    log.append(&[write(1)], true)
-        .expect("an empty write");
+    log.append(&[write(1)], true).expect("an empty write");
     let log = harness.crash(log, 0);
     assert_eq!(log.recover().expect("recover"), []);
     let mut all = vec![entry(1, 1, 0), entry(2, 1, 100_000), entry(3, 2, 1)];
@@ -502,7 +501,9 @@ fn purge_preserves_logs<H: LogHarness>(harness: &mut H) {
         if index % 100 == 0 {
             let need_flush = log.purge().expect("purge");
             assert!(
-                need_flush.iter().all(|replica| (1..=3).contains(&replica.0)),
+                need_flush
+                    .iter()
+                    .all(|replica| (1..=3).contains(&replica.0)),
                 "{need_flush:?}"
             );
             largest = largest.max(log.bytes());

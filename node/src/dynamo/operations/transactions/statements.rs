@@ -13,7 +13,7 @@ use crate::dynamo::input::{EXECUTE_TRANSACTION, Text};
 use crate::dynamo::operations::statements::{in_statement, keys};
 use crate::dynamo::operations::{Context, read};
 use crate::dynamo::output::Object;
-use crate::dynamo::partiql::plan::{self, Wish};
+use crate::dynamo::partiql::plan::{self, RequestOptions};
 use crate::dynamo::partiql::{self, Statement, limits};
 
 /// Stands before the tokens of statements, since those of `TransactWriteItems` are others: none of theirs is as long.
@@ -113,9 +113,9 @@ pub async fn execute<D: Database>(
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let mut bodies = Vec::with_capacity(parsed.len());
     for (index, (one, statement)) in request.transact_statements.iter().zip(&parsed).enumerate() {
-        let wish = Wish {
+        let wish = RequestOptions {
             on_failure: one.return_values_on_condition_check_failure.as_deref(),
-            ..Wish::default()
+            ..RequestOptions::default()
         };
         bodies.push(item_of(context, index, statement, &wish).await?);
     }
@@ -162,7 +162,7 @@ async fn item_of<D: Database>(
     context: &Context<'_, D>,
     index: usize,
     parsed: &Parsed,
-    wish: &Wish<'_>,
+    wish: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let statement = parsed.statement();
     limits::check(statement).map_err(|error| failed(index, &error.to_string()))?;
@@ -181,7 +181,7 @@ async fn item_of<D: Database>(
                 "Reads on indices are not supported within transactions.",
             ));
         }
-        if let Some(error) = &select.unfit {
+        if let Some(error) = &select.deferred_error {
             return Err(error.clone());
         }
     }
@@ -197,7 +197,7 @@ async fn item_of<D: Database>(
             return Err(failed(index, "EXISTS must contain a SELECT statement."));
         }
         Parsed::Statement(Statement::Select(select)) => {
-            let body = plan::get(select, &keys, &Wish::default());
+            let body = plan::get(select, &keys, &RequestOptions::default());
             let words = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
             ("Get", body.ok_or_else(|| failed(index, words))?)
         }
@@ -222,7 +222,7 @@ async fn item_of<D: Database>(
             refuse_returning(index, returning.is_some())?;
             (
                 "Delete",
-                plan::delete_if_there(table, condition, &keys, wish)?,
+                plan::delete_if_exists(table, condition, &keys, wish)?,
             )
         }
     };

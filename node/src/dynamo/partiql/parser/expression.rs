@@ -1,13 +1,14 @@
-//! Values, tests, and the operators that join them.
+//! Parses expressions by precedence climbing.
 
-use super::super::lexer::{At, Placed, Token};
+use super::super::lexer::{LocatedToken, Location, Token};
 use super::super::reserved::{as_type, has_own_syntax, is_function, is_reserved};
 use super::super::{DEPTH_MAX, malformed, unrecognized};
 use super::tree::{Kind, Node, Step};
 use super::{Parser, too_deep, unexpected_term};
 use crate::dynamo::error::Error;
 
-/// How tightly operators bind: of two around a value, the one that has more takes it, or else the first.
+/// The binary operators and their precedence. A higher number binds more tightly, and operators of
+/// equal precedence associate to the left.
 const OPERATORS: &[(&str, u8)] = &[
     ("union", 5),
     ("except", 5),
@@ -33,7 +34,8 @@ const OPERATORS: &[(&str, u8)] = &[
     ("%", 70),
 ];
 const NOT: u8 = 30;
-/// What stands in a clause ends before `UNION` and its like, which join whole statements.
+/// The minimum precedence within a clause. A clause ends before set operators such as `UNION`,
+/// which combine whole statements.
 pub(super) const CLAUSE: u8 = 5;
 
 fn is_operator(word: &str) -> bool {
@@ -42,10 +44,11 @@ fn is_operator(word: &str) -> bool {
         .any(|(name, _)| name.eq_ignore_ascii_case(word))
 }
 
-/// A number takes its sign; before anything else it is an operator.
-fn signed(sign: &'static str, inner: Node, at: At) -> Node {
+/// Applies a unary sign. It becomes part of a number literal, and is an unsupported operator before
+/// anything else.
+fn signed(sign: &'static str, inner: Node, at: Location) -> Node {
     let Kind::Number(mut number) = inner.kind else {
-        let kind = Kind::Foreign(sign);
+        let kind = Kind::Unsupported(sign);
         return Node { kind, at };
     };
     if sign == "-" {
@@ -59,18 +62,18 @@ fn signed(sign: &'static str, inner: Node, at: At) -> Node {
 }
 
 impl Parser {
-    /// An expression of operators that bind more tightly than this.
-    pub(super) fn expression(&mut self, binding_min: u8) -> Result<Node, Error> {
+    /// Parses an expression whose operators have a precedence above `precedence_min`.
+    pub(super) fn expression(&mut self, precedence_min: u8) -> Result<Node, Error> {
         let mut left = self.prefixed()?;
-        while let Some((name, binding, length)) = self.operator() {
-            if binding <= binding_min {
+        while let Some((name, precedence, length)) = self.operator() {
+            if precedence <= precedence_min {
                 break;
             }
-            let at = self.place()?;
+            let at = self.location()?;
             self.at += length;
-            let kind = self.operation(name, binding, left, at)?;
+            let kind = self.operation(name, precedence, left, at)?;
             left = Node { kind, at };
-            // `NOT` stands before the operator.
+            // The operator was preceded by `NOT`.
             if length > 1 {
                 let kind = Kind::Not(Box::new(left));
                 left = Node { kind, at };
@@ -79,27 +82,27 @@ impl Parser {
         Ok(left)
     }
 
-    /// The operator that comes next, how tightly it binds, and how many tokens it has.
+    /// Returns the next operator, its precedence and its number of tokens, without consuming it.
     fn operator(&self) -> Option<(&'static str, u8, usize)> {
-        let is_negated = self.is_word("NOT");
+        let is_negated = self.is_keyword("NOT");
         let length = 1 + usize::from(is_negated);
         let last = &self.tokens.get(self.at + length - 1)?.token;
-        let (name, binding) = OPERATORS.iter().find(|(name, _)| match last {
+        let (name, precedence) = OPERATORS.iter().find(|(name, _)| match last {
             Token::Word(word) => word.eq_ignore_ascii_case(name),
-            Token::Sign(sign) => sign == name,
+            Token::Symbol(sign) => sign == name,
             _ => false,
         })?;
-        let is_one = !is_negated || matches!(*name, "in" | "between" | "like");
-        is_one.then_some((*name, *binding, length))
+        let is_valid = !is_negated || matches!(*name, "in" | "between" | "like");
+        is_valid.then_some((*name, *precedence, length))
     }
 
-    /// What an operator makes of the part before it and of what follows.
+    /// Parses the right-hand side of an operator and combines it with `left`.
     fn operation(
         &mut self,
         name: &'static str,
-        binding: u8,
+        precedence: u8,
         left: Node,
-        at: At,
+        at: Location,
     ) -> Result<Kind, Error> {
         let is_flat = matches!(name, "and" | "or" | "+" | "-");
         if !is_flat && left.kind.is_operation() {
@@ -109,16 +112,16 @@ impl Parser {
             }
         }
         if name == "is" {
-            return self.is(left, at);
+            return self.type_test(left, at);
         }
         let right = match name {
-            "in" => self.looked_into(binding)?,
-            _ => self.right(binding)?,
+            "in" => self.in_operand(precedence)?,
+            _ => self.right_operand(precedence)?,
         };
         Ok(match name {
             "in" => Kind::In(Box::new([left, right])),
             "between" => {
-                let high = self.behind_word("AND", binding)?;
+                let high = self.operand_after_keyword("AND", precedence)?;
                 Kind::Between(Box::new([left, right, high]))
             }
             "and" | "or" => {
@@ -140,52 +143,53 @@ impl Parser {
             "!=" => Kind::Compare("<>", Box::new([left, right])),
             "=" | "<>" | "<" | "<=" | ">" | ">=" => Kind::Compare(name, Box::new([left, right])),
             "like" => {
-                if self.is_word("ESCAPE") {
-                    self.behind_word("ESCAPE", binding)?;
+                if self.is_keyword("ESCAPE") {
+                    self.operand_after_keyword("ESCAPE", precedence)?;
                 }
-                Kind::Foreign(name)
+                Kind::Unsupported(name)
             }
-            _ => Kind::Foreign(name),
+            _ => Kind::Unsupported(name),
         })
     }
 
-    /// What follows an operator.
-    fn right(&mut self, binding: u8) -> Result<Node, Error> {
+    /// Parses the right operand of an operator.
+    fn right_operand(&mut self, precedence: u8) -> Result<Node, Error> {
         if self.peek().is_none() {
             return Err(malformed(
                 "Missing right-hand side expression of infix operator",
             ));
         }
-        self.expression(binding)
+        self.expression(precedence)
     }
 
-    /// What follows the second word of an operator.
-    fn behind_word(&mut self, word: &str, binding: u8) -> Result<Node, Error> {
-        if !self.takes_word(word) {
+    /// Parses the second keyword of an operator, such as the `AND` of `BETWEEN`, and the operand
+    /// after it.
+    fn operand_after_keyword(&mut self, word: &str, precedence: u8) -> Result<Node, Error> {
+        if !self.take_keyword(word) {
             return Err(malformed(format_args!("Expected {word} keyword")));
         }
-        let is_last = self.is_sign(";") && self.at + 1 == self.tokens.len();
+        let is_last = self.is_symbol(";") && self.at + 1 == self.tokens.len();
         if self.peek().is_none() || is_last {
             return Err(malformed(format_args!("Expected expression after {word}")));
         }
-        self.expression(binding)
+        self.expression(precedence)
     }
 
-    /// What `IN` looks into: parentheses are a list there, even around one value.
-    fn looked_into(&mut self, binding: u8) -> Result<Node, Error> {
-        if !self.is_sign("(") {
-            return self.right(binding);
+    /// Parses the right operand of `IN`. Parentheses form a list there, even around a single value.
+    fn in_operand(&mut self, precedence: u8) -> Result<Node, Error> {
+        if !self.is_symbol("(") {
+            return self.right_operand(precedence);
         }
-        let at = self.place()?;
+        let at = self.location()?;
         self.at += 1;
-        let all = self.nested(|parser| parser.all_before(")", "RIGHT_PAREN"))?;
+        let all = self.nested(|parser| parser.list_until(")", "RIGHT_PAREN"))?;
         let kind = Kind::List(all);
         Ok(Node { kind, at })
     }
 
-    /// Behind an `IS` at this place.
-    fn is(&mut self, left: Node, at: At) -> Result<Kind, Error> {
-        let is_negated = self.takes_word("NOT");
+    /// Parses the type test after an `IS` located at `at`.
+    fn type_test(&mut self, left: Node, at: Location) -> Result<Kind, Error> {
+        let is_negated = self.take_keyword("NOT");
         let name = match self.peek() {
             Some(Token::Word(word)) => as_type(word),
             _ => None,
@@ -199,16 +203,16 @@ impl Parser {
         })
     }
 
-    /// A value with what stands before it and the steps into it.
+    /// Parses a term with its prefix operators and path steps.
     fn prefixed(&mut self) -> Result<Node, Error> {
-        let at = self.place()?;
-        if self.takes_word("NOT") {
+        let at = self.location()?;
+        if self.take_keyword("NOT") {
             let inner = self.nested(|parser| parser.expression(NOT))?;
             let kind = Kind::Not(Box::new(inner));
             return Ok(Node { kind, at });
         }
         for sign in ["+", "-"] {
-            if self.takes_sign(sign) {
+            if self.take_symbol(sign) {
                 let inner = self.nested(Self::prefixed)?;
                 return Ok(signed(sign, inner, at));
             }
@@ -218,7 +222,7 @@ impl Parser {
     }
 
     fn term(&mut self) -> Result<Node, Error> {
-        let Some(Placed { token, at }) = self.tokens.get(self.at).cloned() else {
+        let Some(LocatedToken { token, at }) = self.tokens.get(self.at).cloned() else {
             return Err(unexpected_term());
         };
         self.at += 1;
@@ -229,29 +233,29 @@ impl Parser {
                 self.parameters += 1;
                 Kind::Parameter(self.parameters - 1)
             }
-            Token::Quoted(name) => self.named(name)?,
-            Token::Word(word) => self.worded(word, at)?,
-            Token::Sign("(") => {
-                let all = self.all_before(")", "RIGHT_PAREN")?;
+            Token::Quoted(name) => self.name_or_call(name)?,
+            Token::Word(word) => self.word_term(word, at)?,
+            Token::Symbol("(") => {
+                let all = self.list_until(")", "RIGHT_PAREN")?;
                 match <[Node; 1]>::try_from(all) {
                     Ok([only]) => return Ok(only),
                     Err(all) => Kind::List(all),
                 }
             }
-            Token::Sign(sign) => self.bracketed(sign)?,
+            Token::Symbol(sign) => self.symbol_term(sign)?,
         };
         Ok(Node { kind, at })
     }
 
-    /// What a word begins that stands where a value may.
-    fn worded(&mut self, word: String, at: At) -> Result<Kind, Error> {
+    /// Parses a term that starts with an unquoted word.
+    fn word_term(&mut self, word: String, at: Location) -> Result<Kind, Error> {
         Ok(match word.to_ascii_uppercase().as_str() {
             "TRUE" => Kind::Bool(true),
             "FALSE" => Kind::Bool(false),
             "NULL" => Kind::Null,
             "MISSING" => Kind::Missing,
             "SELECT" => Kind::Select(Box::new(self.select()?)),
-            "INSERT" if self.is_word("INTO") => Kind::Insert(Box::new(self.insert()?)),
+            "INSERT" if self.is_keyword("INTO") => Kind::Insert(Box::new(self.insert()?)),
             "UPDATE" => Kind::Update(Box::new(self.update()?)),
             "DELETE" => Kind::Delete(Box::new(self.delete()?)),
             "FROM" => Kind::Update(Box::new(self.update_from()?)),
@@ -264,32 +268,33 @@ impl Parser {
             "AS" | "ASC" | "AT" | "BY" | "DESC" | "FOR" => return Err(unexpected_term()),
             upper if is_operator(upper) => return Err(malformed("Unexpected operator")),
             _ => {
-                let is_called = self.is_sign("(");
+                let is_called = self.is_symbol("(");
                 if is_called && has_own_syntax(&word) {
                     return Err(unrecognized(&word.to_lowercase(), at));
                 }
                 if is_reserved(&word) && !(is_called && is_function(&word)) {
                     return Err(malformed("Unexpected keyword"));
                 }
-                self.named(word)?
+                self.name_or_call(word)?
             }
         })
     }
 
-    /// Behind the name of an attribute, or of a function if a bracket follows.
-    fn named(&mut self, name: String) -> Result<Kind, Error> {
-        if !self.takes_sign("(") {
+    /// Parses what follows an identifier: a function call if the next token is `(`, and otherwise
+    /// nothing.
+    fn name_or_call(&mut self, name: String) -> Result<Kind, Error> {
+        if !self.take_symbol("(") {
             return Ok(Kind::Name(name));
         }
         let name = name.to_lowercase();
         if name == "count" {
-            self.takes_word("DISTINCT");
-            // As good as none.
-            self.takes_sign("*");
-        } else if self.is_sign("*") {
+            self.take_keyword("DISTINCT");
+            // `count(*)` is treated as a call without arguments.
+            self.take_symbol("*");
+        } else if self.is_symbol("*") {
             return Err(malformed(format_args!("{name}(*) is not allowed")));
         }
-        let arguments = self.any_before(")", "RIGHT_PAREN")?;
+        let arguments = self.optional_list_until(")", "RIGHT_PAREN")?;
         Ok(match name.as_str() {
             "list" => Kind::List(arguments),
             "bag" => Kind::Bag(arguments),
@@ -297,36 +302,37 @@ impl Parser {
         })
     }
 
-    /// Expressions, and the sign that ends them.
-    fn all_before(&mut self, end: &str, name: &str) -> Result<Vec<Node>, Error> {
+    /// Parses one or more expressions and the closing symbol `end`, which error messages call
+    /// `name`.
+    fn list_until(&mut self, end: &str, name: &str) -> Result<Vec<Node>, Error> {
         let all = self.list(|parser| parser.expression(0))?;
-        self.sign(end, name)?;
+        self.expect_symbol(end, name)?;
         Ok(all)
     }
 
-    /// As [`Self::all_before`], or none.
-    fn any_before(&mut self, end: &str, name: &str) -> Result<Vec<Node>, Error> {
-        match self.takes_sign(end) {
+    /// Like [`Self::list_until`], but the list may be empty.
+    fn optional_list_until(&mut self, end: &str, name: &str) -> Result<Vec<Node>, Error> {
+        match self.take_symbol(end) {
             true => Ok(Vec::new()),
-            false => self.all_before(end, name),
+            false => self.list_until(end, name),
         }
     }
 
-    /// What a sign begins that stands where a value may.
-    fn bracketed(&mut self, sign: &str) -> Result<Kind, Error> {
+    /// Parses a term that starts with a symbol.
+    fn symbol_term(&mut self, sign: &str) -> Result<Kind, Error> {
         Ok(match sign {
-            "[" => Kind::List(self.any_before("]", "RIGHT_BRACKET")?),
-            "<<" => Kind::Bag(self.any_before(">>", "RIGHT_DOUBLE_ANGLE_BRACKET")?),
+            "[" => Kind::List(self.optional_list_until("]", "RIGHT_BRACKET")?),
+            "<<" => Kind::Bag(self.optional_list_until(">>", "RIGHT_DOUBLE_ANGLE_BRACKET")?),
             "{" => {
                 let mut members = Vec::new();
-                if !self.is_sign("}") {
+                if !self.is_symbol("}") {
                     members = self.list(Self::member)?;
                 }
-                self.sign("}", "RIGHT_CURLY")?;
+                self.expect_symbol("}", "RIGHT_CURLY")?;
                 Kind::Struct(members)
             }
             "@" => {
-                let name = self.takes_name();
+                let name = self.take_name();
                 Kind::Name(name.ok_or_else(|| malformed("Identifier must follow @-operator"))?)
             }
             "=" | "<>" | "!=" | "<" | "<=" | ">" | ">=" | "||" | "/" | "%" => {
@@ -338,36 +344,36 @@ impl Parser {
 
     fn member(&mut self) -> Result<(Node, Node), Error> {
         let name = self.expression(0)?;
-        self.sign(":", "COLON")?;
+        self.expect_symbol(":", "COLON")?;
         Ok((name, self.expression(0)?))
     }
 
-    /// One of `VALUES`.
+    /// Parses one row of `VALUES`.
     fn row(&mut self) -> Result<Node, Error> {
-        let at = self.place();
-        self.sign("(", "LEFT_PAREN for row value constructor")?;
-        let kind = Kind::List(self.all_before(")", "RIGHT_PAREN")?);
+        let at = self.location();
+        self.expect_symbol("(", "LEFT_PAREN for row value constructor")?;
+        let kind = Kind::List(self.list_until(")", "RIGHT_PAREN")?);
         Ok(Node { kind, at: at? })
     }
 
-    /// The path of a table, or of an attribute that is changed.
+    /// Parses the path of a table, or of an attribute to modify.
     pub(super) fn simple_path(&mut self) -> Result<Node, Error> {
-        let at = self.place();
-        let Some(name) = self.takes_name() else {
+        let at = self.location();
+        let Some(name) = self.take_name() else {
             return Err(malformed("Expected identifier for simple path"));
         };
         let kind = Kind::Name(name);
         self.path(Node { kind, at: at? }, true)
     }
 
-    /// The steps from a part into it, if there are any.
+    /// Parses any path steps after `from`.
     fn path(&mut self, from: Node, is_simple: bool) -> Result<Node, Error> {
         let mut steps = Vec::new();
         loop {
-            if self.takes_sign(".") {
-                steps.push(self.name_within(is_simple)?);
-            } else if self.takes_sign("[") {
-                steps.push(self.index_within(is_simple)?);
+            if self.take_symbol(".") {
+                steps.push(self.dot_step(is_simple)?);
+            } else if self.take_symbol("[") {
+                steps.push(self.bracket_step(is_simple)?);
             } else if steps.is_empty() {
                 return Ok(from);
             } else {
@@ -378,27 +384,27 @@ impl Parser {
         }
     }
 
-    /// Behind a point.
-    fn name_within(&mut self, is_simple: bool) -> Result<Step, Error> {
-        if let Some(name) = self.takes_name() {
+    /// Parses the path step after a `.`.
+    fn dot_step(&mut self, is_simple: bool) -> Result<Step, Error> {
+        if let Some(name) = self.take_name() {
             return Ok(Step::Name(name));
         }
-        let at = self.place();
-        match (self.takes_sign("*"), is_simple) {
+        let at = self.location();
+        match (self.take_symbol("*"), is_simple) {
             (true, false) => Ok(Step::AnyName(at?)),
             (true, true) => Err(malformed("Invalid path dot component for simple path")),
             (false, _) => Err(malformed("Invalid path dot component")),
         }
     }
 
-    /// Behind a bracket.
-    fn index_within(&mut self, is_simple: bool) -> Result<Step, Error> {
-        let at = self.place()?;
-        let step = match self.takes_sign("*") {
+    /// Parses the path step after a `[`.
+    fn bracket_step(&mut self, is_simple: bool) -> Result<Step, Error> {
+        let at = self.location()?;
+        let step = match self.take_symbol("*") {
             true => Step::AnyIndex(at),
             false => Step::Inner(self.nested(|parser| parser.expression(0))?),
         };
-        self.sign("]", "RIGHT_BRACKET")?;
+        self.expect_symbol("]", "RIGHT_BRACKET")?;
         let is_plain = matches!(&step, Step::Inner(inner) if inner.kind.is_plain());
         match is_simple && !is_plain {
             true => Err(malformed("Invalid path component for simple path")),

@@ -1,8 +1,13 @@
-//! From tokens to a tree.
+//! Parses tokens into a syntax tree.
 //!
-//! The service reads statements with Amazon's open-source parser: what is one, and the words for what is none, are as in partiql-lang-kotlin
-//! (`SqlParser`, in a version that knows `DATE '…'`, as DynamoDB Local 2.6 shows). A tree may hold what the service has not: that is told of
-//! once the whole of a statement was read.
+//! DynamoDB uses Amazon's open-source parser, so the grammar and the error messages follow
+//! `SqlParser` in partiql-lang-kotlin (a version that supports `DATE '…'`, as DynamoDB Local 2.6
+//! shows). The tree can contain features that DynamoDB does not support. They are reported only
+//! after the whole statement has been parsed.
+//!
+//! - `expression`: terms and operators.
+//! - `statement`: the four kinds of statement.
+//! - [`tree`]: the syntax tree.
 
 mod expression;
 mod statement;
@@ -10,16 +15,16 @@ pub mod tree;
 
 use tree::Node;
 
-use super::lexer::{At, Placed, Token};
+use super::lexer::{LocatedToken, Location, Token};
 use super::reserved::is_reserved;
 use super::{DEPTH_MAX, malformed};
 use crate::dynamo::error::Error;
 
-/// Gives how many parameters there are, too.
+/// Returns the syntax tree and its number of parameters.
 ///
 /// # Errors
-/// [`Error::Validation`]: it is no statement.
-pub fn parse(tokens: Vec<Placed>) -> Result<(Node, usize), Error> {
+/// Returns [`Error::Validation`] for a syntax error.
+pub fn parse(tokens: Vec<LocatedToken>) -> Result<(Node, usize), Error> {
     let mut parser = Parser {
         tokens,
         at: 0,
@@ -28,7 +33,7 @@ pub fn parse(tokens: Vec<Placed>) -> Result<(Node, usize), Error> {
         chained: 0,
     };
     let node = parser.expression(0)?;
-    let is_ended = parser.takes_sign(";");
+    let is_ended = parser.take_symbol(";");
     match (parser.peek(), is_ended) {
         (None, _) => Ok((node, parser.parameters)),
         (Some(_), true) => Err(malformed(
@@ -47,56 +52,59 @@ fn too_deep() -> Error {
 }
 
 struct Parser {
-    tokens: Vec<Placed>,
+    tokens: Vec<LocatedToken>,
     at: usize,
-    /// How many were read.
+    /// The number of parameters seen so far.
     parameters: usize,
     depth: usize,
-    /// Operators on what is an operation itself, as in `a = b = c`: each makes the tree deeper without a bracket.
+    /// The number of operators applied to another operation, as in `a = b = c`. Each deepens the
+    /// tree without a bracket.
     chained: usize,
 }
 
 impl Parser {
     fn peek(&self) -> Option<&Token> {
-        self.tokens.get(self.at).map(|placed| &placed.token)
+        self.tokens.get(self.at).map(|located| &located.token)
     }
 
-    /// The place of the next token.
-    fn place(&self) -> Result<At, Error> {
-        let placed = self.tokens.get(self.at);
-        placed.map(|placed| placed.at).ok_or_else(unexpected_term)
+    /// Returns the location of the next token.
+    fn location(&self) -> Result<Location, Error> {
+        let located = self.tokens.get(self.at);
+        located
+            .map(|located| located.at)
+            .ok_or_else(unexpected_term)
     }
 
-    fn is_word(&self, word: &str) -> bool {
+    fn is_keyword(&self, word: &str) -> bool {
         matches!(self.peek(), Some(Token::Word(found)) if found.eq_ignore_ascii_case(word))
     }
 
-    fn takes_word(&mut self, word: &str) -> bool {
-        let found = self.is_word(word);
+    fn take_keyword(&mut self, word: &str) -> bool {
+        let found = self.is_keyword(word);
         self.at += usize::from(found);
         found
     }
 
-    fn is_sign(&self, sign: &str) -> bool {
-        matches!(self.peek(), Some(Token::Sign(found)) if *found == sign)
+    fn is_symbol(&self, sign: &str) -> bool {
+        matches!(self.peek(), Some(Token::Symbol(found)) if *found == sign)
     }
 
-    fn takes_sign(&mut self, sign: &str) -> bool {
-        let found = self.is_sign(sign);
+    fn take_symbol(&mut self, sign: &str) -> bool {
+        let found = self.is_symbol(sign);
         self.at += usize::from(found);
         found
     }
 
-    /// Takes a sign that must come next; messages have their own name for it.
-    fn sign(&mut self, sign: &str, name: &str) -> Result<(), Error> {
-        match self.takes_sign(sign) {
+    /// Consumes a required symbol. `name` is what error messages call it.
+    fn expect_symbol(&mut self, sign: &str, name: &str) -> Result<(), Error> {
+        match self.take_symbol(sign) {
             true => Ok(()),
             false => Err(malformed(format_args!("Expected {name}"))),
         }
     }
 
-    /// Takes a name: quoted, or a word that means nothing by itself.
-    fn takes_name(&mut self) -> Option<String> {
+    /// Consumes an identifier, which is either quoted or not a reserved word.
+    fn take_name(&mut self) -> Option<String> {
         let name = match self.peek()? {
             Token::Quoted(name) => name.clone(),
             Token::Word(word) if !is_reserved(word) => word.clone(),
@@ -122,7 +130,7 @@ impl Parser {
         mut one: impl FnMut(&mut Self) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         let mut all = vec![one(self)?];
-        while self.takes_sign(",") {
+        while self.take_symbol(",") {
             all.push(one(self)?);
         }
         Ok(all)

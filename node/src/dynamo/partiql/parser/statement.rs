@@ -1,16 +1,16 @@
-//! `SELECT`, `INSERT`, `UPDATE` and `DELETE`, each behind its first word.
+//! Parses `SELECT`, `INSERT`, `UPDATE` and `DELETE`, each after its first keyword.
 
 use super::super::malformed;
 use super::Parser;
 use super::expression::CLAUSE;
-use super::tree::{Change, Insert, Kind, Node, Select, Shown, Step, Target, Write};
+use super::tree::{Change, Insert, Kind, Node, Select, SelectItem, Step, Target, Write};
 use crate::dynamo::error::Error;
 
-/// Words that may stand before `JOIN`.
+/// The keywords that may precede `JOIN`.
 const JOINS: &[&str] = &["INNER", "LEFT", "RIGHT", "FULL", "OUTER", "CROSS"];
 
-/// `*` stands for attributes at the end of a path alone.
-fn check_shown(node: &Node) -> Result<(), Error> {
+/// Checks that `*` appears only at the end of a path, as a wildcard for attributes.
+fn check_projection(node: &Node) -> Result<(), Error> {
     let Kind::Path(_, steps) = &node.kind else {
         return Ok(());
     };
@@ -30,75 +30,76 @@ fn check_shown(node: &Node) -> Result<(), Error> {
 
 impl Parser {
     pub(super) fn select(&mut self) -> Result<Select, Error> {
-        let is_distinct = self.takes_word("DISTINCT");
+        let is_distinct = self.take_keyword("DISTINCT");
         if !is_distinct {
-            // As without it.
-            self.takes_word("ALL");
+            // `ALL` is the default.
+            self.take_keyword("ALL");
         }
-        let is_value = self.takes_word("VALUE");
-        let shown = match is_value {
-            true => vec![Shown {
+        let is_value = self.take_keyword("VALUE");
+        let projection = match is_value {
+            true => vec![SelectItem {
                 node: self.expression(0)?,
                 is_aliased: false,
             }],
-            false => self.shown()?,
+            false => self.projection()?,
         };
-        if !self.takes_word("FROM") {
+        if !self.take_keyword("FROM") {
             return Err(malformed("Expected FROM after SELECT list"));
         }
         let target = self.targets()?;
         let condition = self.clause("WHERE")?;
         let mut order = Vec::new();
-        if self.takes_word("ORDER") {
+        if self.take_keyword("ORDER") {
             order = self.by(|parser| {
                 let key = parser.expression(0)?;
-                let descends = parser.takes_word("DESC");
-                if !descends {
-                    parser.takes_word("ASC");
+                let is_descending = parser.take_keyword("DESC");
+                if !is_descending {
+                    parser.take_keyword("ASC");
                 }
-                Ok((key, descends))
+                Ok((key, is_descending))
             })?;
         }
         Ok(Select {
             is_distinct,
             is_value,
-            shown,
+            projection,
             target,
             condition,
             order,
-            foreign: self.foreign_clause()?,
+            unsupported: self.unsupported_clause()?,
         })
     }
 
-    /// Empty for `*`.
-    fn shown(&mut self) -> Result<Vec<Shown>, Error> {
+    /// Parses the select list. Returns an empty list for `*`.
+    fn projection(&mut self) -> Result<Vec<SelectItem>, Error> {
         let all = self.list(|parser| {
-            if parser.takes_sign("*") {
+            if parser.take_symbol("*") {
                 return Ok(None);
             }
             let node = parser.expression(0)?;
-            check_shown(&node)?;
-            let is_aliased = parser.takes_alias()?;
-            Ok(Some(Shown { node, is_aliased }))
+            check_projection(&node)?;
+            let is_aliased = parser.take_alias()?;
+            Ok(Some(SelectItem { node, is_aliased }))
         })?;
         let count = all.len();
-        let shown: Vec<Shown> = all.into_iter().flatten().collect();
-        match shown.len() < count && count > 1 {
+        let projection: Vec<SelectItem> = all.into_iter().flatten().collect();
+        match projection.len() < count && count > 1 {
             true => Err(malformed(
                 "Other expressions may not be present in the select list when '*' is used without dot notation.",
             )),
-            false => Ok(shown),
+            false => Ok(projection),
         }
     }
 
-    /// Clauses of PartiQL that the service has not; gives the first as messages name it.
-    fn foreign_clause(&mut self) -> Result<Option<String>, Error> {
+    /// Parses the clauses that DynamoDB does not support. Returns the first one, as error messages
+    /// name it.
+    fn unsupported_clause(&mut self) -> Result<Option<String>, Error> {
         let mut first = None;
-        if self.takes_word("GROUP") {
-            self.takes_word("PARTIAL");
+        if self.take_keyword("GROUP") {
+            self.take_keyword("PARTIAL");
             self.by(|parser| {
                 parser.expression(0)?;
-                parser.takes_alias()
+                parser.take_alias()
             })?;
             first = Some("GROUP BY".to_owned());
         }
@@ -110,40 +111,41 @@ impl Parser {
         Ok(first)
     }
 
-    /// `BY` and what follows it.
+    /// Parses `BY` and the list after it.
     fn by<T>(&mut self, one: impl FnMut(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        if !self.takes_word("BY") {
+        if !self.take_keyword("BY") {
             return Err(malformed("Expected BY"));
         }
         self.list(one)
     }
 
-    /// An expression behind a word, if that comes next.
+    /// Parses `word` and an expression, if `word` is the next token.
     fn clause(&mut self, word: &str) -> Result<Option<Node>, Error> {
-        match self.takes_word(word) {
+        match self.take_keyword(word) {
             true => self.expression(CLAUSE).map(Some),
             false => Ok(None),
         }
     }
 
-    /// Another name for what stands before, with or without `AS`.
-    fn takes_alias(&mut self) -> Result<bool, Error> {
-        let is_announced = self.takes_word("AS");
-        match self.takes_name() {
-            None if is_announced => Err(malformed("Expected identifier for AS-alias")),
+    /// Consumes an alias, with or without `AS`, and returns whether there was one.
+    fn take_alias(&mut self) -> Result<bool, Error> {
+        let has_as = self.take_keyword("AS");
+        match self.take_name() {
+            None if has_as => Err(malformed("Expected identifier for AS-alias")),
             name => Ok(name.is_some()),
         }
     }
 
-    /// What is read from: the first, and whether more are joined to it.
+    /// Parses the sources of a `FROM` clause. Returns the first one, and records whether others are
+    /// joined to it.
     fn targets(&mut self) -> Result<Target, Error> {
         let path = self.expression(CLAUSE)?;
-        let is_aliased = self.takes_alias()?;
+        let is_aliased = self.take_alias()?;
         let mut is_joined = false;
-        while let Some(has_condition) = self.takes_join() {
+        while let Some(has_condition) = self.take_join() {
             is_joined = true;
             self.expression(CLAUSE)?;
-            self.takes_alias()?;
+            self.take_alias()?;
             if has_condition && self.clause("ON")?.is_none() {
                 return Err(malformed("Expected 'ON'"));
             }
@@ -155,28 +157,28 @@ impl Parser {
         })
     }
 
-    /// A comma or `JOIN`, and whether `ON` has to follow what is joined.
-    fn takes_join(&mut self) -> Option<bool> {
-        if self.takes_sign(",") {
+    /// Consumes a comma or a `JOIN`, and returns whether the join requires `ON`.
+    fn take_join(&mut self) -> Option<bool> {
+        if self.take_symbol(",") {
             return Some(false);
         }
         let start = self.at;
-        let mut is_crossed = false;
-        while let Some(word) = JOINS.iter().find(|word| self.is_word(word)) {
-            is_crossed |= *word == "CROSS";
+        let mut is_cross_join = false;
+        while let Some(word) = JOINS.iter().find(|word| self.is_keyword(word)) {
+            is_cross_join |= *word == "CROSS";
             self.at += 1;
         }
-        if self.takes_word("JOIN") {
-            return Some(!is_crossed);
+        if self.take_keyword("JOIN") {
+            return Some(!is_cross_join);
         }
         self.at = start;
         None
     }
 
     pub(super) fn insert(&mut self) -> Result<Insert, Error> {
-        self.takes_word("INTO");
+        self.take_keyword("INTO");
         let path = self.simple_path()?;
-        if !self.takes_word("VALUE") {
+        if !self.take_keyword("VALUE") {
             self.expression(0)?;
             return Ok(Insert {
                 path,
@@ -194,20 +196,20 @@ impl Parser {
     }
 
     pub(super) fn update(&mut self) -> Result<Write, Error> {
-        let target = self.changed()?;
+        let target = self.write_target()?;
         let changes = self.changes()?;
         self.write(target, changes)
     }
 
     pub(super) fn delete(&mut self) -> Result<Write, Error> {
-        if !self.takes_word("FROM") {
+        if !self.take_keyword("FROM") {
             return Err(malformed("Expected FROM after DELETE"));
         }
-        let target = self.changed()?;
+        let target = self.write_target()?;
         self.write(target, Vec::new())
     }
 
-    /// `FROM table WHERE … SET …`: an update, told the other way round.
+    /// Parses `FROM table WHERE … SET …`, an alternative syntax for an update.
     pub(super) fn update_from(&mut self) -> Result<Write, Error> {
         let target = self.targets()?;
         let condition = self.clause("WHERE")?;
@@ -219,16 +221,16 @@ impl Parser {
         })
     }
 
-    /// The table of a write.
-    fn changed(&mut self) -> Result<Target, Error> {
+    /// Parses the table of a write.
+    fn write_target(&mut self) -> Result<Target, Error> {
         Ok(Target {
             path: self.simple_path()?,
-            is_aliased: self.takes_alias()?,
+            is_aliased: self.take_alias()?,
             is_joined: false,
         })
     }
 
-    /// The end of a write.
+    /// Parses the `WHERE` and `RETURNING` clauses of a write.
     fn write(&mut self, target: Target, changes: Vec<Change>) -> Result<Write, Error> {
         Ok(Write {
             target,
@@ -238,16 +240,18 @@ impl Parser {
         })
     }
 
-    /// A `SET` has one or more changes, each `REMOVE` has one.
+    /// Parses `SET` clauses, which have one or more changes, and `REMOVE` clauses, which have one
+    /// each.
     pub(super) fn changes(&mut self) -> Result<Vec<Change>, Error> {
         let mut changes = Vec::new();
         loop {
-            if self.takes_word("SET") {
+            if self.take_keyword("SET") {
                 changes.extend(self.list(Self::set)?);
-            } else if self.takes_word("REMOVE") {
+            } else if self.take_keyword("REMOVE") {
                 changes.push(Change::Remove(self.simple_path()?));
             } else if changes.is_empty() {
-                // So also behind a name with a hyphen and without quotes (awsdocs/aws-sdk-for-javascript-v3 issue 98).
+                // An unquoted table name with a hyphen also causes this error
+                // (awsdocs/aws-sdk-for-javascript-v3 issue 98).
                 return Err(malformed("Expected data manipulation"));
             } else {
                 return Ok(changes);
@@ -257,19 +261,19 @@ impl Parser {
 
     fn set(&mut self) -> Result<Change, Error> {
         let path = self.simple_path()?;
-        self.sign("=", "'='")?;
+        self.expect_symbol("=", "'='")?;
         Ok(Change::Set(path, self.expression(0)?))
     }
 
     fn returning(&mut self) -> Result<Vec<(&'static str, bool)>, Error> {
-        if !self.takes_word("RETURNING") {
+        if !self.take_keyword("RETURNING") {
             return Ok(Vec::new());
         }
         self.list(|parser| {
-            let values = parser.returned().ok_or_else(|| {
+            let values = parser.returning_mode().ok_or_else(|| {
                 malformed("Expected ( MODIFIED | ALL ) ( NEW | OLD ) in each returning element.")
             })?;
-            let is_whole = parser.takes_sign("*");
+            let is_whole = parser.take_symbol("*");
             if !is_whole {
                 parser.expression(0)?;
             }
@@ -277,14 +281,14 @@ impl Parser {
         })
     }
 
-    /// As `ReturnValues` has it.
-    fn returned(&mut self) -> Option<&'static str> {
-        let is_all = self.takes_word("ALL");
-        if !is_all && !self.takes_word("MODIFIED") {
+    /// Parses a `RETURNING` mode into the equivalent value of `ReturnValues`.
+    fn returning_mode(&mut self) -> Option<&'static str> {
+        let is_all = self.take_keyword("ALL");
+        if !is_all && !self.take_keyword("MODIFIED") {
             return None;
         }
-        let is_old = self.takes_word("OLD");
-        if !is_old && !self.takes_word("NEW") {
+        let is_old = self.take_keyword("OLD");
+        if !is_old && !self.take_keyword("NEW") {
             return None;
         }
         Some(match (is_all, is_old) {

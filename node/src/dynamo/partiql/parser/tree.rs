@@ -1,99 +1,99 @@
-//! What a statement says, as it is written.
+//! The syntax tree of a statement.
 
-use super::super::lexer::At;
+use super::super::lexer::Location;
 
-/// A part of a statement, and the place of the token that stands for it.
+/// A node of the tree, and the location of the token that represents it.
 #[derive(Debug)]
 pub struct Node {
     pub kind: Kind,
-    pub at: At,
+    pub at: Location,
 }
 
 #[derive(Debug)]
 pub enum Kind {
-    /// Of an attribute or a table.
+    /// The name of an attribute or a table.
     Name(String),
     Path(Box<Node>, Vec<Step>),
     Text(String),
-    /// With its sign.
+    /// A number literal, including its sign.
     Number(String),
     Bool(bool),
     Null,
     Missing,
-    /// Which of the parameters, from 0.
+    /// A `?`, with its zero-based index.
     Parameter(usize),
     List(Vec<Node>),
-    /// `<<…>>`: a set, if its members are of one type.
+    /// `<<…>>`, which is a set if all of its members have the same type.
     Bag(Vec<Node>),
     Struct(Vec<(Node, Node)>),
-    /// A function by its name in lower case, and what it is called with.
+    /// A function's name in lowercase, and its arguments.
     Call(String, Vec<Node>),
-    /// By `and` or by `or`.
+    /// Operands joined by `and` or by `or`.
     Joined(&'static str, Vec<Node>),
     Not(Box<Node>),
     Compare(&'static str, Box<[Node; 2]>),
     Between(Box<[Node; 3]>),
     In(Box<[Node; 2]>),
-    /// A test for the type of this name.
+    /// `IS`, with the name of the type.
     Is(Box<Node>, String),
-    /// Terms with their signs.
+    /// The terms of a sum, each with its sign.
     Sum(Vec<(&'static str, Node)>),
-    /// An operator that the service has not.
-    Foreign(&'static str),
+    /// An operator that DynamoDB does not support.
+    Unsupported(&'static str),
     Select(Box<Select>),
     Insert(Box<Insert>),
     Update(Box<Write>),
     Delete(Box<Write>),
-    /// `SET` and `REMOVE` without a table.
+    /// `SET` or `REMOVE` without a table.
     Changes,
 }
 
-/// A step into a value.
+/// One step of a path.
 #[derive(Debug)]
 pub enum Step {
     Name(String),
     /// `[…]`
     Inner(Node),
     /// `.*`
-    AnyName(At),
+    AnyName(Location),
     /// `[*]`
-    AnyIndex(At),
+    AnyIndex(Location),
 }
 
 #[derive(Debug)]
 pub struct Select {
     pub is_distinct: bool,
-    /// `SELECT VALUE`.
+    /// Whether this is `SELECT VALUE`.
     pub is_value: bool,
-    /// Empty for `*`.
-    pub shown: Vec<Shown>,
+    /// The select list, which is empty for `*`.
+    pub projection: Vec<SelectItem>,
     pub target: Target,
     pub condition: Option<Node>,
-    /// By what, and whether it descends.
+    /// The `ORDER BY` keys, each with whether it is descending.
     pub order: Vec<(Node, bool)>,
-    /// A clause that the service has not, as messages name it.
-    pub foreign: Option<String>,
+    /// A clause that DynamoDB does not support, as error messages name it.
+    pub unsupported: Option<String>,
 }
 
 #[derive(Debug)]
-pub struct Shown {
+pub struct SelectItem {
     pub node: Node,
     pub is_aliased: bool,
 }
 
-/// What a statement is of.
+/// The table or index that a statement accesses.
 #[derive(Debug)]
 pub struct Target {
     pub path: Node,
     pub is_aliased: bool,
-    /// There are more.
+    /// Whether other sources are joined to this one.
     pub is_joined: bool,
 }
 
 #[derive(Debug)]
 pub struct Insert {
     pub path: Node,
-    /// None for rows, as SQL has them.
+    /// The item, or `None` for SQL-style rows.
     pub item: Option<Node>,
     pub is_returning: bool,
 }
@@ -104,7 +104,8 @@ pub struct Write {
     pub target: Target,
     pub changes: Vec<Change>,
     pub condition: Option<Node>,
-    /// As `ReturnValues` has it, and whether it is said of all attributes.
+    /// The `RETURNING` elements: the equivalent value of `ReturnValues`, and whether it applies to
+    /// `*`.
     pub returning: Vec<(&'static str, bool)>,
 }
 
@@ -115,7 +116,7 @@ pub enum Change {
 }
 
 impl Kind {
-    /// Whether an operator makes it of its parts.
+    /// Returns whether the node applies an operator.
     pub fn is_operation(&self) -> bool {
         matches!(
             self,
@@ -129,7 +130,7 @@ impl Kind {
         )
     }
 
-    /// A name or a constant.
+    /// Returns whether the node is a name or a constant.
     pub fn is_plain(&self) -> bool {
         matches!(
             self,
@@ -142,7 +143,7 @@ impl Kind {
         )
     }
 
-    /// What the parser calls a part of this kind, which messages tell.
+    /// Returns the node's class name in partiql-lang-kotlin, which some error messages contain.
     pub fn class(&self) -> &'static str {
         match self {
             Kind::Name(_) => "VariableReference",
@@ -164,15 +165,15 @@ impl Kind {
             | Kind::Between(_)
             | Kind::In(_)
             | Kind::Sum(_)
-            | Kind::Foreign(_) => "NAry",
+            | Kind::Unsupported(_) => "NAry",
         }
     }
 
-    /// The word or sign that stands for it, which other messages tell.
+    /// Returns the keyword or symbol that represents the node, which other error messages contain.
     pub fn word(&self) -> &str {
         match self {
             Kind::Name(word) | Kind::Text(word) | Kind::Number(word) | Kind::Call(word, _) => word,
-            Kind::Joined(word, _) | Kind::Compare(word, _) | Kind::Foreign(word) => word,
+            Kind::Joined(word, _) | Kind::Compare(word, _) | Kind::Unsupported(word) => word,
             Kind::Sum(terms) => terms.last().map_or("+", |(sign, _)| *sign),
             Kind::Path(..) => "PATH",
             Kind::Missing => "MISSING",

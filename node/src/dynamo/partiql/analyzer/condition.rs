@@ -1,33 +1,33 @@
-//! What a statement says behind `WHERE`, and what it compares.
+//! Analyzes `WHERE` clauses and their operands.
 
-use super::super::lexer::At;
+use super::super::lexer::Location;
 use super::super::parser::tree::{Kind, Node};
-use super::super::{Condition, IN_MAX, Operand, Path, too_many, unrecognized};
-use super::{Reader, path};
+use super::super::{Condition, IN_MAX, Operand, Path, too_many_operands, unrecognized};
+use super::{Analyzer, path};
 use crate::dynamo::error::Error;
 
-/// Functions of a path and a value that hold or do not.
-const TESTS: [&str; 3] = ["begins_with", "contains", "attribute_type"];
-/// Those of a path alone.
-const TESTS_OF_PATHS: [&str; 2] = ["attribute_exists", "attribute_not_exists"];
+/// Boolean functions that take a path and a value.
+const BINARY_PREDICATES: [&str; 3] = ["begins_with", "contains", "attribute_type"];
+/// Boolean functions that take only a path.
+const UNARY_PREDICATES: [&str; 2] = ["attribute_exists", "attribute_not_exists"];
 
-fn is_test_function(name: &str) -> bool {
-    TESTS
+fn is_predicate_function(name: &str) -> bool {
+    BINARY_PREDICATES
         .iter()
-        .chain(&TESTS_OF_PATHS)
-        .any(|test| *test == name)
+        .chain(&UNARY_PREDICATES)
+        .any(|predicate| *predicate == name)
 }
 
-/// Whether a part holds or does not, so that it may be compared with `TRUE` and `FALSE`.
-fn is_test(kind: &Kind) -> bool {
+/// Returns whether a node is a predicate, which may be compared with `TRUE` or `FALSE`.
+fn is_predicate(kind: &Kind) -> bool {
     match kind {
-        Kind::Call(name, _) => is_test_function(name),
+        Kind::Call(name, _) => is_predicate_function(name),
         Kind::Sum(_) => false,
         other => other.is_operation(),
     }
 }
 
-/// A comparison read from its other side.
+/// Returns the equivalent comparison operator for swapped operands.
 fn flipped(sign: &'static str) -> &'static str {
     match sign {
         "<" => ">",
@@ -49,7 +49,7 @@ fn path_of(function: &str, operand: Operand) -> Result<Path, Error> {
     }
 }
 
-/// What a function is called with, if it takes so many.
+/// Returns a function's operands, or an error unless there are exactly `COUNT`.
 fn exactly<const COUNT: usize>(
     function: &str,
     operands: Vec<Operand>,
@@ -62,15 +62,15 @@ fn exactly<const COUNT: usize>(
     })
 }
 
-impl Reader<'_> {
-    /// The condition of a statement, if it has one.
+impl Analyzer<'_> {
+    /// Analyzes an optional `WHERE` clause.
     pub(super) fn clause(&mut self, node: Option<&Node>) -> Result<Option<Condition>, Error> {
         const OTHERWISE: &str =
             "WHERE clause must contain an expression that resolves to a boolean";
         node.map(|node| self.condition(node, OTHERWISE)).transpose()
     }
 
-    /// What is no condition is told `otherwise`.
+    /// Analyzes a condition. `otherwise` is the error message if the node is not one.
     fn condition(&mut self, node: &Node, otherwise: &str) -> Result<Condition, Error> {
         Ok(match &node.kind {
             Kind::Joined(by, all) => self.joined(by, all)?,
@@ -89,7 +89,9 @@ impl Reader<'_> {
             }
             Kind::In(sides) => self.membership(sides)?,
             Kind::Is(operand, kind) => type_test(operand, kind, node.at)?,
-            Kind::Call(name, arguments) if is_test(&node.kind) => self.test(name, arguments)?,
+            Kind::Call(name, arguments) if is_predicate(&node.kind) => {
+                self.predicate(name, arguments)?
+            }
             _ => {
                 self.operand(node)?;
                 return Err(Error::validation(otherwise));
@@ -112,18 +114,18 @@ impl Reader<'_> {
         })
     }
 
-    /// A path comes first if there is one.
+    /// Analyzes a comparison. If it compares a value with a path, the path is moved to the left.
     fn comparison(
         &mut self,
         sign: &'static str,
         [left, right]: &[Node; 2],
     ) -> Result<Condition, Error> {
-        for (test, truth) in [(left, right), (right, left)] {
+        for (predicate, truth) in [(left, right), (right, left)] {
             if let Kind::Bool(wanted) = truth.kind
                 && matches!(sign, "=" | "<>")
-                && is_test(&test.kind)
+                && is_predicate(&predicate.kind)
             {
-                let condition = self.condition(test, "")?;
+                let condition = self.condition(predicate, "")?;
                 return Ok(match (sign == "=") == wanted {
                     true => condition,
                     false => Condition::Not(Box::new(condition)),
@@ -147,7 +149,7 @@ impl Reader<'_> {
             }
         };
         if values.len() > IN_MAX {
-            return Err(too_many(values.len()));
+            return Err(too_many_operands(values.len()));
         }
         Ok(Condition::In(
             self.operand(operand)?,
@@ -155,10 +157,13 @@ impl Reader<'_> {
         ))
     }
 
-    /// A function that holds or does not.
-    fn test(&mut self, name: &str, arguments: &[Node]) -> Result<Condition, Error> {
+    /// Analyzes a call of a boolean function.
+    fn predicate(&mut self, name: &str, arguments: &[Node]) -> Result<Condition, Error> {
         let operands = self.operands(arguments)?;
-        if let Some(function) = TESTS.into_iter().find(|function| *function == name) {
+        if let Some(function) = BINARY_PREDICATES
+            .into_iter()
+            .find(|function| *function == name)
+        {
             let [first, second] = exactly::<2>(function, operands)?;
             let path = path_of(function, first)?;
             return Ok(Condition::Call(function, path, second));
@@ -186,7 +191,7 @@ impl Reader<'_> {
                 "Unsupported token in expression: SELECT at {}",
                 node.at
             ))),
-            other if other.is_operation() || matches!(other, Kind::Foreign(_)) => {
+            other if other.is_operation() || matches!(other, Kind::Unsupported(_)) => {
                 Err(Error::validation(format!(
                     "Unsupported operator in {} Expression. Operator: {}",
                     self.expression,
@@ -197,8 +202,9 @@ impl Reader<'_> {
         }
     }
 
-    /// A function that gives a value. Where each may stand is judged with the expression that it becomes a part of.
-    fn function(&mut self, name: &str, arguments: &[Node], at: At) -> Result<Operand, Error> {
+    /// Analyzes a call of a function that returns a value. Whether it is allowed in this position
+    /// is checked later, with the translated expression.
+    fn function(&mut self, name: &str, arguments: &[Node], at: Location) -> Result<Operand, Error> {
         let operands = self.operands(arguments)?;
         Ok(match name {
             "size" => {
@@ -213,7 +219,7 @@ impl Reader<'_> {
                 let [first, second] = exactly::<2>(name, operands)?;
                 Operand::Append(Box::new(first), Box::new(second))
             }
-            _ if is_test_function(name) => {
+            _ if is_predicate_function(name) => {
                 return Err(Error::validation(format!(
                     "The function is not allowed to be used this way in an expression; function: {name}"
                 )));
@@ -223,8 +229,8 @@ impl Reader<'_> {
     }
 }
 
-/// `IS`, by the name that the parser has for a type.
-fn type_test(operand: &Node, kind: &str, at: At) -> Result<Condition, Error> {
+/// Analyzes `IS`. `kind` is the parser's name for the type.
+fn type_test(operand: &Node, kind: &str, at: Location) -> Result<Condition, Error> {
     if !matches!(operand.kind, Kind::Name(_) | Kind::Path(..)) {
         return Err(Error::validation(
             "The left hand side argument to IS must be a Variable Reference, Literal, or Path",

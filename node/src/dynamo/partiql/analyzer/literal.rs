@@ -1,4 +1,4 @@
-//! Values: literals and parameters, as JSON of the data model.
+//! Converts literals and parameters to DynamoDB JSON.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +8,16 @@ use kv_model::number::{self, Number};
 use super::super::json::{json_object, json_string};
 use super::super::malformed;
 use super::super::parser::tree::{Kind, Node};
-use super::{Reader, miscounted};
+use super::{Analyzer, parameter_count_error};
 use crate::dynamo::error::Error;
 
-fn mixed() -> Error {
+fn mixed_bag_error() -> Error {
     Error::validation(
         "Unsupported data type in Bag. DynamoDB only supports either numbers or strings in bags",
     )
 }
 
-impl Reader<'_> {
+impl Analyzer<'_> {
     pub(super) fn value(&mut self, node: &Node) -> Result<String, Error> {
         Ok(match &node.kind {
             Kind::Text(text) => format!("{{\"S\":{}}}", json_string(text)),
@@ -25,17 +25,17 @@ impl Reader<'_> {
                 self.number(number)?;
                 format!("{{\"N\":\"{number}\"}}")
             }
-            Kind::Bool(holds) => format!("{{\"BOOL\":{holds}}}"),
+            Kind::Bool(flag) => format!("{{\"BOOL\":{flag}}}"),
             Kind::Null => "{\"NULL\":true}".to_owned(),
-            // Only the whole of a value can be a parameter, nothing inside of a literal (DynamoDB Local 2.6).
-            Kind::Parameter(number) if self.place.is_empty() => {
+            // A parameter can only be a whole value, not part of a literal (DynamoDB Local 2.6).
+            Kind::Parameter(number) if self.literal_path.is_empty() => {
                 let parameter = self.parameters.get(*number);
-                (*parameter.ok_or_else(miscounted)?).to_owned()
+                (*parameter.ok_or_else(parameter_count_error)?).to_owned()
             }
             Kind::List(values) => {
                 let mut texts = Vec::with_capacity(values.len());
                 for (index, value) in values.iter().enumerate() {
-                    texts.push(self.under(&format!("[{index}]"), value)?);
+                    texts.push(self.nested_value(&format!("[{index}]"), value)?);
                 }
                 format!("{{\"L\":[{}]}}", texts.join(","))
             }
@@ -45,26 +45,26 @@ impl Reader<'_> {
                 format!("{{\"M\":{}}}", json_object(&members))
             }
             other => {
-                let shown = match self.place.is_empty() {
+                let shown = match self.literal_path.is_empty() {
                     true => other.word(),
                     false => other.class(),
                 };
-                // Such places are written with points.
+                // This message writes list indexes with dots.
                 return Err(Error::validation(format!(
                     "Unsupported data type: {shown} under key root{} at {}",
-                    self.place.replace('[', ".").replace(']', ""),
+                    self.literal_path.replace('[', ".").replace(']', ""),
                     node.at
                 )));
             }
         })
     }
 
-    /// What lies at a step into a literal.
-    fn under(&mut self, step: &str, value: &Node) -> Result<String, Error> {
-        let length = self.place.len();
-        self.place.push_str(step);
+    /// Converts a value that is nested in a literal at `step`.
+    fn nested_value(&mut self, step: &str, value: &Node) -> Result<String, Error> {
+        let length = self.literal_path.len();
+        self.literal_path.push_str(step);
         let json = self.value(value)?;
-        self.place.truncate(length);
+        self.literal_path.truncate(length);
         Ok(json)
     }
 
@@ -72,11 +72,13 @@ impl Reader<'_> {
         text.parse::<Number>()
             .map_err(|error: number::Error| match error.decimal() {
                 number::Error::NotNumeric(_) | number::Error::Empty => malformed(""),
-                words => Error::validation(format!("{words} under root{}", self.place)),
+                error => Error::validation(format!("{error} under root{}", self.literal_path)),
             })
     }
 
-    /// Names and values; the attributes of an item are no part of the places in them, names of a map `within` a value are.
+    /// Converts the members of a struct. `within` is the enclosing node for a map value, whose keys
+    /// become part of the path in error messages. It is `None` for an item, whose attribute names
+    /// do not.
     pub(super) fn members(
         &mut self,
         members: &[(Node, Node)],
@@ -99,7 +101,7 @@ impl Reader<'_> {
                 )));
             }
             let json = match within {
-                Some(_) => self.under(&format!(".{name}"), value)?,
+                Some(_) => self.nested_value(&format!(".{name}"), value)?,
                 None => self.value(value)?,
             };
             read.push((name.clone(), json));
@@ -107,7 +109,7 @@ impl Reader<'_> {
         Ok(read)
     }
 
-    /// `<<1, 2>>` or `<<'a', 'b'>>`
+    /// Converts a bag such as `<<1, 2>>` or `<<'a', 'b'>>` to a set.
     fn set(&mut self, members: &[Node]) -> Result<String, Error> {
         if members.is_empty() {
             return Err(Error::validation("Empty bags are not supported"));
@@ -124,13 +126,13 @@ impl Reader<'_> {
                     texts.push(text.clone());
                     all.push(json_string(text));
                 }
-                _ => return Err(mixed()),
+                _ => return Err(mixed_bag_error()),
             }
         }
         let (tag, set) = match (numbers.is_empty(), texts.is_empty()) {
             (false, true) => ("NS", AttributeValue::number_set(numbers)),
             (true, false) => ("SS", AttributeValue::string_set(texts)),
-            _ => return Err(mixed()),
+            _ => return Err(mixed_bag_error()),
         };
         set.map_err(|error| Error::Validation(error.to_string()))?;
         Ok(format!("{{\"{tag}\":[{}]}}", all.join(",")))

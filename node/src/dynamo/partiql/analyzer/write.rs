@@ -1,28 +1,28 @@
-//! `INSERT`, `UPDATE` and `DELETE`.
+//! Analyzes `INSERT`, `UPDATE` and `DELETE`.
 
 use kv_model::AttributeValue;
 use kv_model::number::Number;
 
 use super::super::json::{self, type_of};
-use super::super::lexer::At;
+use super::super::lexer::Location;
 use super::super::parser::tree::{self, Kind, Node};
 use super::super::plan::key_missing;
 use super::super::{Change, Operand, Path, Source, Statement};
-use super::{Reader, names, path, source};
+use super::{Analyzer, names, path, source};
 use crate::dynamo::error::Error;
 
 type MakeChange = fn(Path, String) -> Change;
 
-/// Functions that change a set.
+/// The functions that modify a set.
 const SET_FUNCTIONS: [(&str, MakeChange); 2] = [
     ("set_add", Change::SetAdd),
     ("set_delete", Change::SetDelete),
 ];
 
-/// An operand of a sum, and whether it is taken away.
+/// A term of a sum: whether it is subtracted, and its operand.
 type Term = (bool, Operand);
 
-fn refuse_index(index: Option<String>) -> Result<(), Error> {
+fn reject_index(index: Option<String>) -> Result<(), Error> {
     match index {
         Some(_) => Err(Error::validation(
             "This operation is not supported on an index",
@@ -31,8 +31,8 @@ fn refuse_index(index: Option<String>) -> Result<(), Error> {
     }
 }
 
-fn returning(written: &[(&'static str, bool)]) -> Result<Option<&'static str>, Error> {
-    match written {
+fn returning(elements: &[(&'static str, bool)]) -> Result<Option<&'static str>, Error> {
+    match elements {
         [] => Ok(None),
         [(values, true)] => Ok(Some(*values)),
         [_] => Err(Error::validation(
@@ -44,7 +44,7 @@ fn returning(written: &[(&'static str, bool)]) -> Result<Option<&'static str>, E
     }
 }
 
-impl Reader<'_> {
+impl Analyzer<'_> {
     pub(super) fn insert(&mut self, insert: &tree::Insert) -> Result<Statement, Error> {
         let Some(item) = &insert.item else {
             return Err(Error::validation("Unsupported operation: InsertOp"));
@@ -75,7 +75,7 @@ impl Reader<'_> {
         let changes: Vec<Change> = changes.collect::<Result<_, _>>()?;
         let (table, index) = source(&update.target)?;
         let returning = returning(&update.returning)?;
-        refuse_index(index)?;
+        reject_index(index)?;
         Ok(Statement::Update {
             table,
             changes,
@@ -89,18 +89,18 @@ impl Reader<'_> {
         let condition = condition.ok_or_else(key_missing)?;
         let (table, index) = source(&delete.target)?;
         let returning = returning(&delete.returning)?;
-        let words = match returning {
+        let clause = match returning {
             None | Some("ALL_OLD") => None,
             Some("ALL_NEW") => Some("ALL NEW"),
             Some("UPDATED_OLD") => Some("MODIFIED OLD"),
             Some(_) => Some("MODIFIED NEW"),
         };
-        if let Some(words) = words {
+        if let Some(clause) = clause {
             return Err(Error::validation(format!(
-                "Invalid returning clause: RETURNING {words} *. Only RETURNING ALL OLD * is allowed in DELETE statements."
+                "Invalid returning clause: RETURNING {clause} *. Only RETURNING ALL OLD * is allowed in DELETE statements."
             )));
         }
-        refuse_index(index)?;
+        reject_index(index)?;
         Ok(Statement::Delete {
             table,
             condition,
@@ -116,7 +116,7 @@ impl Reader<'_> {
         if let Kind::Call(name, arguments) = &value.kind {
             for (function, make) in SET_FUNCTIONS {
                 if name == function {
-                    let members = self.members_of_set(function, arguments, value.at, &path)?;
+                    let members = self.set_operand(function, arguments, value.at, &path)?;
                     return Ok(make(path, members));
                 }
             }
@@ -124,46 +124,53 @@ impl Reader<'_> {
         Ok(Change::Set(path, self.sum(value)?))
     }
 
-    /// An update expression adds two operands at most: of a longer sum the numbers are added up here.
+    /// Analyzes a sum. An update expression can have at most two terms, so the constants of a
+    /// longer sum are folded here.
     fn sum(&mut self, node: &Node) -> Result<Source, Error> {
         let mut terms = Vec::new();
         self.terms(node, false, &mut terms)?;
         if terms.len() > 2 {
-            terms = added_up(terms)?;
+            terms = fold_constants(terms)?;
         }
-        // What is taken away comes last.
-        terms.sort_by_key(|(is_taken, _)| *is_taken);
+        // Put a subtracted term last.
+        terms.sort_by_key(|(is_subtracted, _)| *is_subtracted);
         let mut terms = terms.into_iter();
         match (terms.next(), terms.next(), terms.next()) {
             (Some((false, only)), None, None) => Ok(Source::Operand(only)),
-            (Some((false, first)), Some((is_taken, second)), None) => {
-                let sign = if is_taken { '-' } else { '+' };
+            (Some((false, first)), Some((is_subtracted, second)), None) => {
+                let sign = if is_subtracted { '-' } else { '+' };
                 Ok(Source::Sum(first, sign, second))
             }
             _ => Err(Error::validation(
-                "A sum may have two terms that are no numbers at most",
+                "A sum may have at most two terms that are not numbers",
             )),
         }
     }
 
-    /// Gathers what a sum consists of, whatever its parentheses.
-    fn terms(&mut self, node: &Node, is_taken: bool, all: &mut Vec<Term>) -> Result<(), Error> {
+    /// Flattens a sum into its terms, removing parentheses.
+    fn terms(
+        &mut self,
+        node: &Node,
+        is_subtracted: bool,
+        all: &mut Vec<Term>,
+    ) -> Result<(), Error> {
         let Kind::Sum(terms) = &node.kind else {
-            all.push((is_taken, self.operand(node)?));
+            all.push((is_subtracted, self.operand(node)?));
             return Ok(());
         };
         for (sign, term) in terms {
-            self.terms(term, is_taken != (*sign == "-"), all)?;
+            self.terms(term, is_subtracted != (*sign == "-"), all)?;
         }
         Ok(())
     }
 
-    /// What a function adds to the set at `path` or takes out of it: its second argument, the first being the path again.
-    fn members_of_set(
+    /// Returns the set that a function adds to or deletes from `path`. That is its second argument,
+    /// and the first must be `path` itself.
+    fn set_operand(
         &mut self,
         function: &str,
         arguments: &[Node],
-        at: At,
+        at: Location,
         path: &Path,
     ) -> Result<String, Error> {
         let name = function.to_uppercase();
@@ -179,7 +186,7 @@ impl Reader<'_> {
             )));
         }
         match second {
-            // A parameter of no type is refused as such.
+            // An invalid parameter passes here and is rejected later with its own error.
             Operand::Value(value) if matches!(type_of(value), None | Some("SS" | "NS" | "BS")) => {
                 Ok(value.clone())
             }
@@ -191,27 +198,31 @@ impl Reader<'_> {
     }
 }
 
-fn added_up(terms: Vec<Term>) -> Result<Vec<Term>, Error> {
+fn fold_constants(terms: Vec<Term>) -> Result<Vec<Term>, Error> {
     let mut total = Number::ZERO;
     let mut others = Vec::new();
-    for (is_taken, operand) in terms {
+    for (is_subtracted, operand) in terms {
         let value = match &operand {
             Operand::Value(value) => json::read(value).ok(),
             _ => None,
         };
         let Some(AttributeValue::N(number)) = value else {
-            others.push((is_taken, operand));
+            others.push((is_subtracted, operand));
             continue;
         };
-        let sum = match is_taken {
+        let sum = match is_subtracted {
             true => total.checked_sub(number),
             false => total.checked_add(number),
         };
         total = sum.map_err(|error| Error::Validation(error.to_string()))?;
     }
-    // Taken away where something is there to take it from.
-    let is_taken = total.is_negative() && others.iter().any(|(is_taken, _)| !is_taken);
-    let total = if is_taken { -total } else { total };
-    others.push((is_taken, Operand::Value(format!("{{\"N\":\"{total}\"}}"))));
+    // Subtract a negative total if there is a positive term to subtract it from.
+    let is_subtracted =
+        total.is_negative() && others.iter().any(|(is_subtracted, _)| !is_subtracted);
+    let total = if is_subtracted { -total } else { total };
+    others.push((
+        is_subtracted,
+        Operand::Value(format!("{{\"N\":\"{total}\"}}")),
+    ));
     Ok(others)
 }

@@ -1,11 +1,12 @@
-//! The service's words for input that is not of the operation's shape.
+//! DynamoDB's error messages for input that does not match the schema, and the rendering of values
+//! in them.
 
 use serde_json::Value;
 
 use super::Shape;
 use crate::dynamo::error::shortened;
 
-/// What the service says where a parameterized collection, itself an element of a collection, is something else.
+/// The message for a value that should be a collection nested in another collection.
 pub const CAST: &str = "class sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl cannot be cast to class java.lang.Class (sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl and java.lang.Class are in module java.base of loader 'bootstrap')";
 pub const UNEXPECTED_STRUCTURE: &str = "Start of structure or map found where not expected";
 pub const UNEXPECTED_FIELD: &str = "Unexpected field type";
@@ -17,11 +18,12 @@ pub const NULL: &str = "Member must not be null";
 pub const PATTERN: &str = "[a-zA-Z0-9_.-]+";
 pub const KEYS: &str = "Map keys must satisfy constraint: [Member must have length less than or equal to 255, Member must have length greater than or equal to 3, Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+]";
 
-/// Longest rendering of a value in a message, bytes, for what clients send can be 16 MiB.
+/// The maximum size of a rendered value in bytes. Clients can send up to 16 MiB.
 const RENDERED_MAX: usize = 2048;
 
-/// A value as the service shows it in violations of constraints: as Java prints it, structures by name (recorded by
-/// paritysuite/dynamodb-conformance, `error-messages/{createTable,batchWriteItem}`, and by moto's tests against the service).
+/// Renders a value as DynamoDB does in constraint violations: as Java prints it, with structures
+/// named. Recorded by paritysuite/dynamodb-conformance
+/// (`error-messages/{createTable,batchWriteItem}`) and by moto's tests against DynamoDB.
 pub fn render(value: Option<&Value>, shape: Shape) -> String {
     match value {
         None | Some(Value::Null) => "null".into(),
@@ -34,7 +36,7 @@ pub fn render(value: Option<&Value>, shape: Shape) -> String {
     }
 }
 
-/// A value as JSON without blanks.
+/// Renders a value as compact JSON.
 pub fn render_json(value: Option<&Value>) -> String {
     let Some(value) = value else {
         return "null".into();
@@ -51,7 +53,7 @@ pub fn render_json(value: Option<&Value>) -> String {
     format!("'{text}'")
 }
 
-/// The name of a member as Java has it.
+/// Returns a member's Java field name, which starts with a lowercase letter.
 pub fn java_name(name: &str) -> String {
     let (first, rest) = name.split_at(1);
     format!("{}{rest}", first.to_ascii_lowercase())
@@ -68,7 +70,7 @@ fn render_into(value: &Value, shape: Option<Shape>, out: &mut String) {
                 _ => None,
             };
             out.push('[');
-            all_into(elements.iter().map(|element| (None, element, inner)), out);
+            render_all_into(elements.iter().map(|element| (None, element, inner)), out);
             out.push(']');
         }
         (Value::Object(sent), Some(Shape::Structure(structure))) => {
@@ -78,7 +80,7 @@ fn render_into(value: &Value, shape: Option<Shape>, out: &mut String) {
             });
             out.push_str(structure.name);
             out.push('(');
-            all_into(members, out);
+            render_all_into(members, out);
             out.push(')');
         }
         (Value::Object(members), shape) => {
@@ -89,14 +91,14 @@ fn render_into(value: &Value, shape: Option<Shape>, out: &mut String) {
             let members = members.iter();
             let members = members.map(|(name, member)| (Some(name.clone()), member, inner));
             out.push('{');
-            all_into(members, out);
+            render_all_into(members, out);
             out.push('}');
         }
     }
 }
 
-/// Shows values side by side, as far as there is room.
-fn all_into<'v>(
+/// Renders comma-separated values until the size limit is reached.
+fn render_all_into<'v>(
     values: impl Iterator<Item = (Option<String>, &'v Value, Option<Shape>)>,
     out: &mut String,
 ) {

@@ -1,31 +1,39 @@
-//! From the tree of a statement to what it does, with its parameters in place.
+//! Semantic analysis: converts a syntax tree to a [`Statement`] and binds its parameters.
 //!
-//! What PartiQL has and the service has not is refused here. The words are the service's (recorded from it by paritysuite/dynamodb-conformance,
-//! October 2026), or else those of DynamoDB Local 2.6, whose order the checks have.
+//! PartiQL features that DynamoDB does not support are rejected here. The error messages are
+//! DynamoDB's (recorded by paritysuite/dynamodb-conformance, October 2026) or, where none was
+//! recorded, those of DynamoDB Local 2.6. The checks run in DynamoDB Local's order.
+//!
+//! - `condition`: `WHERE` clauses and operands.
+//! - `literal`: literals and parameters.
+//! - `write`: `INSERT`, `UPDATE` and `DELETE`.
 
 mod condition;
 mod literal;
 mod write;
 
-use super::lexer::At;
+use super::lexer::Location;
 use super::parser::tree::{self, Kind, Node};
 use super::{Path, Select, Statement, Step};
 use crate::dynamo::error::Error;
 
+/// Analyzes a statement. `parameters` are in DynamoDB JSON.
+///
 /// # Errors
-/// [`Error::Validation`]: the service has no such statement, or there are too few parameters.
+/// Returns [`Error::Validation`] if DynamoDB does not support the statement, or there are too few
+/// parameters.
 pub fn statement(node: &Node, parameters: &[&str]) -> Result<Statement, Error> {
-    let mut reader = Reader {
+    let mut analyzer = Analyzer {
         parameters,
-        place: String::new(),
+        literal_path: String::new(),
         expression: "Condition",
     };
     match &node.kind {
-        Kind::Select(select) => reader.select(select).map(Statement::Select),
-        Kind::Insert(insert) => reader.insert(insert),
-        Kind::Update(update) => reader.update(update),
-        Kind::Delete(delete) => reader.delete(delete),
-        Kind::Changes => Err(not_single()),
+        Kind::Select(select) => analyzer.select(select).map(Statement::Select),
+        Kind::Insert(insert) => analyzer.insert(insert),
+        Kind::Update(update) => analyzer.update(update),
+        Kind::Delete(delete) => analyzer.delete(delete),
+        Kind::Changes => Err(multiple_sources_error()),
         other => Err(Error::validation(match other.class() {
             "NAry" => "EXISTS can only be used in ExecuteTransaction write requests.".to_owned(),
             class => format!("Unsupported operation: {class}"),
@@ -33,34 +41,34 @@ pub fn statement(node: &Node, parameters: &[&str]) -> Result<Statement, Error> {
     }
 }
 
-/// What a text has other parameters than its request is told.
-pub fn miscounted() -> Error {
+/// Returns the error for a request whose number of parameters does not match its statement.
+pub fn parameter_count_error() -> Error {
     Error::validation("Number of parameters in request and statement don't match.")
 }
 
-fn not_single() -> Error {
+fn multiple_sources_error() -> Error {
     Error::validation("Only select from a single table or index is supported.")
 }
 
-fn aliased() -> Error {
+fn alias_error() -> Error {
     Error::validation("Aliasing is not supported")
 }
 
-fn unexpected_component(at: At) -> Error {
+fn unexpected_component(at: Location) -> Error {
     Error::validation(format!("Unexpected path component at {at}"))
 }
 
-struct Reader<'p> {
+struct Analyzer<'p> {
     parameters: &'p [&'p str],
-    /// Where in a literal the reader is: `.name` and `[index]` of each level.
-    place: String,
-    /// What kind of expression it reads, as messages name it.
+    /// The current path within a literal: `.name` or `[index]` for each level.
+    literal_path: String,
+    /// The kind of expression being analyzed, as error messages name it.
     expression: &'static str,
 }
 
-impl Reader<'_> {
+impl Analyzer<'_> {
     fn select(&mut self, select: &tree::Select) -> Result<Select, Error> {
-        if let Some(clause) = &select.foreign {
+        if let Some(clause) = &select.unsupported {
             return Err(Error::validation(format!("Unsupported clause: {clause}")));
         }
         if select.is_distinct {
@@ -75,37 +83,41 @@ impl Reader<'_> {
             ));
         }
         let mut paths = Vec::new();
-        let mut unfit = None;
-        for shown in &select.shown {
-            if shown.is_aliased {
-                return Err(aliased());
+        let mut deferred_error = None;
+        for item in &select.projection {
+            if item.is_aliased {
+                return Err(alias_error());
             }
-            match &shown.node.kind {
+            match &item.node.kind {
                 Kind::Path(_, steps) if matches!(steps.last(), Some(tree::Step::AnyName(_))) => {
                     return Err(Error::validation(
                         "Changing item's hierarchy while reading isn't supported",
                     ));
                 }
-                Kind::Name(_) | Kind::Path(..) => paths.push(path(&shown.node)?),
+                Kind::Name(_) | Kind::Path(..) => paths.push(path(&item.node)?),
                 _ => {
-                    unfit.get_or_insert_with(|| unexpected_component(shown.node.at));
+                    deferred_error.get_or_insert_with(|| unexpected_component(item.node.at));
                 }
             }
         }
         Ok(Select {
             table,
             index,
-            paths: (!select.shown.is_empty()).then_some(paths),
+            paths: (!select.projection.is_empty()).then_some(paths),
             condition: self.clause(select.condition.as_ref())?,
-            order: select.order.iter().map(ordered).collect::<Result<_, _>>()?,
-            unfit,
+            order: select
+                .order
+                .iter()
+                .map(order_key)
+                .collect::<Result<_, _>>()?,
+            deferred_error,
         })
     }
 }
 
-fn ordered((key, descends): &(Node, bool)) -> Result<(String, bool), Error> {
+fn order_key((key, is_descending): &(Node, bool)) -> Result<(String, bool), Error> {
     match &key.kind {
-        Kind::Name(name) => Ok((name.clone(), *descends)),
+        Kind::Name(name) => Ok((name.clone(), *is_descending)),
         other => Err(Error::validation(format!(
             "Argument to ORDER BY must be of type VariableReference. Type: {}",
             other.word()
@@ -113,13 +125,13 @@ fn ordered((key, descends): &(Node, bool)) -> Result<(String, bool), Error> {
     }
 }
 
-/// What a statement is of: a table, and maybe an index of it.
+/// Returns the table and the optional index that a statement accesses.
 fn source(target: &tree::Target) -> Result<(String, Option<String>), Error> {
     if target.is_joined {
-        return Err(not_single());
+        return Err(multiple_sources_error());
     }
     if target.is_aliased {
-        return Err(aliased());
+        return Err(alias_error());
     }
     names(&target.path)
 }
@@ -149,14 +161,14 @@ fn path(node: &Node) -> Result<Path, Error> {
     let Kind::Name(name) = &first.kind else {
         return Err(unexpected_component(first.at));
     };
-    let mut path = vec![named(name)?];
+    let mut path = vec![name_step(name)?];
     for one in steps {
         path.push(step(one)?);
     }
     Ok(Path(path))
 }
 
-fn named(name: &str) -> Result<Step, Error> {
+fn name_step(name: &str) -> Result<Step, Error> {
     match name.is_empty() {
         true => Err(Error::validation(
             "Path component cannot be an empty string",
@@ -167,7 +179,7 @@ fn named(name: &str) -> Result<Step, Error> {
 
 fn step(step: &tree::Step) -> Result<Step, Error> {
     let inner = match step {
-        tree::Step::Name(name) => return named(name),
+        tree::Step::Name(name) => return name_step(name),
         tree::Step::Inner(inner) => inner,
         tree::Step::AnyName(at) => {
             return Err(Error::validation(format!(
@@ -181,7 +193,7 @@ fn step(step: &tree::Step) -> Result<Step, Error> {
         }
     };
     match &inner.kind {
-        Kind::Name(name) | Kind::Text(name) => named(name),
+        Kind::Name(name) | Kind::Text(name) => name_step(name),
         Kind::Number(index) if !index.contains(['.', 'e', 'E']) => {
             index.parse::<u32>().map(Step::Index).map_err(|_| {
                 Error::validation(format!(
