@@ -5,7 +5,7 @@
 //!   free space                               mode
 //!   at least the reserve, max(2 %, 256 MiB)  normal
 //!   below the reserve                        user writes are rejected
-//!   below a quarter of the reserve           the ballast is released; Raft entries are rejected too
+//!   below a quarter of the reserve           ballast released; Raft entries are rejected too
 //! ```
 //!
 //! Invariant: while the ballast is released, the node accepts neither user writes nor, as a

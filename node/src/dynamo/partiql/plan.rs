@@ -382,8 +382,7 @@ fn existence_test(function: &str, keys: &Keys, expressions: &mut ExpressionWrite
     format!("{function}({})", expressions.name(name))
 }
 
-/// Combines an existence test with the statement's remaining conditions, using
-/// `operator`.
+/// Combines an existence test with the statement's remaining conditions, using `operator`.
 fn guarded(
     function: &str,
     operator: &str,

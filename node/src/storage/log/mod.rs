@@ -119,8 +119,8 @@ impl EngineLog {
             .map_err(|error| io_error("creating", &dir, &error))?;
         let (_, synced) = synced::read(&dir)
             .map_err(|error| io_error("reading the sync watermark in", &dir, &error))?;
-        let cuts = scan::inspect(&dir, &synced)?;
-        scan::apply(&cuts)?;
+        let repairs = scan::inspect(&dir, &synced)?;
+        scan::apply(&repairs)?;
         let watermark_file = WatermarkFile::open(&dir)
             .map_err(|error| io_error("opening the sync watermark in", &dir, &error))?;
         scan::make_durable(&dir, &watermark_file)

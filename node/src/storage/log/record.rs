@@ -27,8 +27,8 @@ const COMMAND_CLEAN: u8 = 1;
 const COMMAND_COMPACT: u8 = 2;
 const PUT: u8 = 1;
 
-/// A group that no replica uses. Its only key holds the sync watermark (a [`FilePosition`]) at the time
-/// the batch was built.
+/// A group that no replica uses. Its only key holds the sync watermark (a [`FilePosition`]) at the
+/// time the batch was built.
 pub const WATERMARK_GROUP: u64 = 0;
 pub const WATERMARK_KEY: &[u8] = b"s";
 

@@ -1,7 +1,7 @@
 //! The conformance suite for [`Store`] and [`LogStore`] implementations, including crashes.
 //!
-//! An implementation provides a harness ([`StoreHarness`] or [`LogHarness`]) that opens and crashes it.
-//! [`store::all`] and [`log::all`] run every check, each on a fresh instance. A failed check
+//! An implementation provides a harness ([`StoreHarness`] or [`LogHarness`]) that opens and crashes
+//! it. [`store::all`] and [`log::all`] run every check, each on a fresh instance. A failed check
 //! panics, and the message contains the seed that reproduces it.
 
 pub mod log;
