@@ -6,6 +6,9 @@ use std::path::Path;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sysinfo::System;
 
+/// A node without a memory limit shares its machine, and plans replicas for one in this many bytes.
+const SHARED_MACHINE_DIVISOR: u64 = 8;
+
 /// Memory, bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
@@ -27,6 +30,12 @@ impl Memory {
     /// What this process may have, bytes.
     pub fn ours(self) -> u64 {
         self.limit.unwrap_or(self.machine)
+    }
+
+    /// Returns the default limit on this node's partition replicas.
+    pub fn replicas_max(self) -> u32 {
+        let bytes = self.limit.unwrap_or(self.machine / SHARED_MACHINE_DIVISOR);
+        kv_core::meta::capacity::replicas_for_memory(bytes)
     }
 
     /// "No limit" is the machine's memory, or a number beyond all machines.
@@ -100,6 +109,12 @@ mod tests {
         // With cgroup v1, a container sees its own group at the root.
         assert_eq!(limit("5:cpu:/a\n4:memory:/docker/1234\n"), Some(100));
         assert_eq!(limit(""), None);
+    }
+
+    #[test]
+    fn the_replica_limit_follows_the_memory_limit_or_a_part_of_the_machine() {
+        assert_eq!(Memory::of(16 << 30, Some(1 << 30)).replicas_max(), 2048);
+        assert_eq!(Memory::of(16 << 30, None).replicas_max(), 4096);
     }
 
     #[test]

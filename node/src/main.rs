@@ -118,6 +118,10 @@ struct Run {
     /// Processors that it has threads for; without it, all that it may use.
     #[arg(long, env = "RINGKV_THREADS")]
     threads: Option<NonZero<usize>>,
+    /// Number of partition replicas on this node at which new tables, indexes and splits are
+    /// rejected [default: 2048 per GiB of the memory limit].
+    #[arg(long, env = "RINGKV_MAX_REPLICAS")]
+    max_replicas: Option<NonZero<u32>>,
     #[command(flatten)]
     cors: Cors,
 }
@@ -329,5 +333,7 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
     let threads = run.threads.or_else(|| available_parallelism().ok());
     let threads = threads.map_or(1, NonZero::get);
     let deadline = Duration::from_secs(run.request_timeout);
-    Node::cluster(config, threads, deadline, run.cors.origins).await
+    let by_memory = || machine::Memory::here().replicas_max();
+    let replicas_max = run.max_replicas.map_or_else(by_memory, NonZero::get);
+    Node::cluster(config, threads, replicas_max, deadline, run.cors.origins).await
 }

@@ -362,7 +362,7 @@ def test_alerts_by_conditions_ask_for_those_that_there_are():
             asked[rule["alert"]] = type_
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_
-    assert asked == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey"}
+    assert asked == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(asked.values()) <= types
     healed = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'
     grows = 'label_replace(ringkv_operator_cluster_volumes_grow == 1, "ringkv_cluster", "$1", "name", "(.+)")'

@@ -81,6 +81,8 @@ mutants! {
     ChildForgetsVote,
     /// Says with a snapshot the range and index of the moment when sending ends, where the range has changed meanwhile.
     SnapshotAcrossRangeChange,
+    /// Reads each page of a metadata snapshot from the current state instead of the pinned one.
+    PagesFromLiveMetadata,
     /// Gives a permit to restart though a group would be without its quorum.
     PermitBelowQuorum,
     /// A new metadata leader knows nothing of the permit that an earlier one gave.

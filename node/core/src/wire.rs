@@ -424,6 +424,28 @@ pub fn version(frame: &[u8]) -> u32 {
     frame.first().copied().map_or(0, u32::from)
 }
 
+/// Names the message in a frame for logs, without decoding it.
+pub fn kind_name(frame: &[u8]) -> &'static str {
+    // Fields are encoded in the order of their tags, so a body starts with the tag of its `Kind`.
+    match (frame.get(1), frame.get(HEADER_BYTES).map(|key| key >> 3)) {
+        (Some(0), _) => "raft",
+        (Some(&beats::KIND), _) => "heartbeats",
+        (_, Some(1)) => "request",
+        (_, Some(2)) => "response",
+        (_, Some(3)) => "snapshot-chunk",
+        (_, Some(4)) => "snapshot-ack",
+        (_, Some(5)) => "metadata-request",
+        (_, Some(6)) => "metadata-response",
+        (_, Some(7)) => "metadata-watch",
+        (_, Some(8)) => "metadata-page",
+        (_, Some(9)) => "node-report",
+        (_, Some(10)) => "leader-transfer",
+        (_, Some(11)) => "read-lease-request",
+        (_, Some(12)) => "read-lease",
+        _ => "unknown",
+    }
+}
+
 /// Reads only for whom a frame is.
 pub fn target(frame: &[u8]) -> Result<Target, Error> {
     if frame.len() < HEADER_BYTES {
@@ -574,6 +596,16 @@ mod tests {
                 message
             }]
         );
+    }
+
+    #[test]
+    fn frames_are_named_without_decoding() {
+        let name = |kind| kind_name(&encode(1, Target::Shard(0), 5, kind));
+        assert_eq!(name(Kind::Forward(Forward::default())), "request");
+        assert_eq!(name(Kind::MetaEvents(Default::default())), "metadata-page");
+        assert_eq!(name(Kind::Loan(Loan::default())), "read-lease");
+        assert_eq!(kind_name(&RaftFrame::new(1).finish(1)), "raft");
+        assert_eq!(kind_name(&[]), "unknown");
     }
 
     #[test]

@@ -605,6 +605,7 @@ mod tests {
             nonce: 1,
             version: version::FIRST,
             seeds: Vec::new(),
+            replicas_max: 0,
             buffer_scale: 1,
             expire: Duration::ZERO,
             index_phases: IndexPhases::default(),

@@ -217,6 +217,7 @@ fn node_of(record: &NodeRecord, share: f64) -> admin::Node {
         down_since_ms: record.down_since_ms,
         lost: record.lost,
         overdue: record.overdue,
+        replicas_max: record.replicas_max,
         ..Default::default()
     }
 }

@@ -42,7 +42,7 @@ pub fn plan(
         false => Some(first_row(table, &request.key_json)?),
     };
     let group = match (request.group, &at) {
-        (0, Some(at)) => view.route(at).map(|route| &route.group),
+        (0, Some(at)) => view.route(at).map(|route| &*route.group),
         (0, None) => largest(view, store, table, me)?,
         (group, _) => view.group(kv_core::ids::GroupId(group)),
     };
@@ -61,6 +61,7 @@ pub fn plan(
         at,
         range_version: group.range_version,
         member_version: group.member_version,
+        manual: true,
         ..Default::default()
     })
 }

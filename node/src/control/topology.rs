@@ -185,6 +185,7 @@ pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&G
         if let Some(governed) = governed {
             node.leaders = governed.leaders.get(&node.id).copied().unwrap_or(0);
             node.is_needed = governed.needed.contains(&node.id);
+            node.blocks_splits = governed.blocked_splits.nodes.contains(&node.id);
             node.crowded = governed.crowded.contains(&node.id);
             node.replicas = node
                 .replicas
@@ -202,6 +203,7 @@ pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&G
         reply.weakened = governed.health.weakened;
         reply.without_quorum = governed.health.without_quorum;
         reply.is_informed = governed.health.is_informed;
+        reply.blocked_splits = governed.blocked_splits.partitions;
     }
 }
 

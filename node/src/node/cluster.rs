@@ -27,6 +27,7 @@ impl Node {
     pub(super) async fn start_cluster(
         config: NodeConfig,
         threads: usize,
+        replicas_max: u32,
         deadline: Duration,
         cors_origins: Vec<String>,
     ) -> Result<Node, Failure> {
@@ -54,6 +55,7 @@ impl Node {
             nonce,
             version,
             seeds,
+            replicas_max,
             buffer_scale,
             expire: Duration::ZERO,
             index_phases: IndexPhases::default(),

@@ -89,6 +89,7 @@ impl Node {
             nonce,
             version,
             seeds: vec![NodeId(node)],
+            replicas_max: crate::machine::Memory::here().replicas_max(),
             buffer_scale,
             expire: config.ttl_interval,
             index_phases: IndexPhases::default(),

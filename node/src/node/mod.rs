@@ -66,10 +66,11 @@ impl Node {
     pub fn cluster(
         config: NodeConfig,
         threads: usize,
+        replicas_max: u32,
         deadline: Duration,
         cors_origins: Vec<String>,
     ) -> BoxFuture<'static, Result<Node, Failure>> {
-        Self::start_cluster(config, threads, deadline, cors_origins).boxed()
+        Self::start_cluster(config, threads, replicas_max, deadline, cors_origins).boxed()
     }
 
     /// Stops in order: leaders go, open requests end, threads end, the engine is flushed.

@@ -95,7 +95,13 @@ impl Parts {
         node_metrics.started(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
+        let dropped_frames = runtime.mailboxes.dropped_frames.clone();
         metrics.register(|registry| {
+            registry.register(
+                "shard_dropped_frames",
+                "Received frames that were dropped because a shard's queue was full",
+                dropped_frames,
+            );
             registry.register_with_unit(
                 "raft_log_append_duration",
                 "Time that an append to the log took, fsync included",

@@ -15,12 +15,14 @@ use kv_core::shard::io::{Transact, TransactError, TransactRead, Transacted};
 use kv_core::shard::{Input, MetaError, Shard};
 use kv_core::wire::shard_of;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
 use super::reads::PageMemory;
+use crate::telemetry::DropLog;
 
 /// How long shards are waited for that are asked something: one that waits for its disk answers nothing.
 const ANSWERS: Duration = Duration::from_secs(2);
@@ -66,6 +68,9 @@ pub struct Mailboxes {
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
     /// Time that appends to the log took, fsync included.
     pub log_append: Histogram,
+    /// Frames that were dropped because a shard's mailbox was full.
+    pub dropped_frames: Counter,
+    pub(super) drop_log: DropLog,
     pub(super) refuse_entries: AtomicBool,
 }
 

@@ -129,6 +129,8 @@ pub struct Config {
     /// The version that the disk is marked with.
     pub version: u32,
     pub seeds: Vec<NodeId>,
+    /// As [`shard::Config::replicas_max`].
+    pub replicas_max: u32,
     /// As [`shard::Config::buffer_scale`].
     pub buffer_scale: usize,
     /// Pause between two looks for expired items; zero: the default.
@@ -154,6 +156,8 @@ impl Config {
             nonce: self.nonce,
             version: self.version,
             seeds: self.seeds.clone(),
+            replicas_max: self.replicas_max,
+            meta_page_bytes: kv_core::meta::watch::PAGE_BYTES,
             flush_log_bytes,
             buffer_scale: self.buffer_scale,
             expire_us: self.expire.as_micros() as u64,
@@ -214,6 +218,8 @@ impl Prepared {
             refuse_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
+            dropped_frames: Default::default(),
+            drop_log: Default::default(),
             refuse_entries: AtomicBool::new(false),
         });
         Prepared {
@@ -365,7 +371,13 @@ pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
     };
     for shard in receivers {
         let sender = &mailboxes.senders[shard as usize];
-        let _ = sender.try_send(Event::Input(Input::Frame(from, frame.clone())));
+        let event = Event::Input(Input::Frame(from, frame.clone()));
+        if let Err(flume::TrySendError::Full(_)) = sender.try_send(event) {
+            mailboxes.dropped_frames.inc();
+            mailboxes
+                .drop_log
+                .dropped("shard-queue-full", from, None, &frame);
+        }
     }
 }
 

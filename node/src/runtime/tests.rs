@@ -27,6 +27,7 @@ fn config() -> Config {
         nonce: 1,
         version: version::FIRST,
         seeds: Vec::new(),
+        replicas_max: 0,
         buffer_scale: 1,
         expire: Duration::ZERO,
         index_phases: shard::IndexPhases::default(),

@@ -155,10 +155,9 @@ impl Link {
                 Ok(End::Idle) => {}
                 Ok(End::Broken(error)) => self.back_off(&error).await,
                 Err(error) => {
-                    for (lane, count) in self.outbox.clear() {
+                    for (lane, message) in self.outbox.clear() {
                         self.shared
-                            .metrics
-                            .count_dropped(lane, DropReason::Unreachable, count);
+                            .dropped(self.peer, lane, DropReason::Unreachable, &message);
                     }
                     self.back_off(&error).await;
                 }

@@ -40,14 +40,20 @@ pub enum DropReason {
     TooLarge,
 }
 
-impl EncodeLabelValue for DropReason {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), fmt::Error> {
-        encoder.write_str(match self {
+impl DropReason {
+    pub fn as_str(self) -> &'static str {
+        match self {
             DropReason::Full => "full",
             DropReason::Unreachable => "unreachable",
             DropReason::NoAddress => "no-address",
             DropReason::TooLarge => "too-large",
-        })
+        }
+    }
+}
+
+impl EncodeLabelValue for DropReason {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), fmt::Error> {
+        encoder.write_str(self.as_str())
     }
 }
 
@@ -181,10 +187,10 @@ impl Metrics {
         self.sent_messages.get_or_create(&LaneLabel { lane }).get()
     }
 
-    pub(super) fn count_dropped(&self, lane: Lane, reason: DropReason, messages: usize) {
+    pub(super) fn count_dropped(&self, lane: Lane, reason: DropReason) {
         self.dropped
             .get_or_create(&DropLabel { lane, reason })
-            .inc_by(messages as u64);
+            .inc();
     }
 
     pub(super) fn count_refusal(&self, reason: Reason) {

@@ -59,6 +59,7 @@ pub use metrics::{DropReason, Metrics};
 pub use refusal::{Reason, Refusal};
 pub use tls::{Fingerprint, IdentityError, TlsError, TlsFiles, identity_of};
 
+use crate::telemetry::DropLog;
 use guests::Guests;
 use link::Link;
 use metrics::LaneMetrics;
@@ -259,6 +260,8 @@ pub(crate) struct Shared {
     inbound: Arc<dyn Inbound>,
     metrics: Metrics,
     lanes: [LaneMetrics; 3],
+    /// By [`DropReason`], so that frequent drops do not hide rare ones.
+    drop_logs: [DropLog; 4],
     sessions: Sessions,
     guests: Arc<Guests>,
     gossip: ArcSwapOption<mpsc::Sender<(NodeId, Bytes)>>,
@@ -273,6 +276,13 @@ impl Shared {
 
     fn lane(&self, lane: Lane) -> &LaneMetrics {
         &self.lanes[lane as usize]
+    }
+
+    /// Counts and logs a message that will not be sent.
+    fn dropped(&self, to: NodeId, lane: Lane, reason: DropReason, payload: &[u8]) {
+        self.metrics.count_dropped(lane, reason);
+        let kind = (lane == Lane::Gossip).then_some("gossip");
+        self.drop_logs[reason as usize].dropped(reason.as_str(), to, kind, payload);
     }
 
     /// Gossip is a hint: what finds no room is dropped.
@@ -347,6 +357,7 @@ impl Transport {
             inbound,
             lanes: [Lane::Small, Lane::Bulk, Lane::Gossip].map(|lane| config.metrics.lane(lane)),
             metrics: config.metrics,
+            drop_logs: Default::default(),
             sessions: Sessions::default(),
             guests: Arc::default(),
             gossip: ArcSwapOption::empty(),
@@ -394,14 +405,14 @@ impl Transport {
         payload: Bytes,
         readers: &mut Vec<Waker>,
     ) -> Result<(), SendError> {
-        let sent = self.try_send(to, lane, payload, readers);
+        let sent = self.try_send(to, lane, payload.clone(), readers);
         let reason = match sent {
             Err(SendError::Full) => DropReason::Full,
             Err(SendError::NoAddress) => DropReason::NoAddress,
             Err(SendError::TooLarge) => DropReason::TooLarge,
             Ok(()) | Err(SendError::Closed) => return sent,
         };
-        self.shared.metrics.count_dropped(lane, reason, 1);
+        self.shared.dropped(to, lane, reason, &payload);
         sent
     }
 

@@ -166,14 +166,17 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// Drops all that waits; how many messages that were, a lane.
-    pub(super) fn clear(&self) -> Vec<(Lane, usize)> {
+    /// Removes and returns all messages that wait.
+    pub(super) fn clear(&self) -> Vec<(Lane, Bytes)> {
         let mut state = self.state.lock();
-        let dropped = state
-            .lanes
-            .iter_mut()
-            .map(|queue| (queue.lane, queue.clear()));
-        dropped.filter(|(_, count)| *count > 0).collect()
+        let dropped = state.lanes.iter_mut().flat_map(|queue| {
+            let lane = queue.lane;
+            queue
+                .clear()
+                .into_iter()
+                .map(move |message| (lane, message))
+        });
+        dropped.collect()
     }
 
     /// Batches taken since the start.
@@ -246,11 +249,9 @@ impl LaneQueue {
         }
     }
 
-    fn clear(&mut self) -> usize {
+    fn clear(&mut self) -> VecDeque<Bytes> {
         self.bytes = 0;
-        let count = self.messages.len();
-        self.messages = VecDeque::new();
-        count
+        std::mem::take(&mut self.messages)
     }
 }
 
@@ -300,7 +301,8 @@ mod tests {
             Err(SendError::Closed),
             "not a lane of this link"
         );
-        assert_eq!(outbox.clear(), [(Lane::Gossip, 1), (Lane::Small, 3)]);
+        let lanes: Vec<Lane> = outbox.clear().iter().map(|(lane, _)| *lane).collect();
+        assert_eq!(lanes, [Lane::Gossip, Lane::Small, Lane::Small, Lane::Small]);
         assert_eq!(
             push(&outbox, Lane::Small, message(100)),
             Ok(Pushed::Queued),

@@ -21,6 +21,8 @@ pub enum ConditionType {
     DataLost,
     /// One key takes more requests than a partition can serve.
     HotKey,
+    /// Partitions need to split, but their nodes cannot hold more replicas.
+    SplitsBlocked,
     /// Nodes run as an earlier operator made them; their next restart brings what it makes now. On Kubernetes only.
     RestartPending,
     /// Of a `KvTable`: the table differs from what is declared.
@@ -29,12 +31,13 @@ pub enum ConditionType {
 
 impl ConditionType {
     /// Those of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 6] = [
+    pub const OF_CLUSTERS: [Self; 7] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
         Self::DataLost,
         Self::HotKey,
+        Self::SplitsBlocked,
         Self::RestartPending,
     ];
 }
@@ -129,6 +132,10 @@ reasons! {
     KeyTooHot,
     /// HotKey: no key is.
     NoHotKey,
+    /// SplitsBlocked: nodes hold as many replicas as their memory allows.
+    ReplicaLimitReached,
+    /// SplitsBlocked: no split is waiting for room.
+    NoBlockedSplits,
     /// RestartPending: nodes run another image than the one that is the default now.
     OlderImage,
     /// RestartPending: nodes run from another template than they would be made from now.

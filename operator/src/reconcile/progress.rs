@@ -166,6 +166,29 @@ pub fn hot_key(view: &ClusterView) -> Verdict {
     Verdict::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
 
+/// Reports whether the replica limit keeps partitions from splitting.
+#[must_use]
+pub fn splits_blocked(view: &ClusterView) -> Verdict {
+    use ConditionType::SplitsBlocked;
+    let cluster = view.cluster.as_ref();
+    let Some(cluster) = cluster.filter(|cluster| cluster.blocked_splits > 0) else {
+        return Verdict::no(SplitsBlocked, Reason::NoBlockedSplits, "");
+    };
+    let full = cluster.nodes.iter().filter(|node| node.blocks_splits);
+    let full: Vec<String> = full
+        .map(|node| format!("{} ({} replicas)", node.name, node.replicas_max))
+        .collect();
+    // The nodes come last, because a long message is cut off.
+    let message = format!(
+        "Partitions cannot split because their nodes are at the replica limit. Raise spec.nodes, \
+         raise the memory limit in spec.resources, or delete unused tables and indexes. \
+         Blocked partitions: {}. Nodes at the limit: {}.",
+        cluster.blocked_splits,
+        full.join(", ")
+    );
+    Verdict::yes(SplitsBlocked, Reason::ReplicaLimitReached, message)
+}
+
 /// A number rounded to its first two digits.
 fn two_digits(number: u64) -> u64 {
     let mut unit = 1_u64;
@@ -215,6 +238,28 @@ mod tests {
             "{}",
             told.message
         );
+    }
+
+    #[test]
+    fn blocked_splits_name_the_full_nodes_and_the_remedy() {
+        assert!(!splits_blocked(&ClusterView::default()).holds);
+        let node = |name: &str, blocks_splits| kv_proto::admin::Node {
+            name: name.to_owned(),
+            replicas_max: 1024,
+            blocks_splits,
+            ..Default::default()
+        };
+        let view = ClusterView {
+            cluster: Some(GetClusterReply {
+                blocked_splits: 2,
+                nodes: vec![node("a", false), node("b", true)],
+                ..GetClusterReply::default()
+            }),
+            ..ClusterView::default()
+        };
+        let Verdict { holds, message, .. } = splits_blocked(&view);
+        assert!(holds && message.contains("Raise spec.nodes"), "{message}");
+        assert!(message.ends_with("limit: b (1024 replicas)."), "{message}");
     }
 
     #[test]

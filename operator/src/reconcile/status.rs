@@ -270,6 +270,7 @@ fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec
         degraded,
         lost,
         progress::hot_key(inputs.observed.view()),
+        progress::splits_blocked(inputs.observed.view()),
     ]
 }
 

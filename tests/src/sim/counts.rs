@@ -35,6 +35,7 @@ counts! {
     splits_asked, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,
     splits_of_stuck_leaders, splits_of_mute_leaders, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
     permits_asked, permits_given, permits_refused, restarts_by_permit, misdated, ids_full,
+    meta_snapshot_pages, meta_history_pages, barriers,
     joined, joins_undone, removed, replaced, refactored, left_alone, given_up, overdue,
 }
 
@@ -46,6 +47,8 @@ impl Counts {
             snapshots_sent,
             snapshots_installed,
             pages_sent,
+            meta_snapshot_pages,
+            meta_history_pages,
             truncations,
             not_applied,
             duplicate_requests,
@@ -91,6 +94,8 @@ impl Counts {
         self.snapshots_sent += snapshots_sent;
         self.snapshots_installed += snapshots_installed;
         self.pages_sent += pages_sent;
+        self.meta_snapshot_pages += meta_snapshot_pages;
+        self.meta_history_pages += meta_history_pages;
         self.truncations += truncations;
         self.not_applied += not_applied;
         self.duplicate_ids += duplicate_requests;

@@ -9,6 +9,7 @@
 //! A run is a function of its seed. What it found is an [`Outcome`].
 
 mod backfill;
+mod barriers;
 mod bootstrap;
 pub mod checker;
 pub mod clock;

@@ -20,6 +20,9 @@ use super::schedule::Plan;
 
 /// Shards of a node.
 pub const SHARDS: u32 = 2;
+/// Sizes of metadata pages, by node. They are small, so that snapshots and single revisions take
+/// several pages, and they differ, so that transfers resume on replicas with other page sizes.
+const META_PAGE_BYTES: [usize; 3] = [700, 1_500, 4_000];
 /// Bytes of a piece of a snapshot; small, so that a transfer has many.
 const PIECE_BYTES: usize = 3_000;
 /// A partition with so many requests a second may be too much for its node.
@@ -155,6 +158,8 @@ impl Node {
                 incarnation: self.disk.incarnation,
                 nonce: self.disk.nonce,
                 version: self.disk.version,
+                replicas_max: 0,
+                meta_page_bytes: META_PAGE_BYTES[self.id as usize % META_PAGE_BYTES.len()],
                 seeds: seeds.clone().map(NodeId).collect(),
                 flush_log_bytes: self.flush_log_bytes,
                 buffer_scale: 1,

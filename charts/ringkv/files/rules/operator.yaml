@@ -69,6 +69,18 @@ groups:
         names it: spread it over several keys, or cache what is read.
       condition: HotKey KeyTooHot
       runbook: operator/DESIGN.md#conditions
+  - alert: RingkvSplitsBlocked
+    expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="SplitsBlocked"}) == 1
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Partitions of the KvCluster {{ $labels.namespace }}/{{ $labels.name }} cannot split
+      description: >-
+        Nodes hold as many replicas as their memory allows, so large or busy partitions cannot split
+        and new tables may be rejected. Raise `spec.nodes` or the memory limit in `spec.resources`,
+        or delete unused tables and indexes.
+      condition: SplitsBlocked ReplicaLimitReached
+      runbook: operator/DESIGN.md#conditions
   - alert: RingkvOperatorFails
     expr: >-
       sum by (namespace) (rate(ringkv_operator_reconciles_total{outcome="failed"}[10m]))

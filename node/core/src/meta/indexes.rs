@@ -196,6 +196,8 @@ impl Edit<'_> {
                 ..asked.clone()
             };
             let made = self.new_indexes(&mut cluster, &[asked])?;
+            self.state
+                .check_new_partitions(self.state.cluster.next_group)?;
             table.indexes.extend(made);
             self.set(Record::Cluster(cluster));
         }

@@ -3,6 +3,7 @@
 //! [`records`] are its rows, [`wire`] what is said to and by its leader, [`state`] the deterministic state machine, [`watch`] the
 //! history from which every node follows it, [`view`] the immutable picture that routing uses.
 
+pub mod capacity;
 pub mod deletion;
 #[cfg(test)]
 mod example;
@@ -10,6 +11,7 @@ pub mod extras;
 pub mod indexes;
 mod keyspaces;
 pub mod records;
+pub mod shared;
 pub mod splits;
 pub mod state;
 mod topology;

@@ -151,6 +151,9 @@ pub struct Node {
     /// It is down for longer than nodes are waited for.
     #[prost(bool, tag = "14")]
     pub overdue: bool,
+    /// The limit on its partition replicas, as of its last start; 0: none.
+    #[prost(uint32, tag = "60")]
+    pub replicas_max: u32,
 }
 
 /// Where a node listens, for those on a network.
@@ -477,6 +480,8 @@ pub struct Key {
 }
 
 impl Key {
+    pub const CLUSTER: Key = Key { kind: b'c', id: 0 };
+
     pub fn node(id: u64) -> Key {
         Key { kind: b'n', id }
     }
@@ -512,7 +517,7 @@ impl Key {
 impl Record {
     pub fn key(&self) -> Key {
         match self {
-            Record::Cluster(_) => Key { kind: b'c', id: 0 },
+            Record::Cluster(_) => Key::CLUSTER,
             Record::Node(node) => Key::node(node.id),
             Record::Table(table) => Key::table(table.id),
             Record::Group(group) => Key::group(group.id),
@@ -533,6 +538,9 @@ impl Record {
 
     /// Reads a row; rows of kinds that this version doesn't know are `None`.
     pub fn decode(key: Key, value: Bytes) -> Result<Option<Record>, prost::DecodeError> {
+        // Decoding from a slice copies the byte fields. They would otherwise keep the whole frame
+        // that the row arrived in alive.
+        let value = &value[..];
         Ok(Some(match key.kind {
             b'c' => Record::Cluster(Cluster::decode(value)?),
             b'n' => Record::Node(Node::decode(value)?),

@@ -149,6 +149,7 @@ impl Edit<'_> {
                 format!("members of partition {} are being changed", group.id),
             );
         }
+        self.state.check_split(group)?;
         let mut group = group.clone();
         let mut cluster = self.state.cluster.clone();
         let child = cluster.next_group;

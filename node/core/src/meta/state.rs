@@ -4,15 +4,18 @@
 //! [`MetaState::put_row`], whether it comes from a command, a snapshot, the disk or a watch, so all nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_ring::{Member as RingMember, MemberState, Ring, Token};
+use prost::Message;
 
 use super::extras::{Extras, ExtrasChange};
 use super::indexes::forget_parts;
 use super::records::{
     Cluster, Group, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
+use super::shared::SharedMap;
 use super::wire::{
     Change, CreateTable, MetaRefusal, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
     UpdateTable,
@@ -32,19 +35,19 @@ const PARTITIONS_PER_TABLE: u32 = 4;
 const READ_UNITS_PER_PARTITION: u64 = 3000;
 const WRITE_UNITS_PER_PARTITION: u64 = 1000;
 
-/// All records.
+/// All records. Clones share them, so cloning is cheap at any size.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetaState {
     pub cluster: Cluster,
-    pub nodes: BTreeMap<u64, Node>,
-    pub tables: BTreeMap<u64, Table>,
-    pub groups: BTreeMap<u64, Group>,
-    replies: BTreeMap<u64, Reply>,
+    pub nodes: SharedMap<Node>,
+    pub tables: SharedMap<Table>,
+    pub groups: SharedMap<Group>,
+    replies: SharedMap<Reply>,
     /// (account, name) → table id.
-    names: BTreeMap<(String, String), u64>,
-    answered: BTreeMap<RequestId, u64>,
+    names: Arc<BTreeMap<(String, String), u64>>,
+    answered: Arc<BTreeMap<RequestId, u64>>,
     /// Keyspace of a global index → its table's id.
-    keyspaces: BTreeMap<u64, u64>,
+    keyspaces: Arc<BTreeMap<u64, u64>>,
     /// Tables of which streams alone are left.
     pub(super) deleted: BTreeSet<u64>,
 }
@@ -195,22 +198,39 @@ impl MetaState {
 
     /// All rows.
     pub fn rows(&self) -> Vec<Row> {
-        let records = [Record::Cluster(self.cluster.clone())]
-            .into_iter()
-            .chain(self.nodes.values().cloned().map(Record::Node))
-            .chain(self.tables.values().cloned().map(Record::Table))
-            .chain(self.groups.values().cloned().map(Record::Group))
-            .chain(
-                self.replies
-                    .iter()
-                    .map(|(id, r)| Record::Reply(*id, r.clone())),
-            );
-        records
-            .map(|r| Row {
-                key: r.key().encode(),
-                value: Some(r.encode()),
+        self.rows_from(0).collect()
+    }
+
+    /// Encodes the rows one at a time, in a fixed order, after skipping `offset` of them.
+    pub fn rows_from(&self, offset: usize) -> impl Iterator<Item = Row> {
+        fn keyed<T: Message + Clone>(
+            records: &SharedMap<T>,
+            key: fn(u64) -> Key,
+        ) -> impl Iterator<Item = (Key, &dyn Encode)> {
+            let records = records.iter();
+            records.map(move |(id, record)| (key(*id), record as &dyn Encode))
+        }
+        std::iter::once((Key::CLUSTER, &self.cluster as &dyn Encode))
+            .chain(keyed(&self.nodes, Key::node))
+            .chain(keyed(&self.tables, Key::table))
+            .chain(keyed(&self.groups, Key::group))
+            .chain(keyed(&self.replies, Key::reply))
+            .skip(offset)
+            .map(|(key, record)| Row {
+                key: key.encode(),
+                value: Some(record.to_bytes()),
             })
-            .collect()
+    }
+
+    /// If the row is a table that `other` has too, shares the record instead of holding a copy.
+    /// Tables make up most of large metadata.
+    pub(super) fn share_table(&mut self, key: &[u8], other: &MetaState) {
+        if let Some(Key { kind: b't', id }) = Key::decode(key)
+            && let Some(table) = other.tables.get_shared(&id)
+            && self.tables.get(&id) == Some(table)
+        {
+            self.tables.insert_shared(id, table.clone());
+        }
     }
 
     /// Takes a row over. Rows that can't be read are refused whole.
@@ -245,21 +265,33 @@ impl MetaState {
                     self.deleted.insert(table.id);
                 } else {
                     let name = (table.account.clone(), table.name.clone());
-                    self.names.insert(name, table.id);
+                    if self.names.get(&name) != Some(&table.id) {
+                        Arc::make_mut(&mut self.names).insert(name, table.id);
+                    }
                 }
-                self.keyspaces.retain(|_, of| *of != table.id);
-                let global = table.indexes.iter().filter(|index| !index.local);
-                self.keyspaces
-                    .extend(global.map(|index| (index.id, table.id)));
+                self.set_keyspaces(table.id, global_indexes(&table).collect());
                 self.tables.insert(table.id, table);
             }
             Record::Group(group) => {
                 self.groups.insert(group.id, group);
             }
             Record::Reply(number, reply) => {
-                self.answered.insert(reply.id, number);
+                Arc::make_mut(&mut self.answered).insert(reply.id, number);
                 self.replies.insert(number, reply);
             }
+        }
+    }
+
+    /// Replaces the index keyspaces of a table. Must be called before its record is replaced.
+    fn set_keyspaces(&mut self, table: u64, new: Vec<u64>) {
+        let old = self.tables.get(&table).into_iter().flat_map(global_indexes);
+        let old: Vec<u64> = old.collect();
+        if old != new {
+            let keyspaces = Arc::make_mut(&mut self.keyspaces);
+            for keyspace in &old {
+                keyspaces.remove(keyspace);
+            }
+            keyspaces.extend(new.into_iter().map(|keyspace| (keyspace, table)));
         }
     }
 
@@ -267,7 +299,7 @@ impl MetaState {
     fn free_name(&mut self, table: &Table) {
         let name = (table.account.clone(), table.name.clone());
         if self.names.get(&name) == Some(&table.id) {
-            self.names.remove(&name);
+            Arc::make_mut(&mut self.names).remove(&name);
         }
     }
 
@@ -275,8 +307,8 @@ impl MetaState {
         match key.kind {
             b'n' => drop(self.nodes.remove(&key.id)),
             b't' => {
+                self.set_keyspaces(key.id, Vec::new());
                 if let Some(table) = self.tables.remove(&key.id) {
-                    self.keyspaces.retain(|_, of| *of != key.id);
                     self.deleted.remove(&key.id);
                     self.free_name(&table);
                 }
@@ -284,7 +316,7 @@ impl MetaState {
             b'g' => drop(self.groups.remove(&key.id)),
             b'r' => {
                 if let Some(reply) = self.replies.remove(&key.id) {
-                    self.answered.remove(&reply.id);
+                    Arc::make_mut(&mut self.answered).remove(&reply.id);
                 }
             }
             _ => {}
@@ -308,8 +340,8 @@ impl MetaState {
         let result = match &request.change {
             Some(Change::ReserveNode(c)) => edit.reserve_node(&c.name),
             Some(Change::Register(c)) => edit.register(c),
-            Some(Change::CreateTable(c)) => edit.create_table(c),
-            Some(Change::UpdateTable(c)) => edit.update_table(c),
+            Some(Change::CreateTable(c)) => edit.atomically(|edit| edit.create_table(c)),
+            Some(Change::UpdateTable(c)) => edit.atomically(|edit| edit.update_table(c)),
             Some(Change::DeleteTable(c)) => edit.delete_table(c),
             Some(Change::TableReady(id)) => edit.table_ready(*id),
             Some(Change::EndTable(c)) => edit.end_table(c),
@@ -359,6 +391,22 @@ impl MetaState {
     }
 }
 
+/// A record of any kind. `prost::Message` cannot be encoded through a trait object.
+trait Encode {
+    fn to_bytes(&self) -> Bytes;
+}
+
+impl<T: Message> Encode for T {
+    fn to_bytes(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+}
+
+fn global_indexes(table: &Table) -> impl Iterator<Item = u64> {
+    let global = table.indexes.iter().filter(|index| !index.local);
+    global.map(|index| index.id)
+}
+
 /// A command at work: every change is made to the state and noted as a row.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut MetaState,
@@ -380,6 +428,15 @@ impl Edit<'_> {
             value: None,
         });
         self.state.remove(key);
+    }
+
+    /// Runs a command that may be rejected after it has written rows, and undoes them in that case.
+    fn atomically(&mut self, command: impl FnOnce(&mut Self) -> Result<u64>) -> Result<u64> {
+        let (state, rows) = (self.state.clone(), self.changed.len());
+        command(self).inspect_err(|_| {
+            *self.state = state;
+            self.changed.truncate(rows);
+        })
     }
 
     fn remember(&mut self, id: RequestId, outcome: &Outcome, cluster: &mut Cluster) {
@@ -462,6 +519,7 @@ impl Edit<'_> {
         let mut node = node.clone();
         (node.incarnation, node.nonce) = (start.incarnation, start.nonce);
         node.version_max = version_max;
+        node.replicas_max = start.replicas_max;
         if matches!(node.state(), NodeState::Joining | NodeState::Down) {
             node.set_state(NodeState::Up);
         }
@@ -505,6 +563,11 @@ impl Edit<'_> {
         cluster.next_table += 1;
         self.make_keyspace(&mut cluster, id, partitions)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
+        // Transactions on existing tables must keep working at the limit.
+        if new.table.account != crate::transactions::ACCOUNT {
+            self.state
+                .check_new_partitions(self.state.cluster.next_group)?;
+        }
         let streams = new
             .stream
             .iter()
@@ -536,7 +599,9 @@ impl Edit<'_> {
     fn partitions_for(&self, new: &CreateTable) -> u32 {
         let reads = new.read_units.div_ceil(READ_UNITS_PER_PARTITION);
         let writes = new.write_units.div_ceil(WRITE_UNITS_PER_PARTITION);
-        let wanted = reads.max(writes).min(u64::from(PARTITIONS_PER_TABLE_MAX)) as u32;
+        let useful = self.state.initial_partitions_max();
+        let most = useful.min(u64::from(PARTITIONS_PER_TABLE_MAX));
+        let wanted = reads.max(writes).min(most) as u32;
         wanted.max(self.state.cluster.partitions_per_table)
     }
 

@@ -14,7 +14,7 @@ use crate::version::Feature;
 /// A partition as routing sees it.
 #[derive(Clone, Debug)]
 pub struct Route {
-    pub group: Group,
+    pub group: Arc<Group>,
     pub ticket: Arc<Ticket>,
 }
 
@@ -23,8 +23,8 @@ pub struct Route {
 pub struct View {
     pub state: Arc<MetaState>,
     /// By first row.
-    routes: BTreeMap<Bytes, Route>,
-    tickets: BTreeMap<GroupId, Arc<Ticket>>,
+    routes: Arc<BTreeMap<Bytes, Route>>,
+    tickets: Arc<BTreeMap<GroupId, Arc<Ticket>>>,
     /// Node that leads the metadata group as far as known.
     pub meta_leader: Option<NodeId>,
     /// Groups whose replicas are to live elsewhere, and partitions that are to be split.
@@ -37,41 +37,40 @@ pub struct View {
 impl View {
     /// The view of a state; tickets of partitions that the last view had stay the same.
     pub fn next(&self, state: MetaState, meta_leader: Option<NodeId>) -> View {
-        let mut routes = BTreeMap::new();
-        let mut tickets = BTreeMap::new();
-        for group in state.groups.values() {
-            let ticket = self
-                .tickets
-                .get(&group.group())
-                .cloned()
-                .unwrap_or_default();
-            tickets.insert(group.group(), ticket.clone());
-            if group.table > 0 {
-                routes.insert(
-                    group.start.clone(),
-                    Route {
-                        group: group.clone(),
-                        ticket,
-                    },
-                );
-            }
-        }
-        let groups = || state.groups.values();
-        let moving = groups().filter(|group| !group.target.is_empty());
-        let splitting = groups().filter(|group| group.split.is_some());
         let making = state.tables.values().filter(|table| {
             matches!(table.state(), TableState::Creating | TableState::Updating)
                 || table.indexes.iter().any(Index::fills_aside)
         });
-        View {
-            making: making.map(|table| table.id).collect(),
-            moving: moving.map(Group::group).collect(),
-            splitting: splitting.map(Group::group).collect(),
+        let making = making.map(|table| table.id).collect();
+        let mut next = View {
+            making,
             state: Arc::new(state),
-            routes,
-            tickets,
             meta_leader,
+            ..self.clone()
+        };
+        if !next.state.groups.ptr_eq(&self.state.groups) {
+            next.index_groups();
         }
+        next
+    }
+
+    fn index_groups(&mut self) {
+        let groups = || self.state.groups.shared_values();
+        let routes = groups().map(|group| Route {
+            group: group.clone(),
+            ticket: self.ticket(group.group()).cloned().unwrap_or_default(),
+        });
+        let routes: Vec<Route> = routes.collect();
+        let tickets = routes.iter();
+        let tickets = tickets.map(|route| (route.group.group(), route.ticket.clone()));
+        self.tickets = Arc::new(tickets.collect());
+        let partitions = routes.into_iter().filter(|route| route.group.table > 0);
+        let partitions = partitions.map(|route| (route.group.start.clone(), route));
+        self.routes = Arc::new(partitions.collect());
+        let moving = groups().filter(|group| !group.target.is_empty());
+        self.moving = moving.map(|group| group.group()).collect();
+        let splitting = groups().filter(|group| group.split.is_some());
+        self.splitting = splitting.map(|group| group.group()).collect();
     }
 
     /// The same under another leader of the metadata group.

@@ -87,6 +87,9 @@ pub struct Register {
     /// The newest version of the cluster that it can write; 0: the first.
     #[prost(uint32, tag = "4")]
     pub version_max: u32,
+    /// The limit on its partition replicas; 0: none.
+    #[prost(uint32, tag = "60")]
+    pub replicas_max: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -262,6 +265,9 @@ pub struct BeginSplit {
     pub range_version: u64,
     #[prost(uint64, tag = "5")]
     pub member_version: u64,
+    /// An administrator requested the split and gets the outcome.
+    #[prost(bool, tag = "60")]
+    pub manual: bool,
 }
 
 /// New tokens, weights and positions, planned at an epoch of the ring.
@@ -437,6 +443,22 @@ pub struct MetaReply {
 pub struct MetaWatch {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
+    /// The next page of the transfer that the watcher has received a part of.
+    #[prost(message, optional, tag = "2")]
+    pub cursor: Option<Cursor>,
+}
+
+/// A position in a transfer of the [watch protocol](super::watch).
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Cursor {
+    #[prost(bool, tag = "1")]
+    pub snapshot: bool,
+    /// The revision that the transfer leads to.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The number of rows before this position.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
 }
 
 /// A row that changed; gone if there is no value.
@@ -448,7 +470,7 @@ pub struct Row {
     pub value: Option<Bytes>,
 }
 
-/// Rows that lead from `base` to `revision`; with `snapshot` they are all there are.
+/// One page of the rows that lead from `base` to `revision`, or of all rows if `snapshot` is set.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaEvents {
     #[prost(uint64, tag = "1")]
@@ -462,6 +484,18 @@ pub struct MetaEvents {
     /// Node that leads the metadata group as far as known, 0 if not.
     #[prost(uint64, tag = "5")]
     pub leader: u64,
+    /// The number of rows in earlier pages.
+    #[prost(uint64, tag = "6")]
+    pub offset: u64,
+    /// More pages follow.
+    #[prost(bool, tag = "7")]
+    pub partial: bool,
+    /// The sender's current revision.
+    #[prost(uint64, tag = "8")]
+    pub latest: u64,
+    /// The requested cursor, if the sender could not resume there and starts another transfer.
+    #[prost(message, optional, tag = "9")]
+    pub replaces: Option<Cursor>,
 }
 
 /// A node tells the metadata leader that it lives, what it leads and how that does; at least once a second.

@@ -564,8 +564,8 @@ mod tests {
     #[test]
     fn leaders_leave_nodes_that_shun_them_or_lie_outside_the_preferred_zones() {
         let mut cluster = Cluster::new(&[(1, 5.0), (2, 5.0), (3, 5.0)]);
-        for (id, node) in &mut cluster.state.nodes {
-            node.zone = ["", "a", "b", "b"][*id as usize].into();
+        for node in cluster.state.nodes.values_mut() {
+            node.zone = ["", "a", "b", "b"][node.id as usize].into();
         }
         let settings = crate::meta::records::Settings {
             leader_zones: vec!["b".into()],

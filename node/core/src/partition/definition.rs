@@ -4,6 +4,7 @@
 //! evaluated by the leader and travel in the command, so that replicas apply rows only.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_model::encoding::key::RowKey;
@@ -28,7 +29,8 @@ const VECTOR_WRITE_BYTES_MIN: u64 = 1024;
 /// A table as its partitions' leaders see it.
 #[derive(Clone, Debug)]
 pub struct Definition {
-    pub record: Table,
+    /// Shared with the metadata, because tags and policies can make a record large.
+    pub record: Arc<Table>,
     pub schema: TableSchema,
     pub local: Vec<IndexSchema>,
     /// Global indexes that are not going.
@@ -36,7 +38,8 @@ pub struct Definition {
 }
 
 impl Definition {
-    pub fn of(record: &Table) -> Definition {
+    pub fn of(record: impl Into<Arc<Table>>) -> Definition {
+        let record: Arc<Table> = record.into();
         let kept = record
             .indexes
             .iter()
@@ -48,7 +51,7 @@ impl Definition {
             schema: record.schema(),
             local,
             global,
-            record: record.clone(),
+            record,
         }
     }
 
@@ -248,7 +251,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        Definition::of(&Table {
+        Definition::of(Table {
             id: 1,
             hash: hash.clone(),
             indexes: vec![

@@ -480,7 +480,7 @@ mod tests {
             ended_ms: *ended_ms,
             ..Default::default()
         };
-        Definition::of(&Table {
+        Definition::of(Table {
             id: 1,
             indexes: indexes.iter().map(index).collect(),
             streams: streams.iter().map(stream).collect(),
@@ -511,7 +511,7 @@ mod tests {
     fn a_deleted_table_is_emptied_where_its_stream_ends_and_not_before_its_transactions() {
         let mut partition = partition(vec![feed(9, FeedKind::Stream)]);
         let mut deleted = definition(&[], &[(9, 5)]);
-        deleted.record.set_state(TableState::Deleted);
+        std::sync::Arc::make_mut(&mut deleted.record).set_state(TableState::Deleted);
         let change = partition.wanted_feeds(&deleted, 10).unwrap();
         assert_eq!((change.empty, &change.end[..]), (true, &[9][..]));
 

@@ -566,7 +566,7 @@ mod tests {
         group.campaign(NOW);
         let mut partition = Partition::new(ReplicaState::default());
         partition.serving = true;
-        partition.definition = Some(Arc::new(Definition::of(&Table::default())));
+        partition.definition = Some(Arc::new(Definition::of(Table::default())));
         let intent = Intent {
             late_from: Hybrid::from_wall(late_from_ms).0,
             ..Default::default()

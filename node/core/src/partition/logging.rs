@@ -147,7 +147,7 @@ mod tests {
             feeds: feeds.iter().map(feed).collect(),
             ..Default::default()
         });
-        partition.define(Some(table), 1);
+        partition.define(Some(&table.clone().into()), 1);
         let write = Write {
             row: row_key(1, 7, &partition_key(&[Part::S("a")]), ITEM_INDEX, &[]).into(),
             action: Some(action),

@@ -243,7 +243,7 @@ impl Partition {
     }
 
     /// Learns what the metadata of a revision say of its table.
-    pub fn define(&mut self, table: Option<&crate::meta::records::Table>, revision: u64) {
+    pub fn define(&mut self, table: Option<&Arc<crate::meta::records::Table>>, revision: u64) {
         // One that has yet to be told its range is of no table that is known.
         if self.defined_at == revision || self.state.table == 0 {
             return;
@@ -253,8 +253,8 @@ impl Partition {
             .definition
             .as_ref()
             .map(|definition| &definition.record);
-        if known != table {
-            self.definition = table.map(|table| Arc::new(Definition::of(table)));
+        if known.map(Arc::as_ptr) != table.map(Arc::as_ptr) {
+            self.definition = table.map(|table| Arc::new(Definition::of(table.clone())));
         }
     }
 

@@ -503,7 +503,7 @@ mod tests {
             feeds: reader.map(feed).into_iter().collect(),
             ..Default::default()
         });
-        partition.define(Some(&Table::default()), 1);
+        partition.define(Some(&Table::default().into()), 1);
         let forward = Forward {
             caller: Some(Caller {
                 class: class as i32,

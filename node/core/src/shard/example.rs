@@ -15,6 +15,8 @@ pub fn config() -> Config {
         incarnation: 1,
         nonce: 1,
         version: version::FIRST,
+        replicas_max: 0,
+        meta_page_bytes: crate::meta::watch::PAGE_BYTES,
         seeds: Vec::new(),
         flush_log_bytes: 1 << 20,
         buffer_scale: 1,

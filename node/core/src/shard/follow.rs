@@ -10,10 +10,9 @@ use crate::consensus::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::{NodeState, TableState};
 use crate::meta::wire::{
-    Change, FeedReport, MetaEvents, MetaRefusal, MetaReply, MetaRequest, MetaWatch, NodeReport,
-    Register,
+    Change, FeedReport, MetaRefusal, MetaReply, MetaRequest, NodeReport, Outcome, Register,
 };
-use crate::meta::{MetaState, View, watch};
+use crate::meta::{MetaState, View};
 use crate::moves::balance::CALM_US;
 use crate::partition::ReplyTo;
 use crate::partition::command::{Place, ReplicaState, content, replica_key};
@@ -28,8 +27,10 @@ const META_PENDING_MAX: usize = 1024;
 const META_SILENT_US: u64 = 2_000_000;
 const META_RETRY_US: u64 = 200_000;
 const META_ANSWER_US: u64 = 1_000_000;
-/// Ticks between two questions for news, and between two looks at tables in the making.
-const WATCH_TICKS: u64 = 10;
+/// The largest change of the metadata, in bytes. It must fit into one frame and one log entry.
+const CHANGE_BYTES_MAX: usize = 8 << 20;
+/// Partitions in one report about tables that are being created or updated.
+const LEADS_PER_REPORT: usize = 1024;
 /// So long a replica that was called off is remembered, µs.
 const DISMISSED_US: u64 = 600_000_000;
 /// So long after its start a shard may bring back what was split off, µs: far longer than it takes to apply what is known to be committed.
@@ -55,7 +56,7 @@ impl Shard {
         }
     }
 
-    fn publish(&mut self, state: MetaState) {
+    pub(super) fn publish(&mut self, state: MetaState) {
         let view = Arc::new(self.view.next(state, self.meta_leader()));
         self.learn_version(view.state.cluster.cluster_version);
         self.out.push(Output::View(view.clone()));
@@ -335,8 +336,13 @@ impl Shard {
             log,
             places,
             restarted,
-            Machine::Metadata(Box::new(Metadata::new(replica, state))),
+            self.metadata_machine(replica, state),
         );
+    }
+
+    pub(super) fn metadata_machine(&self, replica: ReplicaState, state: MetaState) -> Machine {
+        let metadata = Metadata::new(replica, state).with_page_bytes(self.config.meta_page_bytes);
+        Machine::Metadata(Box::new(metadata))
     }
 
     // ---- asking ----
@@ -350,6 +356,21 @@ impl Shard {
                     result: Err(MetaError::Unavailable),
                 });
             }
+            return;
+        }
+        let bytes = change.encoded_len();
+        if bytes > CHANGE_BYTES_MAX {
+            let outcome = Outcome {
+                refusal: MetaRefusal::Invalid as i32,
+                message: format!(
+                    "the metadata change has {bytes} bytes, but the limit is {CHANGE_BYTES_MAX}; \
+                     make it in several steps"
+                ),
+                ..Default::default()
+            };
+            let result = Ok(outcome);
+            self.out
+                .extend(token.map(|token| Output::MetaReply { token, result }));
             return;
         }
         let id = self.request_id();
@@ -392,7 +413,7 @@ impl Shard {
     }
 
     /// The leader as far as known; after two tries in vain anyone who may know, one after the other.
-    fn meta_target(&self, tries: u32) -> Option<NodeId> {
+    pub(super) fn meta_target(&self, tries: u32) -> Option<NodeId> {
         let me = self.config.node;
         // The first shard has the node's replica of the metadata, if there is one: while that knows nothing, asking this node is in vain, even
         // if it led once.
@@ -422,7 +443,7 @@ impl Shard {
             .and_then(Replica::metadata)
             .is_none()
         {
-            let outcome = crate::meta::wire::Outcome {
+            let outcome = Outcome {
                 refusal: MetaRefusal::NotLeader as i32,
                 ..Default::default()
             };
@@ -490,22 +511,6 @@ impl Shard {
         }
     }
 
-    pub(super) fn on_meta_events(&mut self, events: MetaEvents) {
-        if events.leader > 0 {
-            self.meta_hint = Some(NodeId(events.leader));
-        }
-        if self.keeps_metadata() || self.config.shard != 0 {
-            return;
-        }
-        // A row that can't be read stops nothing: the next snapshot of the metadata brings all.
-        if let Ok(true) = watch::follow(&mut self.followed, &events) {
-            if self.followed.revision() > self.view.revision() {
-                let state = self.followed.clone();
-                self.publish(state);
-            }
-        }
-    }
-
     // ---- ticks ----
 
     pub(super) fn tick_meta(&mut self) {
@@ -550,7 +555,7 @@ impl Shard {
     }
 
     /// Whether the metadata come from a replica of them here. One that hears no leader may have been left behind, and is never told.
-    fn keeps_metadata(&self) -> bool {
+    pub(super) fn keeps_metadata(&self) -> bool {
         self.replicas.get(&GroupId::META).is_some_and(|r| {
             self.now.mono_us < r.group.heard_at(self.now).saturating_add(META_SILENT_US)
                 && r.group.leader().is_some()
@@ -559,8 +564,15 @@ impl Shard {
     }
 
     fn tick_first_shard(&mut self) {
-        let watches = self.ticks % WATCH_TICKS == 1;
+        if let Some(Replica {
+            machine: Machine::Metadata(metadata),
+            ..
+        }) = self.replicas.get_mut(&GroupId::META)
+        {
+            metadata.expire(self.now);
+        }
         if self.keeps_metadata() {
+            self.watch = Default::default();
             let now = self.now;
             let (hot, pace) = (self.hot_requests(), self.pace());
             let calm_us = match self.config.calm_us {
@@ -579,26 +591,8 @@ impl Shard {
                 let target = Target::Group(GroupId(lead.group));
                 self.send(to, target, Lane::Small, Kind::Lead(lead));
             }
-        } else if watches || !self.view.state.is_known() {
-            if self.followed.revision() < self.view.revision() {
-                self.followed = (*self.view.state).clone();
-            }
-            let revision = self.followed.revision();
-            let turn = match watches {
-                true => self.ticks / WATCH_TICKS,
-                false => self.ticks,
-            };
-            if let Some(to) = self
-                .meta_target(turn as u32)
-                .filter(|to| *to != self.config.node)
-            {
-                self.send(
-                    to,
-                    Target::Group(GroupId::META),
-                    Lane::Small,
-                    Kind::MetaWatch(MetaWatch { revision }),
-                );
-            }
+        } else {
+            self.tick_watch();
         }
         if !self.registered
             && !self.registering
@@ -618,6 +612,7 @@ impl Shard {
                     incarnation,
                     nonce,
                     version_max: NEWEST,
+                    replicas_max: self.config.replicas_max,
                 }),
                 deadline,
             );
@@ -660,20 +655,19 @@ impl Shard {
 
     /// To all who may lead the metadata: whoever does hears it, whether that is known here or not.
     fn send_leads(&mut self, leads: Vec<u64>, feeds: Vec<FeedReport>) {
-        if leads.is_empty() && feeds.is_empty() {
-            return;
-        }
-        for to in self.meta_listeners() {
-            self.send(
-                to,
-                Target::Group(GroupId::META),
-                Lane::Small,
-                Kind::NodeReport(NodeReport {
-                    leads: leads.clone(),
-                    feeds: feeds.clone(),
-                    ..Default::default()
-                }),
-            );
+        let leads = leads.chunks(LEADS_PER_REPORT).map(|leads| NodeReport {
+            leads: leads.to_vec(),
+            ..Default::default()
+        });
+        let feeds = feeds.chunks(LEADS_PER_REPORT).map(|feeds| NodeReport {
+            feeds: feeds.to_vec(),
+            ..Default::default()
+        });
+        for report in leads.chain(feeds) {
+            for to in self.meta_listeners() {
+                let report = Kind::NodeReport(report.clone());
+                self.send(to, Target::Group(GroupId::META), Lane::Small, report);
+            }
         }
     }
 }

@@ -120,10 +120,10 @@ impl Shard {
             Kind::MetaWatch(watch) => {
                 let now = self.now;
                 self.with_metadata(|metadata, group, sends| {
-                    metadata.on_watch(group, from, 0, watch.revision, now, sends)
+                    metadata.on_watch(group, from, 0, &watch, now, sends)
                 });
             }
-            Kind::MetaEvents(events) => self.on_meta_events(events),
+            Kind::MetaEvents(events) => self.on_meta_events(from, events),
             Kind::Lead(lead) => self.on_lead(&lead),
             Kind::Borrow(borrow) => self.on_borrow(from, &borrow),
             Kind::Loan(loan) => self.on_loan(&loan),
@@ -207,7 +207,12 @@ impl Shard {
 
     pub(super) fn send_all(&mut self, sends: Sends) {
         for (to, kind) in sends {
-            self.send(to.node, Target::Shard(to.shard), Lane::Small, kind);
+            // Full pages must not delay heartbeats.
+            let lane = match &kind {
+                Kind::MetaEvents(page) if page.partial || page.revision < page.latest => Lane::Bulk,
+                _ => Lane::Small,
+            };
+            self.send(to.node, Target::Shard(to.shard), lane, kind);
         }
     }
 

@@ -8,7 +8,6 @@ use super::groups::Machine;
 use super::io::{Lane, Output};
 use super::snapshots::Received;
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::meta::MetaState;
 use crate::meta::records::Role;
 use crate::moves::plan;
 use crate::partition::command::{Remembered, content, replica_key};
@@ -47,18 +46,6 @@ pub(super) fn intents_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> In
         }
     }
     intents
-}
-
-/// The metadata among a snapshot's rows.
-pub(super) fn metadata_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> MetaState {
-    let mut state = MetaState::default();
-    for (keyspace, key, value) in pairs {
-        if *keyspace == Keyspace::Meta {
-            // Rows come from an authenticated voter; one that can't be read is one of a newer kind.
-            let _ = state.put_row(key, Some(value.clone()));
-        }
-    }
-    state
 }
 
 impl Shard {
@@ -266,7 +253,7 @@ impl Shard {
                 partition.restored(state, requests_of(kept), intents_of(kept));
             }
             Machine::Metadata(metadata) => {
-                metadata.restored(state, metadata_of(&received.kept));
+                metadata.restored(state, received.metadata);
                 raised = metadata.state.cluster.cluster_version;
             }
         }
@@ -323,6 +310,7 @@ mod tests {
 
     use super::*;
     use crate::consensus::GroupLog;
+    use crate::meta::MetaState;
     use crate::meta::records::{Group, Member, Node};
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;

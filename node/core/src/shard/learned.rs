@@ -72,7 +72,7 @@ impl Learned {
                 leader: *leader,
             }),
             (None, Some(route)) => Some(Way {
-                group: route.group.clone(),
+                group: Group::clone(&route.group),
                 leader: route.ticket.leader(),
             }),
             (None, None) => None,

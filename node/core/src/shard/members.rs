@@ -15,8 +15,23 @@ use crate::partition::command::{content, replica_key};
 use crate::store::{Batch, Keyspace};
 use crate::wire::{Kind, Target};
 
-/// Groups in one report.
-const GROUPS_PER_REPORT: usize = 1024;
+/// A report ends with the group that reaches this size, in bytes. The report of one group contains
+/// up to six keys, so the number of groups says little about the size.
+const REPORT_BYTES: usize = 256 << 10;
+
+/// Divides the groups among reports. There is always one, because a report is also a heartbeat.
+fn report_pages(groups: &[GroupReport]) -> Vec<&[GroupReport]> {
+    let (mut pages, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (at, group) in groups.iter().enumerate() {
+        if bytes >= REPORT_BYTES {
+            pages.push(&groups[start..at]);
+            (start, bytes) = (at, 0);
+        }
+        bytes += prost::Message::encoded_len(group);
+    }
+    pages.push(&groups[start..]);
+    pages
+}
 
 impl Shard {
     /// Takes the next step of each led group towards its target.
@@ -115,10 +130,6 @@ impl Shard {
             self.clear_remains(id);
         }
         for id in left {
-            if id == GroupId::META {
-                // From here on this node follows like any other.
-                self.followed = (*view.state).clone();
-            }
             if self.is_needed(id) {
                 continue;
             }
@@ -149,16 +160,12 @@ impl Shard {
             return;
         }
         let led = self.replicas.values().filter(|r| r.group.is_leader());
-        let mut groups: Vec<GroupReport> = led.map(|r| self.report_of(r)).collect();
+        let groups: Vec<GroupReport> = led.map(|r| self.report_of(r)).collect();
         for group in &groups {
             self.told_heat(GroupId(group.group));
         }
-        loop {
-            let rest = groups.split_off(groups.len().min(GROUPS_PER_REPORT));
-            self.send_report(&std::mem::replace(&mut groups, rest));
-            if groups.is_empty() {
-                break;
-            }
+        for page in report_pages(&groups) {
+            self.send_report(page);
         }
     }
 
@@ -241,5 +248,22 @@ impl Shard {
             true => self.version,
             false => 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_divided_by_size() {
+        assert_eq!(report_pages(&[]), [&[]]);
+        let group = GroupReport {
+            start: vec![0; REPORT_BYTES / 4].into(),
+            ..Default::default()
+        };
+        let groups = vec![group; 9];
+        let sizes: Vec<usize> = report_pages(&groups).iter().map(|p| p.len()).collect();
+        assert_eq!(sizes, [4, 4, 1]);
     }
 }

@@ -35,6 +35,7 @@ mod tails;
 mod territory;
 mod times;
 mod transactions;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -46,7 +47,7 @@ use self::gateway::{Act, Gateway};
 use self::groups::Replica;
 pub use self::io::{Fatal, Input, Lane, MetaError, Output, Request};
 use self::metadata::Pace;
-pub use self::metadata::{Governed, IndexPhases};
+pub use self::metadata::{BlockedSplits, Governed, IndexPhases};
 pub use self::recover::Error as RecoverError;
 use self::replay::Replays;
 use self::shortage::Shortage;
@@ -85,6 +86,10 @@ pub struct Config {
     pub nonce: u64,
     /// The version that the disk is marked with.
     pub version: u32,
+    /// The limit on this node's partition replicas; 0: none.
+    pub replicas_max: u32,
+    /// The size of the pages in which watchers get the metadata, in bytes. Must be positive.
+    pub meta_page_bytes: usize,
     /// Nodes that may know the metadata, before any are known here.
     pub seeds: Vec<NodeId>,
     /// Bytes of log after which the engine is flushed; 0: the default.
@@ -124,6 +129,10 @@ pub struct Counts {
     pub snapshots_installed: u64,
     /// Appends of entries that were written while a snapshot was on its way, and had left the log.
     pub pages_sent: u64,
+    /// Pages of metadata snapshots, and of single large revisions, that were received and that
+    /// another page followed.
+    pub meta_snapshot_pages: u64,
+    pub meta_history_pages: u64,
     pub truncations: u64,
     pub not_applied: u64,
     pub duplicate_requests: u64,
@@ -233,7 +242,7 @@ pub struct Shard {
     meta_hint: Option<NodeId>,
     registering: bool,
     /// The metadata as watched, where no replica of them is here.
-    followed: crate::meta::MetaState,
+    watch: watch::Watch,
     senders: Senders,
     tails: tails::Tails,
     receivers: Receivers,

@@ -12,8 +12,7 @@ use prost::Message;
 use super::feeder::Feeder;
 use super::gateway::Gateway;
 use super::groups::Machine;
-use super::install::{intents_of, metadata_of, requests_of};
-use super::metadata::Metadata;
+use super::install::{intents_of, requests_of};
 use super::snapshots::{Receivers, Senders};
 use super::transactions::Coordinator;
 use super::{Config, Counts, Shard};
@@ -60,7 +59,7 @@ impl Shard {
             meta_pending: BTreeMap::new(),
             meta_hint: None,
             registering: false,
-            followed: MetaState::default(),
+            watch: Default::default(),
             senders: Senders::default(),
             tails: Default::default(),
             receivers: Receivers::default(),
@@ -181,7 +180,7 @@ impl Shard {
                     ..write
                 });
                 shard.sync = true;
-                let metadata = metadata_of(&rows(store, &content(&state))?);
+                let metadata = read_metadata(store, &state)?;
                 shard.begin_metadata(state, metadata, false);
             } else if state.born > 0
                 && state.born == state.applied_index
@@ -271,8 +270,8 @@ impl Shard {
             .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
             .collect();
         let machine = if id == GroupId::META {
-            let metadata = metadata_of(&rows(store, &content(&state))?);
-            Machine::Metadata(Box::new(Metadata::new(state, metadata)))
+            let metadata = read_metadata(store, &state)?;
+            self.metadata_machine(state, metadata)
         } else {
             let kept = rows(store, &kept_ranges(&state))?;
             let mut partition = Partition::new(state);
@@ -317,6 +316,20 @@ pub(super) fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, Repl
         },
     )?;
     bad.map_or(Ok(states), |error| Err(error.into()))
+}
+
+/// Decodes the metadata row by row, so that it is never in memory twice.
+fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState, Error> {
+    let mut state = MetaState::default();
+    let ranges = content(replica).into_iter();
+    for range in ranges.filter(|range| range.keyspace == Keyspace::Meta) {
+        store.scan(&range, false, &mut |key, value| {
+            // A row that cannot be decoded is of a newer kind.
+            let _ = state.put_row(key, Some(Bytes::copy_from_slice(value)));
+            true
+        })?;
+    }
+    Ok(state)
 }
 
 fn rows(store: &dyn Reader, ranges: &[KeyRange]) -> Result<Vec<(Keyspace, Bytes, Bytes)>, Error> {

@@ -32,7 +32,10 @@ impl Shard {
             let Some(partition) = replica.partition_mut() else {
                 continue;
             };
-            partition.define(state.tables.get(&partition.state.table), state.revision());
+            partition.define(
+                state.tables.get_shared(&partition.state.table),
+                state.revision(),
+            );
             if !partition.is_serving() {
                 continue;
             }

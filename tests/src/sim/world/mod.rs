@@ -166,6 +166,8 @@ pub struct World {
     pub(super) bootstrapped: bool,
     pub(super) healed: bool,
     pub(super) entries_built: u64,
+    /// The highest metadata revision that any request has been told.
+    pub(super) acknowledged_revision: u64,
     next_uuid: u64,
     /// By partition: when a write and a strong read last succeeded.
     progress: Vec<(u64, u64)>,
@@ -234,6 +236,7 @@ impl World {
             bootstrapped: false,
             healed: false,
             entries_built: 0,
+            acknowledged_revision: 0,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -401,6 +404,7 @@ impl World {
             What::Restart(permit) => self.restart_by_permit(permit),
             What::Sample => {
                 self.sample();
+                self.ask_barriers();
                 let next = self.at_us + 300 * MILLISECOND + self.random.below(400 * MILLISECOND);
                 self.push(next, What::Sample);
             }

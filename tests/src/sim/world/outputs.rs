@@ -90,7 +90,10 @@ impl World {
                 }
             }
             Output::Reply { token, result } => self.reply(id, token, result),
-            Output::MetaReply { token, result } => self.meta_reply(token, &result),
+            Output::MetaReply { token, result } => {
+                self.check_barrier(token, &result);
+                self.meta_reply(token, &result);
+            }
             Output::Transacted { token, result } => self.transacted(token, result),
             Output::Flush(number) => self.flush(id, shard, number),
             Output::Install {

@@ -50,7 +50,7 @@ impl Shard {
             return;
         };
         if let Some(partition) = replica.partition_mut() {
-            let table = state.tables.get(&partition.state.table);
+            let table = state.tables.get_shared(&partition.state.table);
             partition.define(table, state.revision());
         }
     }

@@ -40,6 +40,7 @@ impl Metadata {
             moved_bytes: self.progress.done,
             moved_rate: self.progress.rate,
             cpu_us: self.reports.cpu_us(),
+            blocked_splits: self.rejected_splits.blocked(&self.state),
             hot_keys: self.relief.keys.clone(),
             ..Default::default()
         };
@@ -159,6 +160,7 @@ impl Metadata {
                         }),
                         range_version: record.range_version,
                         member_version: record.member_version,
+                        manual: false,
                     };
                     self.want(group, Change::BeginSplit(split.placed()));
                 }

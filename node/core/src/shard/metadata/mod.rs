@@ -1,5 +1,6 @@
 //! The metadata group's replica: its log's commands change the [`MetaState`]; its leader answers requests and feeds the watchers.
 
+mod blocked_splits;
 mod govern;
 mod housekeeping;
 
@@ -9,14 +10,16 @@ use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
+pub use self::blocked_splits::BlockedSplits;
+use self::blocked_splits::RejectedSplits;
 pub use self::housekeeping::{IndexPhases, Pace};
 use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
-use crate::meta::watch::History;
+use crate::meta::watch::Source;
 use crate::meta::wire::{
-    Change, Follow, Heat, MetaEvents, MetaRefusal, MetaReply, MetaRequest, NodeEvent, NodeReport,
-    Outcome, ReturnPermit,
+    Change, Follow, Heat, MetaEvents, MetaRefusal, MetaReply, MetaRequest, MetaWatch, NodeEvent,
+    NodeReport, Outcome, ReturnPermit,
 };
 use crate::moves::balance::Balance;
 use crate::moves::permit;
@@ -72,13 +75,15 @@ pub struct Governed {
     pub cpu_us: BTreeMap<u64, u64>,
     /// By group: rows that are too much for it and that no split relieves.
     pub hot_keys: BTreeMap<u64, Bytes>,
+    pub blocked_splits: BlockedSplits,
 }
 
 #[derive(Debug)]
 pub struct Metadata {
     pub replica: ReplicaState,
     pub state: MetaState,
-    history: History,
+    source: Source,
+    rejected_splits: RejectedSplits,
     serving: bool,
     /// By log index: (request, whom to answer, term).
     proposed: BTreeMap<u64, (RequestId, ReplyTo, u64)>,
@@ -124,7 +129,8 @@ impl Metadata {
         Metadata {
             replica,
             state,
-            history: History::default(),
+            source: Source::default(),
+            rejected_splits: RejectedSplits::default(),
             serving: false,
             proposed: BTreeMap::new(),
             waiting: Vec::new(),
@@ -149,6 +155,18 @@ impl Metadata {
         }
     }
 
+    /// Sets the size of the pages that watchers get, in bytes.
+    pub fn with_page_bytes(mut self, page_bytes: usize) -> Metadata {
+        self.source = Source::new(page_bytes);
+        self
+    }
+
+    /// Drops what has timed out. Called at each tick on every replica.
+    pub fn expire(&mut self, now: Now) {
+        self.source.release_idle(now.mono_us);
+        self.rejected_splits.expire(now.mono_us);
+    }
+
     pub fn on_request(
         &mut self,
         group: &mut Group,
@@ -169,6 +187,20 @@ impl Metadata {
             return;
         }
         let id = request.id;
+        // A serving leader has applied every change that was acknowledged, and its lease rules out
+        // another leader. Without a lease, the barrier goes through the log.
+        if matches!(request.change, Some(Change::Barrier(_))) && now.mono_us < group.lease_until() {
+            let outcome = Outcome {
+                revision: self.state.revision(),
+                ..Default::default()
+            };
+            let reply = MetaReply {
+                id,
+                outcome,
+                leader: 0,
+            };
+            return sends.push((to, Kind::MetaReply(reply)));
+        }
         if let Some(Change::TakePermit(ask)) = &mut request.change {
             ask.now_ms = now.wall_ms;
             if let Err(why) = self.may_spare(ask, now) {
@@ -235,7 +267,7 @@ impl Metadata {
         let before = self.state.revision();
         for entry in entries {
             if !crate::moves::members::apply(&mut self.replica, group, entry) {
-                self.apply_entry(entry, batch, sends);
+                self.apply_entry(entry, batch, now, sends);
             }
             self.replica.applied_index = entry.index;
             self.replica.applied_term = entry.term;
@@ -270,7 +302,7 @@ impl Metadata {
         changed
     }
 
-    fn apply_entry(&mut self, entry: &Entry, batch: &mut Batch, sends: &mut Sends) {
+    fn apply_entry(&mut self, entry: &Entry, batch: &mut Batch, now: Now, sends: &mut Sends) {
         if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
             return;
         }
@@ -289,6 +321,8 @@ impl Metadata {
                 self.next_commands += u64::from(request.proposed_by > 0);
             }
             let (outcome, rows) = self.state.apply(&request);
+            self.rejected_splits
+                .record(request.change.as_ref(), &outcome, now.mono_us);
             for row in &rows {
                 match &row.value {
                     Some(value) => batch.put(Keyspace::Meta, row.key.clone(), value.clone()),
@@ -296,7 +330,7 @@ impl Metadata {
                 }
             }
             if !rows.is_empty() {
-                self.history.push(self.state.revision(), rows);
+                self.source.push(self.state.revision(), rows);
             }
             Some(outcome)
         } else {
@@ -323,7 +357,7 @@ impl Metadata {
         group: &Group,
         from: NodeId,
         shard: u32,
-        revision: u64,
+        watch: &MetaWatch,
         now: Now,
         sends: &mut Sends,
     ) {
@@ -331,16 +365,20 @@ impl Metadata {
             return;
         }
         let leader = group.leader().map_or(0, |(_, n)| n.0);
-        let events = self.history.since(revision, &self.state, leader);
-        if self.serving {
-            self.watchers.insert(
-                from,
-                Watcher {
-                    shard,
-                    revision: events.revision,
-                    until: now.mono_us + WATCH_US,
-                },
-            );
+        let events = MetaEvents {
+            leader,
+            ..self.source.page(watch, &self.state, now.mono_us)
+        };
+        // A watcher that is still behind after this page asks for the next one itself.
+        if self.serving && is_caught_up(&events) {
+            let watcher = Watcher {
+                shard,
+                revision: events.revision,
+                until: now.mono_us + WATCH_US,
+            };
+            self.watchers.insert(from, watcher);
+        } else {
+            self.watchers.remove(&from);
         }
         sends.push((
             ReplyTo {
@@ -353,20 +391,29 @@ impl Metadata {
     }
 
     fn feed(&mut self, group: &Group, now: Now, sends: &mut Sends) {
-        self.watchers.retain(|_, w| w.until > now.mono_us);
         let leader = group.leader().map_or(0, |(_, n)| n.0);
-        for (node, watcher) in &mut self.watchers {
-            let events: MetaEvents = self.history.since(watcher.revision, &self.state, leader);
+        self.watchers.retain(|node, watcher| {
+            if watcher.until <= now.mono_us {
+                return false;
+            }
+            let watch = MetaWatch {
+                revision: watcher.revision,
+                cursor: None,
+            };
+            let events = MetaEvents {
+                leader,
+                ..self.source.page(&watch, &self.state, now.mono_us)
+            };
             watcher.revision = events.revision;
-            sends.push((
-                ReplyTo {
-                    node: *node,
-                    shard: watcher.shard,
-                    attempt: 0,
-                },
-                Kind::MetaEvents(events),
-            ));
-        }
+            let keep = is_caught_up(&events);
+            let to = ReplyTo {
+                node: *node,
+                shard: watcher.shard,
+                attempt: 0,
+            };
+            sends.push((to, Kind::MetaEvents(events)));
+            keep
+        });
     }
 
     /// A node says that it lives, what it leads, and how that does.
@@ -406,9 +453,14 @@ impl Metadata {
     pub fn restored(&mut self, replica: ReplicaState, state: MetaState) {
         self.replica = replica;
         self.state = state;
-        self.history.clear();
+        self.source.clear();
         self.serving = false;
     }
+}
+
+/// Whether a watcher has the sender's current revision once it has received this page.
+fn is_caught_up(page: &MetaEvents) -> bool {
+    !page.partial && page.revision >= page.latest
 }
 
 fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {

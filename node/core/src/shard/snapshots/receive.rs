@@ -7,6 +7,7 @@ use raft::eraftpb;
 
 use super::{GIVE_UP_US, TRANSFERS_MAX, WINDOW, keyspace_of};
 use crate::ids::{GroupId, NodeId};
+use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
 use crate::shard::io::Output;
 use crate::store::Keyspace;
@@ -23,8 +24,10 @@ pub struct Receiving {
     early: BTreeMap<u64, SnapshotChunk>,
     pub stage: u64,
     heard_at: u64,
-    /// Pairs that the core keeps in memory too: request ids, metadata.
+    /// Pairs that the core keeps in memory too: request ids and intents.
     pub kept: Vec<(Keyspace, Bytes, Bytes)>,
+    /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
+    pub metadata: MetaState,
     pub state: Option<ReplicaState>,
 }
 
@@ -42,9 +45,12 @@ impl Receiving {
         let mut pairs = Vec::with_capacity(chunk.pairs.len());
         for pair in chunk.pairs {
             let keyspace = keyspace_of(pair.keyspace).ok_or(Malformed)?;
-            if matches!(keyspace, Keyspace::State | Keyspace::Meta) {
+            if keyspace == Keyspace::State {
                 let row = (keyspace, pair.key.clone(), pair.value.clone());
                 self.kept.push(row);
+            } else if keyspace == Keyspace::Meta {
+                // The sender is an authenticated voter, so an unreadable row is of a newer kind.
+                let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
             }
             pairs.push((keyspace, pair.key, pair.value));
         }
@@ -118,6 +124,7 @@ impl Receivers {
                 stage,
                 heard_at: now.mono_us,
                 kept: Vec::new(),
+                metadata: MetaState::default(),
                 state: None,
             };
             self.receiving.insert(group, fresh);

@@ -1,0 +1,263 @@
+//! The limit on partition replicas per node.
+//!
+//! Every replica takes memory and heartbeats, even when it is idle. A node registers how many it
+//! can hold, and the state machine rejects a new table, index or split that would exceed that
+//! number. The check runs when the command is applied, so concurrent requests cannot pass it
+//! together. Moves are not checked: repairs and drains must succeed on a full cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::records::{Group, Node, NodeState};
+use super::state::{MetaState, Result, refuse};
+use super::wire::MetaRefusal;
+
+/// The memory that a node must have for each replica, in bytes. An idle replica uses a small part
+/// of it. The rest of the node's memory is for caches, logs and requests.
+const REPLICA_BYTES: u64 = 512 << 10;
+/// The limit of a node with any amount of memory. Beyond it, heartbeats take too much CPU time.
+const REPLICAS_MAX: u32 = 32_768;
+/// Provisioned throughput gives a new table at most this many partitions per node. More would add
+/// no throughput, and partitions split later by size and by load.
+const INITIAL_PARTITIONS_PER_NODE: u64 = 8;
+/// Provisioned throughput takes at most one in this many of the replicas that are still free.
+const FREE_REPLICAS_DIVISOR: u64 = 8;
+
+/// Returns the replica limit of a node that may use this many bytes of memory.
+pub fn replicas_for_memory(bytes: u64) -> u32 {
+    (bytes / REPLICA_BYTES).clamp(1, u64::from(REPLICAS_MAX)) as u32
+}
+
+/// Partition replicas by node id, including those that moves and splits are creating.
+#[derive(Debug)]
+pub struct ReplicaCounts(BTreeMap<u64, u64>);
+
+impl ReplicaCounts {
+    /// Counts in one pass over all partitions.
+    pub fn of(state: &MetaState) -> ReplicaCounts {
+        let mut counts = BTreeMap::new();
+        for group in state.groups.values().filter(|group| group.table > 0) {
+            let is_member = |node| group.members.iter().any(|member| member.node == node);
+            let incoming = group.target.iter().filter(|new| !is_member(new.node));
+            let children = group.split.iter().flat_map(|split| &split.members);
+            for replica in group.members.iter().chain(incoming).chain(children) {
+                *counts.entry(replica.node).or_default() += 1;
+            }
+        }
+        ReplicaCounts(counts)
+    }
+
+    fn on(&self, node: &Node) -> u64 {
+        self.0.get(&node.id).copied().unwrap_or(0)
+    }
+
+    /// Returns the nodes of a partition that cannot hold one more replica.
+    pub fn full_members<'a>(
+        &'a self,
+        state: &'a MetaState,
+        group: &'a Group,
+    ) -> impl Iterator<Item = &'a Node> {
+        let nodes = group.members.iter();
+        let nodes = nodes.filter_map(|member| state.nodes.get(&member.node));
+        nodes.filter(|node| limit(node).is_some_and(|limit| self.on(node) >= limit))
+    }
+}
+
+/// A node has no limit before its first start. A lost node is being replaced and blocks nothing.
+fn limit(node: &Node) -> Option<u64> {
+    (node.replicas_max > 0 && !node.lost).then_some(u64::from(node.replicas_max))
+}
+
+fn limit_exceeded<T>(node: &Node, replicas: u64) -> Result<T> {
+    refuse(
+        MetaRefusal::Limit,
+        format!(
+            "Node {} would hold {replicas} partition replicas, but its limit is {}. Add nodes, \
+             give the nodes more memory, or delete unused tables and indexes.",
+            node.name, node.replicas_max
+        ),
+    )
+}
+
+impl MetaState {
+    /// Rejects the partitions with ids from `first_group` on, which the running command has added,
+    /// if they put a node over its limit.
+    pub(super) fn check_new_partitions(&self, first_group: u64) -> Result<()> {
+        let new = self.groups.values().rev();
+        let new = new.take_while(|group| group.id >= first_group);
+        let nodes: BTreeSet<u64> = new
+            .flat_map(|group| &group.members)
+            .map(|member| member.node)
+            .collect();
+        let counts = ReplicaCounts::of(self);
+        let mut nodes = nodes.iter().filter_map(|id| self.nodes.get(id));
+        match nodes.find(|node| limit(node).is_some_and(|limit| counts.on(node) > limit)) {
+            Some(node) => limit_exceeded(node, counts.on(node)),
+            None => Ok(()),
+        }
+    }
+
+    /// Rejects a split if one of the partition's nodes cannot hold the new replica.
+    pub(super) fn check_split(&self, group: &Group) -> Result<()> {
+        let counts = ReplicaCounts::of(self);
+        match counts.full_members(self, group).next() {
+            Some(node) => limit_exceeded(node, counts.on(node) + 1),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the most partitions that provisioned throughput may give a new table.
+    pub(super) fn initial_partitions_max(&self) -> u64 {
+        let counts = ReplicaCounts::of(self);
+        let takes_data = |node: &&Node| {
+            !node.tokens.is_empty()
+                && !matches!(node.state(), NodeState::Draining | NodeState::Removed)
+        };
+        let nodes = self.nodes.values().filter(takes_data);
+        let free = |node: &Node| {
+            let limit = limit(node).unwrap_or(u64::from(REPLICAS_MAX));
+            limit.saturating_sub(counts.on(node))
+        };
+        // The ring does not know the limits, so the fullest node decides.
+        let least_free = nodes.clone().map(free).min().unwrap_or(0);
+        let nodes = nodes.count() as u64;
+        let replication_factor = u64::from(self.cluster.replication_factor.max(1));
+        let by_memory = least_free * nodes / replication_factor / FREE_REPLICAS_DIVISOR;
+        by_memory.min(nodes * INITIAL_PARTITIONS_PER_NODE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::example::{apply, attribute, cluster_of_one, named};
+    use crate::meta::records::Index;
+    use crate::meta::state::token_row;
+    use crate::meta::wire::{
+        Aim, Aims, BeginSplit, Change, CreateTable, IndexChange, Register, TableName, UpdateTable,
+    };
+
+    fn cluster(replicas_max: u32) -> MetaState {
+        let mut state = cluster_of_one();
+        let register = Register {
+            node: 1,
+            incarnation: 1,
+            replicas_max,
+            ..Default::default()
+        };
+        apply(&mut state, Change::Register(register));
+        state
+    }
+
+    fn table(name: &str) -> CreateTable {
+        CreateTable {
+            table: TableName {
+                name: name.into(),
+                ..named()
+            },
+            hash: attribute("pk"),
+            ..Default::default()
+        }
+    }
+
+    fn index() -> Index {
+        Index {
+            name: "i".into(),
+            hash: vec![attribute("a")],
+            ..Default::default()
+        }
+    }
+
+    /// Creates an active table and returns its id.
+    fn create(state: &mut MetaState, table: CreateTable) -> u64 {
+        let outcome = apply(state, Change::CreateTable(table));
+        assert_eq!(outcome.refusal(), MetaRefusal::None, "{}", outcome.message);
+        apply(state, Change::TableReady(outcome.value));
+        outcome.value
+    }
+
+    fn split(state: &MetaState, table: u64) -> Change {
+        Change::BeginSplit(BeginSplit {
+            group: state.groups_of(table).next().unwrap().id,
+            at: token_row(table, kv_ring::Token(7)),
+            ..Default::default()
+        })
+    }
+
+    fn assert_rejected(state: &mut MetaState, change: Change) {
+        let before = state.clone();
+        let outcome = apply(state, change);
+        assert_eq!(outcome.refusal(), MetaRefusal::Limit);
+        assert!(outcome.message.contains("Add nodes"), "{}", outcome.message);
+        assert_eq!(*state, before);
+    }
+
+    #[test]
+    fn the_limit_follows_the_memory() {
+        let limits = [0, 512 << 20, 4 << 30, u64::MAX].map(replicas_for_memory);
+        assert_eq!(limits, [1, 1024, 8192, REPLICAS_MAX]);
+    }
+
+    #[test]
+    fn tables_indexes_and_splits_stop_at_the_limit() {
+        let mut state = cluster(2);
+        let id = create(&mut state, table("t"));
+        let indexed = CreateTable {
+            indexes: vec![index()],
+            ..table("u")
+        };
+        assert_rejected(&mut state, Change::CreateTable(indexed));
+        let other = create(&mut state, table("u"));
+        assert_rejected(&mut state, Change::CreateTable(table("v")));
+        let add_index = UpdateTable {
+            table: named(),
+            index: Some(IndexChange {
+                create: Some(index()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        assert_rejected(&mut state, Change::UpdateTable(add_index));
+        let split = split(&state, id);
+        assert_rejected(&mut state, split.clone());
+
+        apply(&mut state, Change::DeleteTable(table("u").table));
+        apply(&mut state, Change::DropTable(other));
+        assert_eq!(apply(&mut state, split).refusal(), MetaRefusal::None);
+        // The split has not finished, but its replica counts already.
+        assert_rejected(&mut state, Change::CreateTable(table("v")));
+    }
+
+    #[test]
+    fn moves_and_the_transaction_table_ignore_the_limit() {
+        let mut state = cluster(1);
+        create(&mut state, table("t"));
+        create(&mut state, crate::transactions::create_table("u".into(), 1));
+
+        let elsewhere = Group {
+            id: 99,
+            table: 9,
+            ..Default::default()
+        };
+        state.groups.insert(99, elsewhere);
+        let aim = Aim {
+            group: 99,
+            nodes: vec![1],
+            member_version: 0,
+        };
+        apply(&mut state, Change::Aim(Aims { aims: vec![aim] }));
+        assert_eq!(state.groups[&99].target.len(), 1);
+    }
+
+    #[test]
+    fn huge_throughput_takes_a_small_part_of_the_limit() {
+        for (replicas_max, partitions) in [(10_000, 8), (32, 4), (1, 1)] {
+            let mut state = cluster(replicas_max);
+            let huge = CreateTable {
+                write_units: 5_000_000,
+                ..table("t")
+            };
+            let id = create(&mut state, huge);
+            assert_eq!(state.groups_of(id).count(), partitions);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Metadata barriers, which table descriptions rely on: a barrier returns a revision that includes
+//! every change that was acknowledged before the barrier was requested (linearizability).
+
+use kv_core::meta::wire::{Change, MetaRefusal, Outcome};
+use kv_core::shard::MetaError;
+
+use super::world::World;
+
+/// Marks the token of a barrier. The other bits are the lowest revision that it may return.
+const BARRIER: u64 = 1 << 60;
+
+impl World {
+    pub(super) fn ask_barriers(&mut self) {
+        for node in self.ids() {
+            if self.node(node).is_running() {
+                let token = BARRIER | self.acknowledged_revision;
+                self.ask_meta(node, token, Change::Barrier(true));
+            }
+        }
+    }
+
+    /// Takes every response of the metadata group.
+    pub(super) fn check_barrier(&mut self, token: u64, result: &Result<Outcome, MetaError>) {
+        let Ok(outcome) = result else {
+            return;
+        };
+        if outcome.refusal() != MetaRefusal::None {
+            return;
+        }
+        let revision = outcome.revision;
+        self.acknowledged_revision = self.acknowledged_revision.max(revision);
+        if token & BARRIER != 0 {
+            self.counts.barriers += 1;
+            let lowest = token & !BARRIER;
+            if revision < lowest {
+                self.fail(format!(
+                    "a barrier returned revision {revision} after {lowest} was acknowledged"
+                ));
+            }
+        }
+    }
+}
