@@ -1133,7 +1133,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: Ready, Progressing, Degraded, DataLost and HotKey, on Kubernetes RestartPending too, as the Kubernetes API conventions have them.
+                description: Ready, Progressing, Degraded, DataLost, HotKey and SplitsBlocked, on Kubernetes RestartPending too, as the Kubernetes API conventions have them.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -111,7 +111,6 @@ def peak_memory_mib(rides):
     return [int(re.search(r"VmHWM:\s+(\d+)", status)[1]) >> 10 for status in statuses]
 
 
-@pytest.mark.part("test")
 def test_every_node_rejoins_when_the_metadata_exceeds_a_frame(cluster):
     tables = 230
     assert tables * TAG_BYTES > 16 << 20

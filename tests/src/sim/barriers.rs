@@ -6,8 +6,8 @@ use kv_core::shard::MetaError;
 
 use super::world::World;
 
-/// Marks the token of a barrier. The other bits are the lowest revision that it may return.
-const BARRIER: u64 = 1 << 60;
+/// The high half of a barrier's token. The low half is the lowest revision that it may return.
+const BARRIER: u64 = 0xba << 32;
 
 impl World {
     pub(super) fn ask_barriers(&mut self) {
@@ -29,7 +29,7 @@ impl World {
         }
         let revision = outcome.revision;
         self.acknowledged_revision = self.acknowledged_revision.max(revision);
-        if token & BARRIER != 0 {
+        if token >> 32 == BARRIER >> 32 {
             self.counts.barriers += 1;
             let lowest = token & !BARRIER;
             if revision < lowest {
