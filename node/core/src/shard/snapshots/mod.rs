@@ -24,7 +24,8 @@ pub use send::{Senders, Sent};
 const CHUNK_BYTES: usize = 512 << 10;
 /// Chunks of a transfer that are on their way at a time. A receiver keeps those that come before their turn.
 const WINDOW: usize = 2;
-/// Transfers that a shard sends, and that it receives, at a time. Those of the metadata wait for no others.
+/// Transfers that a shard sends, and that it receives, at a time. Those of the metadata wait for no
+/// others.
 const TRANSFERS_MAX: usize = 4;
 /// Of one kind among those that it sends. So who fell behind never waits for moves, which take their time, nor moves for replicas on a full disk, which
 /// take nothing.
