@@ -5,8 +5,8 @@ mod both_ways;
 use both_ways::Judge;
 use kv_operator::crd::rules;
 use kv_operator::crd::{
-    Auth, AuthMode, Bytes, Day, Growth, KvCluster, KvClusterSpec, Maintenance, MaintenanceWindow,
-    NodeGroup, Partitions, Rebalance, Repair, Storage, Tls, Upgrade,
+    Auth, AuthMode, Background, Bytes, Day, Growth, KvCluster, KvClusterSpec, Maintenance,
+    MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, Tls, Upgrade,
 };
 use proptest::prelude::*;
 
@@ -408,6 +408,12 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             rebalance: Some(Rebalance {
                 moves_per_node: Some(65),
                 ..Rebalance::default()
+            }),
+            ..base()
+        }),
+        alone(KvClusterSpec {
+            background: Some(Background {
+                guaranteed_share_percent: Some(0),
             }),
             ..base()
         }),

@@ -70,7 +70,7 @@ enum Part {
     Query,
     /// What two global indexes add to a put.
     Indexes,
-    /// What requests take while a global index is built on a live table.
+    /// The rate of an index build beside a light load, relative to its idle rate.
     Backfill,
     /// Transactions of two items on three nodes, against single puts.
     Transactions,
@@ -80,17 +80,6 @@ enum Part {
     Lag,
     /// Parsing and checking an UpdateItem.
     Parse,
-}
-
-/// The puts beside the building of an index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum BackfillPuts {
-    /// Nearly each changes an entry.
-    Changing,
-    /// None changes an entry.
-    Sparing,
-    /// There are reads alone.
-    None,
 }
 
 /// What is measured, how, and where everything is.
@@ -110,27 +99,9 @@ pub struct Setup {
     /// MiB that the snapshot holds.
     #[arg(long, default_value_t = 1024)]
     snapshot_mib: u64,
-    /// Seconds that the building of an index is watched for at most.
-    #[arg(long, default_value_t = 900)]
-    backfill_seconds: u64,
-    /// Items that the table has on which it is built.
-    #[arg(long, default_value_t = 100_000)]
+    /// Items in the table on which an index is built.
+    #[arg(long, default_value_t = 200_000)]
     backfill_items: u64,
-    /// Short builds after the whole one, 22 s each.
-    #[arg(long, default_value_t = 7)]
-    backfill_turns: u32,
-    /// What the puts beside the build do to entries of the index.
-    #[arg(long, value_enum, default_value_t = BackfillPuts::Changing)]
-    backfill_puts: BackfillPuts,
-    /// The gets beside the build are eventual ones, not strong.
-    #[arg(long)]
-    backfill_eventual: bool,
-    /// Of saturation, what requests beside moves and builds come to.
-    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u8).range(1..=100))]
-    foreground_percent: u8,
-    /// Requests a second in place of that share: saturation differs by half between runs on a shared machine, and the load with it.
-    #[arg(long, conflicts_with = "foreground_percent", value_parser = clap::value_parser!(u32).range(1..))]
-    foreground_rate: Option<u32>,
     /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -149,14 +120,6 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The load beside moves and builds, in words.
-    fn foreground(&self) -> String {
-        match self.foreground_rate {
-            Some(rate) => format!("{rate} requests a second"),
-            None => format!("{} % of saturation", self.foreground_percent),
-        }
-    }
-
     fn wants(&self, part: Part) -> bool {
         self.only.is_empty() || self.only.contains(&part)
     }

@@ -7,6 +7,8 @@ from harness.metrics import expressions, family, scrape, selectors, told
 
 #: Told once it has happened: by the kind of trouble.
 TROUBLE = {"ringkv_peer_dropped_messages", "ringkv_peer_refusals", "ringkv_peer_refused_by_peers", "ringkv_kv_errors"}
+#: Exported only during an index build. `test_background.py` checks them.
+BUILDS = {"ringkv_index_build_done_ratio", "ringkv_index_build_remaining_seconds"}
 #: Of what is scraped, not of the metrics.
 TARGETS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: How names of samples end, by the kind of metric.
@@ -27,7 +29,7 @@ def test_alerts_and_dashboards_ask_for_what_nodes_tell(cluster):
     for where, expression in expressions():
         for metric, by in selectors(expression):
             name = family(metric)
-            if not metric.startswith("ringkv_") or metric.startswith("ringkv_operator_") or name in TROUBLE:
+            if not metric.startswith("ringkv_") or metric.startswith("ringkv_operator_") or name in TROUBLE | BUILDS:
                 continue
             assert name in kinds, f"{where}: no node tells {metric}"
             assert metric in {name + ending for ending in ENDINGS[kinds[name]]}, f"{where}: {metric} is a {kinds[name]}"

@@ -23,6 +23,7 @@ TEST_SEEDS = {
     "LYING_SEEDS": "24",
     "GROWTH_SEEDS": "4",
     "BACKFILL_SEEDS": "24",
+    "CONTENTION_SEEDS": "6",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }

@@ -5,7 +5,9 @@
 //! with each mutant.
 
 use kv_core::mutants::{Mutant, activate};
-use kv_tests::sim::{Options, Outcome, run, run_with_backfill, run_with_growth};
+use kv_tests::sim::{
+    Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+};
 use rayon::prelude::*;
 
 /// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a
@@ -50,8 +52,8 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::LogsNoOldItems
         | Mutant::FillsOnePage
         | Mutant::SweepsPastTombstones
-        | Mutant::NamesReadersBesideIntents
-        | Mutant::FillsBeyondReach => run_with_backfill,
+        | Mutant::NamesReadersBesideIntents => run_with_backfill,
+        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => run_with_contention,
         _ => run,
     }
 }

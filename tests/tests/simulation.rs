@@ -1,11 +1,13 @@
 //! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
-//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS` and `REPLAY_SEEDS`. `FIRST_SEED` sets the first
-//! seed of the main scenario. The test runner selects these tests by the prefix `simulation_`.
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS` and `REPLAY_SEEDS`.
+//! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
+//! the prefix `simulation_`.
 
 use kv_tests::sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip,
 };
 use rayon::prelude::*;
 
@@ -99,6 +101,12 @@ fn simulation_builds_correct_indexes_on_a_live_table() {
     let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
     let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
     assert!(built, "no index was built");
+}
+
+#[test]
+fn simulation_gives_background_work_its_guaranteed_share() {
+    let seeds = setting("CONTENTION_SEEDS", 1);
+    run_seeds(run_with_contention, Some("contention"), 0, seeds);
 }
 
 #[test]

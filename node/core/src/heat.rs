@@ -7,7 +7,7 @@
 //! in Data Streams", 2005), halved once a second. Under even load it holds about any rows, and so also tells where the load halves.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -39,8 +39,8 @@ pub struct Meter {
     reads: AtomicU64,
     writes: AtomicU64,
     bytes: AtomicU64,
-    /// Reads and their bytes since they were taken last: served by this replica, whoever leads.
-    served: [AtomicU64; 2],
+    /// Whether this replica has served a read since [`Meter::take_served`] was last called.
+    served: AtomicBool,
     rows: Mutex<TopRows>,
 }
 
@@ -48,7 +48,7 @@ impl Meter {
     /// A read of a row, or of rows from there on.
     pub fn read(&self, row: &[u8], bytes: usize) {
         let number = self.reads.fetch_add(1, Ordering::Relaxed);
-        self.served[0].fetch_add(1, Ordering::Relaxed);
+        self.served.store(true, Ordering::Relaxed);
         self.found(bytes);
         self.sample(number, row);
     }
@@ -63,14 +63,11 @@ impl Meter {
     /// A read that was counted when it came has found so many bytes.
     pub fn found(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.served[1].fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// The [`cost`] of the reads that were served here since this was asked last.
-    pub fn take_served(&self) -> f64 {
-        let served = self.served.each_ref();
-        let [reads, bytes] = served.map(|count| count.swap(0, Ordering::Relaxed) as f64);
-        cost(reads, bytes)
+    /// Whether this replica has served a read since the previous call.
+    pub fn take_served(&self) -> bool {
+        self.served.swap(false, Ordering::Relaxed)
     }
 
     fn sample(&self, number: u64, row: &[u8]) {
@@ -283,13 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn reads_count_as_served_where_they_were_and_by_their_size() {
+    fn reads_count_as_served_where_they_were() {
         let (leader, follower) = (Meter::default(), Meter::default());
-        follower.read(b"a", 3 * REQUEST_BYTES as usize);
+        follower.read(b"a", 10);
         leader.add_reads(&follower.take_reads());
         leader.write(b"a", 1000);
-        assert_eq!((leader.take_served(), follower.take_served()), (0.0, 4.0));
-        assert_eq!(follower.take_served(), 0.0);
+        assert!(!leader.take_served() && follower.take_served());
+        assert!(!follower.take_served());
     }
 
     #[test]

@@ -93,12 +93,14 @@ mutants! {
     LogsNoOldItems,
     /// Takes a partition's items for entered in a new index after their first page.
     FillsOnePage,
-    /// Fills a new index with rows whose changes are not logged for it yet.
-    FillsBeyondReach,
     /// Cuts changes from the log without purging the tombstones that they made.
     SweepsPastTombstones,
     /// Lets a new index read the change log while a transaction has prepared a row without its old item.
     NamesReadersBesideIntents,
+    /// Lets the share of background work fall below the guaranteed share.
+    BackgroundStarves,
+    /// Runs background work at full speed while it delays clients.
+    BackgroundIgnoresContention,
 }
 
 /// Whether this build has them at all.

@@ -91,7 +91,6 @@ fn what_is_on_disks_means_what_it_did() {
         new: Some(text("b8")),
         old: Some(text("b9")),
         logged: 10,
-        unreached_by: Vec::new(),
     };
     assert_eq!(Change::decode(bytes_of("change")), Ok(change));
     let request = Remembered {
@@ -142,21 +141,6 @@ fn a_write_that_is_not_logged_says_so() {
         ..RowWrite::default()
     };
     assert_eq!(hex::encode(write.encode_to_vec()), "c80201");
-}
-
-/// Likewise.
-#[test]
-fn what_a_fill_has_yet_to_reach_is_said() {
-    let feed = Feed {
-        reach: text("r"),
-        ..Feed::default()
-    };
-    assert_eq!(hex::encode(feed.encode_to_vec()), "720172");
-    let change = Change {
-        unreached_by: vec![7, 8],
-        ..Change::default()
-    };
-    assert_eq!(hex::encode(change.encode_to_vec()), "52020708");
 }
 
 #[test]

@@ -10,13 +10,15 @@ use kv_core::meta::wire::{
     Change, ChangeRing, Configure, NodeChange, NodeEvent, NodeTokens, Reposition, TakePermit,
 };
 use kv_core::moves::plan;
-use kv_core::shard::Governed;
+use kv_core::shard::{Governed, IndexBuild};
 use kv_proto::admin::{self, GetClusterReply, GetProgressReply};
 
 use crate::admin::ControlError;
 
 /// Moves that are told of one by one.
 const MOVES_TOLD: usize = 100;
+/// The number of index builds in a response. The list is copied into the status of a `KvCluster`.
+const INDEX_BUILDS_MAX: usize = 100;
 /// A permit lasts no longer than this, ms.
 const PERMIT_MS_MAX: u64 = 3_600_000;
 
@@ -104,6 +106,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
         leader_zones,
         rebalance_paused,
         split_paused,
+        background_share_percent,
     } = request.settings.unwrap_or_default();
     Change::Configure(Configure {
         replication_factor,
@@ -115,6 +118,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
             leader_zones,
             rebalance_paused,
             split_paused,
+            background_share_percent,
         }),
     })
 }
@@ -128,6 +132,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         leader_zones,
         rebalance_paused,
         split_paused,
+        background_share_percent,
     } = settings;
     admin::Settings {
         replication_factor,
@@ -138,6 +143,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         leader_zones,
         rebalance_paused,
         split_paused,
+        background_share_percent,
     }
 }
 
@@ -230,13 +236,25 @@ pub fn progress(view: &View, governed: &Governed) -> GetProgressReply {
         plan::off(state, ring).map(|group| group.id).collect()
     });
     let left = off.iter().filter_map(|group| governed.moving.get(group));
+    let builds = governed.index_builds.iter().take(INDEX_BUILDS_MAX);
     GetProgressReply {
         moves,
         moves_left: off.len() as u64,
         bytes_done: governed.moved_bytes,
         bytes_left: left.map(|(moving, all)| all.saturating_sub(*moving)).sum(),
         bytes_per_second: governed.moved_rate,
+        index_builds: builds.map(index_build).collect(),
         ..Default::default()
+    }
+}
+
+fn index_build(build: &IndexBuild) -> admin::IndexBuild {
+    admin::IndexBuild {
+        account: build.account.clone(),
+        table: build.table.clone(),
+        index: build.index.clone(),
+        percent_done: (build.done * 100.0) as u32,
+        seconds_left: build.seconds_left,
     }
 }
 

@@ -271,6 +271,8 @@ async fn watch(
             metrics.clock_offset(clock.compare(clocks.into_values()));
         }
         metrics.update(&counts, control.space.space().ok());
+        let shards = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
+        metrics.background.update(shards.await);
         metrics.waiting(mailboxes.waiting());
         if let Some(gossip) = control.gossip.get() {
             let in_hand: usize = counts.iter().map(|(_, _, memory)| memory.2).sum();

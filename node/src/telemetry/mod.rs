@@ -1,5 +1,6 @@
 //! What a node tells those who run it: logs, metrics, health.
 
+mod background;
 mod drops;
 mod logging;
 mod metrics;

@@ -8,6 +8,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use super::background::BackgroundMetrics;
+
 type Level = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
 /// The core counts, from 0 at each start; here its totals are taken over.
@@ -46,6 +48,7 @@ pub struct NodeMetrics {
     waiting: Level,
     suspects: Level,
     starts: Level,
+    pub background: BackgroundMetrics,
     #[cfg(feature = "next")]
     next: Next,
 }
@@ -91,6 +94,7 @@ impl NodeMetrics {
     pub fn register(&self, registry: &mut Registry) {
         self.register_totals(registry);
         self.register_levels(registry);
+        self.background.register(registry);
         #[cfg(feature = "next")]
         self.next.register(registry);
     }

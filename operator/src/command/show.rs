@@ -1,10 +1,13 @@
 //! How a `KvCluster` and its status are printed.
 
 use std::fmt::Write as _;
+use std::time::Duration;
+
+use indicatif::HumanDuration;
 
 use super::Error;
 use crate::crd::condition::{self, ConditionType};
-use crate::crd::{KvCluster, PlanStatus};
+use crate::crd::{IndexBuildStatus, KvCluster, PlanStatus};
 
 /// How it is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -80,6 +83,9 @@ fn table(object: &KvCluster) -> String {
     if let Some(plan) = &status.plan {
         let _ = writeln!(text, "plan: {}", plan_line(plan));
     }
+    for build in &status.index_builds {
+        let _ = writeln!(text, "{}", index_build_line(build));
+    }
     for type_ in ConditionType::OF_CLUSTERS {
         if let Some(condition) = condition::find(&status.conditions, type_) {
             let colon = if condition.message.is_empty() {
@@ -100,6 +106,17 @@ fn table(object: &KvCluster) -> String {
 fn without_the_last(row: [String; 8]) -> [String; 7] {
     let [name, zone, state, endpoint, share, leaders, partitions, _] = row;
     [name, zone, state, endpoint, share, leaders, partitions]
+}
+
+fn index_build_line(build: &IndexBuildStatus) -> String {
+    let left = build.eta_seconds.map_or_else(
+        || "time left unknown".to_owned(),
+        |seconds| format!("{} left", HumanDuration(Duration::from_secs(seconds))),
+    );
+    format!(
+        "building index {} of table {}: {}% done, {left}",
+        build.index, build.table, build.percent_done
+    )
 }
 
 /// A plan in one line.

@@ -17,13 +17,14 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt;
 
 pub use spec::{
-    Auth, AuthMode, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec, Maintenance,
-    MaintenanceWindow, Monitoring, NodeGroup, Partitions, Pod, PullSecret,
+    Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec,
+    Maintenance, MaintenanceWindow, Monitoring, NodeGroup, Partitions, Pod, PullSecret,
     REPLICATION_FACTOR_DEFAULT, Rebalance, Repair, Service, ServiceType, Storage, StoragePolicy,
     Tls, Upgrade, duration, time_of_day,
 };
 pub use status::{
-    Endpoint, KvClusterStatus, NodeState, NodeStatus, PlanStatus, STATUS_NODES_MAX, UpgradeStatus,
+    Endpoint, IndexBuildStatus, KvClusterStatus, NodeState, NodeStatus, PlanStatus,
+    STATUS_NODES_MAX, UpgradeStatus,
 };
 pub use table::{
     BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, TableBilling,

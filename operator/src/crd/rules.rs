@@ -484,6 +484,18 @@ pub const RULES: &[Rule] = &[
         }),
     },
     Rule {
+        field: "background",
+        cel: "!has(self.background) || !has(self.background.guaranteedSharePercent) || \
+              (self.background.guaranteedSharePercent >= 1 && self.background.guaranteedSharePercent <= 100)",
+        message: "must have 1 to 100 for guaranteedSharePercent",
+        got: None,
+        check: Check::Spec(|spec| {
+            let background = spec.background.as_ref();
+            let percent = background.and_then(|background| background.guaranteed_share_percent);
+            percent.is_none_or(|percent| (1..=100).contains(&percent))
+        }),
+    },
+    Rule {
         field: "partitions",
         cel: "!has(self.partitions) || !has(self.partitions.maxBytes) || \
               string(self.partitions.maxBytes).matches('^([1-9][0-9]{5,14}|[1-9][0-9]{2,8}Ki|[1-9][0-9]{2,8}k|[1-9][0-9]{0,6}[MGT]i?)$')",

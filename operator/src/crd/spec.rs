@@ -79,6 +79,10 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
 
+    /// How background work shares the nodes with client requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub background: Option<Background>,
+
     /// When partitions split.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Partitions>,
@@ -253,7 +257,7 @@ pub struct Repair {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Rebalance {
-    /// The most bytes a second that a node sends to others, from 1. Default: what the data plane holds fit.
+    /// Maximum rebalancing bandwidth per node, in bytes per second. Minimum: 1. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<i64>,
     /// The most replicas that a node takes in at a time, 1 to 64. Default: what the data plane holds fit.
@@ -262,6 +266,17 @@ pub struct Rebalance {
     /// Whether nothing moves for balance's sake for now. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
+}
+
+/// How index builds, TTL deletion and rebalancing share the nodes with client requests.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Background {
+    /// Percentage of time that each kind of background work may run while client requests are
+    /// delayed, from 1 to 100. Without contention, the work runs at full speed. A higher value
+    /// finishes the work sooner and raises the latency of a busy cluster. Default: 25.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guaranteed_share_percent: Option<i32>,
 }
 
 /// When partitions split.

@@ -36,6 +36,9 @@ pub struct KvClusterStatus {
     /// What is being done now; left out while nothing is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,
+    /// Global indexes that are being built, at most 100. Omitted while there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub index_builds: Vec<IndexBuildStatus>,
     /// A newer version that all nodes run and whose formats are not used yet; left out while there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
@@ -74,6 +77,23 @@ pub struct PlanStatus {
     /// What the step waits for, if it can't go on; left out otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
+}
+
+/// The progress of a global index that is being built from the existing items of a table.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IndexBuildStatus {
+    /// Account that owns the table.
+    pub account: String,
+    /// Name of the table in the DynamoDB API.
+    pub table: String,
+    /// Name of the index.
+    pub index: String,
+    /// Estimated percentage of the table that has been indexed, from 0 to 100.
+    pub percent_done: u32,
+    /// Estimated seconds left at the rate of the last minute. Omitted if there was no progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eta_seconds: Option<u64>,
 }
 
 /// A version that is not in use yet.

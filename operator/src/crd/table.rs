@@ -5,6 +5,8 @@ use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::IndexBuildStatus;
+
 /// A table of a cluster. What is not said here, a table may have: indexes, streams, tags.
 #[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[kube(
@@ -164,6 +166,9 @@ pub struct KvTableStatus {
     /// Where the table comes from: `Created` for this `KvTable`, or `Adopted`; left out until that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<TableOrigin>,
+    /// Global indexes that are being built on the table. Omitted while there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub index_builds: Vec<IndexBuildStatus>,
     /// Ready and Drifted, as the Kubernetes API conventions have them.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -6,7 +6,7 @@ use kv_ring::NodeId;
 
 use super::apply::Applied;
 use crate::crd::condition::{ConditionType, MESSAGE_CHARS_MAX, Reason, Verdict};
-use crate::crd::{PlanStatus, UpgradeStatus};
+use crate::crd::{IndexBuildStatus, PlanStatus, UpgradeStatus};
 use crate::dataplane::ClusterView;
 use crate::plan::{Activity, Plan};
 
@@ -41,6 +41,22 @@ pub fn plan(plan: &Plan, applied: &Applied, view: &ClusterView) -> Option<PlanSt
         waiting_for: (!waiting.is_empty())
             .then(|| waiting.join("; ").chars().take(MESSAGE_CHARS_MAX).collect()),
     })
+}
+
+/// The index builds that the metadata leader reports, or the previous ones if no node responded.
+#[must_use]
+pub fn index_builds(view: &ClusterView, before: &[IndexBuildStatus]) -> Vec<IndexBuildStatus> {
+    let Some(progress) = &view.progress else {
+        return before.to_vec();
+    };
+    let builds = progress.index_builds.iter().map(|build| IndexBuildStatus {
+        account: build.account.clone(),
+        table: build.table.clone(),
+        index: build.index.clone(),
+        percent_done: build.percent_done,
+        eta_seconds: build.seconds_left.map(two_digits),
+    });
+    builds.collect()
 }
 
 /// The step under way, in words.

@@ -126,6 +126,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         nodes_ready: format!("{}/{}", facts.serving, facts.wanted),
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
         plan: progress::plan(plan.get(), applied, view),
+        index_builds: progress::index_builds(view, &before.index_builds),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
         endpoints,
         conditions,

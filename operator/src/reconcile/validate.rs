@@ -171,6 +171,7 @@ fn count(number: i32) -> u32 {
 
 fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
     let rebalance = spec.rebalance.clone().unwrap_or_default();
+    let background = spec.background.clone().unwrap_or_default();
     let bytes = spec
         .partitions
         .as_ref()
@@ -187,6 +188,7 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         leader_zones: spec.leader_zones.clone().unwrap_or_default(),
         rebalance_paused: rebalance.paused.unwrap_or(false),
         split_paused: false,
+        background_share_percent: background.guaranteed_share_percent.map_or(0, count),
     }
 }
 
@@ -331,6 +333,7 @@ mod tests {
             "{nodes: 3, drainSeconds: 30}",
             "{nodes: 3, storage: {size: 5Gi}}",
             "{nodes: 3, rebalance: {paused: true}}",
+            "{nodes: 3, background: {guaranteedSharePercent: 50}}",
             "{nodes: 3, service: {type: NodePort}}",
             "{nodes: 3, monitoring: {annotations: true}}",
             "{nodes: 3, tls: {rotatedAt: now}}",

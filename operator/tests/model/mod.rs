@@ -42,7 +42,7 @@ pub struct Model {
     pub revision: u64,
     pub replication_factor: u32,
     /// All settings but the replication factor, as they came.
-    pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool),
+    pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Part>,
     /// Node, incarnation, expiry.
@@ -119,6 +119,7 @@ impl Model {
             leader_zones,
             rebalance_paused,
             split_paused,
+            background_share_percent,
         ) = self.settings.clone();
         let nodes = self.nodes.iter().map(|(&id, peer)| {
             let [peer_address, dynamo_address, kv_address] = peer.addresses.clone();
@@ -166,6 +167,7 @@ impl Model {
                 leader_zones,
                 rebalance_paused,
                 split_paused,
+                background_share_percent,
             }),
             permit: self
                 .permit
@@ -282,6 +284,7 @@ impl Model {
                     settings.leader_zones,
                     settings.rebalance_paused,
                     settings.split_paused,
+                    settings.background_share_percent,
                 );
             }
             Call::ReturnPermit(request) => {

@@ -45,23 +45,12 @@ impl Requests {
         })
     }
 
-    /// All of them, so many times over.
-    pub fn repeated(&self, times: usize) -> Arc<Requests> {
-        let bodies = vec![self.bodies.clone(); times].concat();
-        let wanted = vec![self.wanted.clone(); times].concat();
-        Requests::of(self.operation, bodies, wanted)
-    }
-
     pub fn puts(keys: u64, bytes: usize) -> Arc<Requests> {
         Requests::puts_of(&numbered(keys), bytes)
     }
 
     pub fn strong_gets(keys: u64, bytes: usize) -> Arc<Requests> {
         Requests::strong_gets_of(&numbered(keys), bytes)
-    }
-
-    pub fn eventual_gets(keys: u64, bytes: usize) -> Arc<Requests> {
-        Requests::gets_of(&numbered(keys), bytes, false)
     }
 
     /// Of tables and keys; the value is that of the place in the list.
@@ -79,13 +68,9 @@ impl Requests {
 
     /// As they were put.
     pub fn strong_gets_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
-        Requests::gets_of(items, bytes, true)
-    }
-
-    fn gets_of(items: &[(String, String)], bytes: usize, strong: bool) -> Arc<Requests> {
         let body = |(table, name): &(String, String)| {
             format!(
-                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":{strong}}}"#
+                r#"{{"TableName":"{table}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":true}}"#
             )
             .into()
         };

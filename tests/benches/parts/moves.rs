@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use kv_tests::best::to_copy;
 use tokio::time::sleep;
 
-use super::foreground::Foreground;
+use super::foreground::{Foreground, LOAD_PERCENT};
 use super::local::Local;
 use super::{items, tables};
 use crate::Setup;
@@ -56,7 +56,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     .await?;
     sleep(SETTLE).await;
     report.heading("3 → 5 → 3 nodes");
-    let foreground = Foreground::start(setup, report, &nodes, KEYS, Some(&puts), &gets).await?;
+    let foreground = Foreground::start(setup, report, &nodes, KEYS, &puts, &gets).await?;
     let before = calm(&cluster).await?;
     let changes = [
         change(&cluster, "3 → 5", 5).await?,
@@ -66,7 +66,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut answers = ended.writes;
     answers.add(ended.reads);
     judge_bytes(report, &changes);
-    judge_times(setup, report, before, &changes, &answers, &ended.disk)
+    judge_times(report, before, &changes, &answers, &ended.disk)
 }
 
 /// A time without a change, looked at as often as one with.
@@ -117,7 +117,6 @@ fn judge_bytes(report: &mut Report, changes: &[Change]) {
 }
 
 fn judge_times(
-    setup: &Setup,
     report: &mut Report,
     before: Times,
     changes: &[Change],
@@ -139,9 +138,8 @@ fn judge_times(
         let sync = f64::from(*sync) / f64::from(p99s[0].1.max(1));
         report.floor(
             &format!(
-                "{}: p99 at {}, times before (at most 3)",
-                change.name,
-                setup.foreground()
+                "{}: p99 at {LOAD_PERCENT} % of saturation, times before (at most 3)",
+                change.name
             ),
             format!("{ratio:.2} (fdatasync's p99: {sync:.2})"),
             ratio <= P99_FLOOR,

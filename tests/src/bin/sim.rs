@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kv_tests::sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip,
 };
 
 /// Simulates clusters from seeds.
@@ -29,6 +30,9 @@ struct Arguments {
     /// Global indexes come and go on a table that is written to.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth"])]
     backfill: bool,
+    /// Clients compete with background work, whose speed is measured.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill"])]
+    contention: bool,
     /// Run seed after seed.
     #[arg(long)]
     soak: bool,
@@ -48,6 +52,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         lying_gossip,
         growth,
         backfill,
+        contention,
         soak,
     } = arguments;
     let end = if soak {
@@ -59,6 +64,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         (true, _, _) => (run_with_lying_gossip, " WORLD=lying-gossip"),
         (_, true, _) => (run_with_growth, " WORLD=growth"),
         (_, _, true) => (run_with_backfill, " WORLD=backfill"),
+        _ if contention => (run_with_contention, " WORLD=contention"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -29,6 +29,7 @@ pub fn plan() -> Plan {
         flush_log_bytes: 20_000,
         requests_max: 0,
         fill_bytes: 0,
+        background_share_percent: 0,
         repair_after_ms: 0,
         ahead_ms: 0,
         drift_ppm: vec![0; NODES as usize],
@@ -47,6 +48,10 @@ impl World {
         let mut state = bootstrap::metadata(self.plan.nodes);
         if let Some(settings) = &mut state.cluster.settings {
             settings.repair_after_ms = self.plan.repair_after_ms;
+            settings.background_share_percent = self.plan.background_share_percent;
+            if self.plan.scenario == Scenario::Contention {
+                (settings.split_paused, settings.move_bytes_per_second) = (true, 0);
+            }
             if self.is_growth() {
                 settings.split_paused = true;
                 settings.move_bytes_per_second = MOVE_BYTES_PER_SECOND;

@@ -13,6 +13,7 @@ mod barriers;
 mod bootstrap;
 pub mod checker;
 pub mod clock;
+mod contention;
 pub mod counts;
 pub mod disk;
 mod faults;
@@ -65,26 +66,31 @@ pub struct Outcome {
 
 /// Runs one seed. A panic of the core counts as broken.
 pub fn run(options: Options) -> Outcome {
-    run_world(options, || World::new(options))
+    run_world(options, || World::new(options).run())
 }
 
 /// Runs one seed with gossip that calls nodes away at random, so that requests go astray at first.
 pub fn run_with_lying_gossip(options: Options) -> Outcome {
-    run_world(options, || World::new(options).with_lying_gossip())
+    run_world(options, || World::new(options).with_lying_gossip().run())
 }
 
 /// Runs one seed in which nothing goes wrong, and everything gets more copies while one partition is written to all the time.
 pub fn run_with_growth(options: Options) -> Outcome {
-    run_world(options, || World::growing(options))
+    run_world(options, || World::growing(options).run())
 }
 
 /// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.
 pub fn run_with_backfill(options: Options) -> Outcome {
-    run_world(options, || World::backfilling(options))
+    run_world(options, || World::backfilling(options).run())
 }
 
-fn run_world(options: Options, make: impl FnOnce() -> World + UnwindSafe) -> Outcome {
-    catch_unwind(|| make().run()).unwrap_or_else(|panic| {
+/// Runs one seed that measures the speed of background work while clients compete with it.
+pub fn run_with_contention(options: Options) -> Outcome {
+    run_world(options, || contention::run(options))
+}
+
+fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
+    catch_unwind(run).unwrap_or_else(|panic| {
         let words = panic
             .downcast_ref::<String>()
             .cloned()

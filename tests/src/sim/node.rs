@@ -94,6 +94,8 @@ pub struct Node {
     pub flush_log_bytes: usize,
     pub requests_max: usize,
     fill_bytes: u64,
+    /// How long a shard waits for a CPU whenever it wakes up, in microseconds.
+    pub cpu_wait_us: u64,
 }
 
 /// Why a node did not start.
@@ -121,6 +123,7 @@ impl Node {
             flush_log_bytes: plan.flush_log_bytes,
             requests_max: plan.requests_max,
             fill_bytes: plan.fill_bytes,
+            cpu_wait_us: 0,
         }
     }
 
@@ -209,6 +212,12 @@ impl Node {
             inputs.push(Input::Tick);
         }
         inputs
+    }
+
+    /// Whether the node is sending a snapshot of a partition of `table`.
+    pub fn sends_snapshot_of(&self, table: u64) -> bool {
+        let mut ranges = self.transfers.values().flat_map(|t| &t.ranges);
+        ranges.any(|r| r.keyspace == Keyspace::Data && r.start.starts_with(&table.to_be_bytes()))
     }
 
     pub fn open_snapshot(

@@ -162,6 +162,8 @@ pub enum Scenario {
     Crashes,
     /// Nothing, but that copies are made of what is written to all the time ([`super::growth`]).
     Growth,
+    /// No faults, but clients compete with background work ([`super::contention`]).
+    Contention,
 }
 
 /// A run's plan.
@@ -174,6 +176,8 @@ pub struct Plan {
     pub requests_max: usize,
     /// Bytes of items that a new index is filled with at a time; 0: more than there are.
     pub fill_bytes: u64,
+    /// The guaranteed share of background work; 0: the default.
+    pub background_share_percent: u32,
     /// Who is down for so long is given up without an operator, ms; 0: nobody is in so short a time.
     pub repair_after_ms: u64,
     /// All wall clocks are so far ahead at first.
@@ -257,6 +261,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         flush_log_bytes,
         requests_max,
         fill_bytes: 0,
+        background_share_percent: 0,
         repair_after_ms,
         ahead_ms,
         drift_ppm,
@@ -380,7 +385,7 @@ impl Drawing<'_> {
                 80..90 => self.leader(at),
                 _ => self.hand_over(at),
             },
-            Scenario::Growth => {}
+            Scenario::Growth | Scenario::Contention => {}
         }
     }
 

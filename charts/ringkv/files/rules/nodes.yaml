@@ -172,6 +172,20 @@ groups:
         `kubectl ringkv top`.
       condition: Degraded QuorumLost
       runbook: operator/DESIGN.md#conditions
+  - alert: RingkvIndexBuildStalled
+    # The time left is not exported while a build makes no progress.
+    expr: >-
+      max by (namespace, ringkv_cluster, account, table, index) (ringkv_index_build_done_ratio)
+      unless max by (namespace, ringkv_cluster, account, table, index) (ringkv_index_build_remaining_seconds)
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: The build of index {{ $labels.index }} on table {{ $labels.table }} in {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} makes no progress
+      description: >-
+        The index cannot be queried until it is built. Check for full disks and for partitions
+        without a leader. A table in which one partition key holds most items can also cause this
+        alert, because progress within one key is not measured.
+      runbook: operator/DESIGN.md#monitoring
   - alert: RingkvCopiesAgain
     # Snapshots of healthy nodes are of moves, which end.
     expr: sum by (namespace, ringkv_cluster) (rate(ringkv_raft_snapshots_sent_total[15m])) > 0

@@ -44,6 +44,11 @@ impl Index {
     pub fn fills_aside(&self) -> bool {
         self.backfilling && self.state() == TableState::Creating && !self.allocating
     }
+
+    /// Whether the index was added to an existing table and is not active yet.
+    pub fn is_building(&self) -> bool {
+        self.backfilling && self.state() == TableState::Creating
+    }
 }
 
 impl records::Vector {

@@ -70,6 +70,9 @@ pub struct Settings {
     /// No partition is split by itself.
     #[prost(bool, tag = "7")]
     pub split_paused: bool,
+    /// The share of time that each kind of background work keeps under contention; 0: 25%.
+    #[prost(uint32, tag = "65")]
+    pub background_share_percent: u32,
 }
 
 /// A node that is down for so long is given up, unless set, ms.

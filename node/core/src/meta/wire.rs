@@ -528,9 +528,6 @@ pub struct NodeReport {
     /// Processor time of the node a second, µs.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,
-    /// Parts of 128 by which this shard holds moves back, since writes suffer.
-    #[prost(uint32, tag = "12")]
-    pub held_back: u32,
     /// The node's disk is nearly full, or was lately: of partitions that it does not have it takes copies only where some are missing.
     #[prost(bool, tag = "13")]
     pub crowded: bool,
@@ -587,6 +584,19 @@ pub struct GroupReport {
     /// The greatest replica id that the group ever had: one up to it that is no member has left.
     #[prost(uint64, tag = "15")]
     pub newest: u64,
+    /// The indexes that are being built from this partition.
+    #[prost(message, repeated, tag = "65")]
+    pub backfills: Vec<BackfillReport>,
+}
+
+/// How much of a partition has been added to a new index.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct BackfillReport {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The estimated part of the partition's rows, in parts per million.
+    #[prost(uint32, tag = "2")]
+    pub done_ppm: u32,
 }
 
 /// Decayed rates of a partition at its leader.

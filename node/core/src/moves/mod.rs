@@ -1,8 +1,8 @@
 //! Actual replicas towards desired ones (`DESIGN.md` of this crate, "A move").
 //!
 //! [`plan`] says which group is to have which members, [`heirs`] who takes the place of a node whose disk has no room, [`voters`] who votes on the
-//! metadata, [`step`] what a group's leader does about it, [`members`] what applying such a change does, [`reports`] what the metadata leader knows, [`progress`] how far moves are, [`yields`] how
-//! much they give way to requests, [`permit`] who may be restarted, [`relief`] which leaders go elsewhere and which partitions are split for
+//! metadata, [`step`] what a group's leader does about it, [`members`] what applying such a change does, [`reports`] what the metadata leader knows, [`progress`] how far moves are,
+//! [`permit`] who may be restarted, [`relief`] which leaders go elsewhere and which partitions are split for
 //! their load, [`pauses`] how soon again, and [`places`] where to.
 //! [`balance`] says when partitions get other places, since some nodes hold much more than others.
 
@@ -20,4 +20,3 @@ pub mod relief;
 pub mod reports;
 pub mod step;
 pub mod voters;
-pub mod yields;

@@ -10,7 +10,7 @@ use kv_ring::{Ring, Token};
 
 use super::heirs::{heirs, roomy};
 use super::reports::Reports;
-use super::{voters, yields};
+use super::voters;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::meta::records::{Group, Member, Node, NodeState, Role};
@@ -69,7 +69,7 @@ pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<
     }
     wanted.sort_by_key(|(urgency, aim)| (*urgency, aim.group));
     let mut aims = Vec::new();
-    for (urgency, aim) in wanted {
+    for (_, aim) in wanted {
         let Some(group) = state.groups.get(&aim.group) else {
             continue;
         };
@@ -78,12 +78,6 @@ pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<
             .filter(|node| !is_member(node))
             .copied()
             .collect();
-        let nodes = group.members.iter().map(|m| m.node).chain(new.clone());
-        let most = nodes.map(|node| reports.held_back(node)).max().unwrap_or(0);
-        let per_node = match urgency {
-            0 | 1 => per_node,
-            _ => yields::moves(per_node, most),
-        };
         let is_busy = |node: &u64| load.get(node).is_some_and(|load| *load >= per_node);
         if new.iter().any(is_busy) {
             continue;

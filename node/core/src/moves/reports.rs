@@ -31,8 +31,6 @@ pub struct Heard {
 pub struct Reports {
     nodes: BTreeMap<u64, Heard>,
     groups: BTreeMap<u64, (u64, u64, GroupReport)>,
-    /// By node and shard: how much it holds moves back, if it does.
-    held_back: BTreeMap<(u64, u32), u32>,
     /// When something was last reported that may be worth another leader or a split, µs.
     news_us: u64,
 }
@@ -57,13 +55,6 @@ impl Reports {
                     cpu_us: report.cpu_us,
                 },
             );
-            // One that was started with fewer shards says nothing of the others any more.
-            let (shard, shards) = (report.shard, report.shards);
-            self.held_back
-                .retain(|(of, other), _| *of != node || *other != shard && *other < shards);
-            if report.held_back > 0 {
-                self.held_back.insert((node, shard), report.held_back);
-            }
         }
         for mut group in report.groups {
             let known = self.groups.get(&group.group).map(|(_, _, known)| known);
@@ -89,8 +80,6 @@ impl Reports {
     /// Forgets groups and nodes that are no more.
     pub fn retain(&mut self, state: &MetaState) {
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
-        self.held_back
-            .retain(|(node, _), _| state.nodes.contains_key(node));
         self.groups.retain(|id, _| state.groups.contains_key(id));
     }
 
@@ -101,12 +90,6 @@ impl Reports {
 
     pub fn heard(&self, node: u64) -> Option<Heard> {
         self.nodes.get(&node).copied()
-    }
-
-    /// Parts of [`WHOLE`](super::yields::WHOLE) by which a node holds moves back: what its shard says that holds back most.
-    pub fn held_back(&self, node: u64) -> u32 {
-        let shards = self.held_back.range((node, 0)..=(node, u32::MAX));
-        shards.map(|(_, parts)| *parts).max().unwrap_or(0)
     }
 
     pub fn shuns(&self, node: u64) -> bool {

@@ -9,6 +9,7 @@ use super::command::{
 };
 use super::feeds::FeedsChange;
 use super::replies::refusal;
+use super::writes::expires;
 use super::{Effects, Partition, Stage, counts};
 use crate::api::Operation;
 use crate::consensus::Group;
@@ -102,7 +103,9 @@ impl Partition {
         let reply = match outcome {
             _ if *term != entry.term => refusal(&writing.forward, Refusal::NotApplied, ""),
             Applied::Done => {
-                fx.written.push(writing.since);
+                if !expires(&writing.forward) {
+                    fx.written.push(writing.since);
+                }
                 reply.clone()
             }
             Applied::Before(outcome) => self.remembered(&writing.forward, outcome),
@@ -176,12 +179,10 @@ impl Partition {
         entry: &Entry,
         fx: &mut Effects,
     ) {
-        if !write.unlogged && self.is_row_logged(&write.row) {
+        if self.is_logged() && !write.unlogged {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
             let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
             self.state.logged += bytes as u64;
-            let feeds = self.state.feeds.iter();
-            let short = feeds.filter(|feed| feed.is_short_of(&write.row));
             let change = Change {
                 format: 1,
                 id: Some(id),
@@ -192,7 +193,6 @@ impl Partition {
                 new: write.record.clone(),
                 old: write.old,
                 logged: self.state.logged,
-                unreached_by: short.map(|feed| feed.id).collect(),
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

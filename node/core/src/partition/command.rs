@@ -363,9 +363,6 @@ pub struct Change {
     /// [`ReplicaState::logged`] after it.
     #[prost(uint64, tag = "9")]
     pub logged: u64,
-    /// Indexes that pass it over: their fills had yet to reach the row (`reach.rs`).
-    #[prost(uint64, repeated, tag = "10")]
-    pub unreached_by: Vec<u64>,
 }
 
 /// What is remembered of a request that was applied.

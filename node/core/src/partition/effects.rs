@@ -44,7 +44,7 @@ pub struct Effects {
     pub next_read: u64,
     /// Partitions that were split off.
     pub born: Vec<split::Birth>,
-    /// When writes had come that are applied now, monotonic µs.
+    /// The arrival times of the client writes that were applied, in monotonic microseconds.
     pub written: Vec<u64>,
 }
 

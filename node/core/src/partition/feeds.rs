@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A position moves only after what lies before it has reached its reader; nothing behind the least position is cut.
 //! - A reader begins where the command that names it is applied: all later changes are logged for it, but for an index perhaps not those that
-//!   change none of its entries ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)), nor those beyond its [`Feed::reach`]. A stream ends in the same way: all
+//!   change none of its entries ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)). A stream ends in the same way: all
 //!   that was acknowledged before it was disabled is in it, whatever clocks say.
 //! - The stream of a deleted table has every write that was ever acknowledged: the command that ends it is the one behind which none is applied.
 
@@ -91,9 +91,6 @@ pub struct Feed {
     /// Where it ended, if it is a stream that was disabled.
     #[prost(bytes = "bytes", tag = "13")]
     pub ended: Bytes,
-    /// The first row that the fill may not read yet, and whose changes are not logged for it (`reach.rs`); empty: there is none.
-    #[prost(bytes = "bytes", tag = "14")]
-    pub reach: Bytes,
 }
 
 /// A range version of a partition that has ended.
@@ -333,7 +330,6 @@ impl Partition {
                         (old.at, old.logged) = (feed.at, feed.logged);
                     }
                     old.fill = old.fill.clone().max(feed.fill);
-                    old.extend_reach(feed.reach, &self.state.end);
                 }
                 None => {
                     (feed.at, feed.began) = (here.clone(), here.clone());

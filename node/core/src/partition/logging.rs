@@ -6,8 +6,7 @@
 //! | is new, or changes where it lies; or there is none | the new item |
 //! | otherwise: one goes or moves, or some stay while others change | both items |
 //!
-//! A stream may show either item, so with one all is logged. Whatever the leader has decided, a row that no fill has reached is left out as the write is
-//! applied (`reach.rs`).
+//! A stream may show either item, so with one all is logged.
 
 use bytes::Bytes;
 
@@ -29,14 +28,6 @@ impl Partition {
     pub(super) fn is_logged(&self) -> bool {
         let mut feeds = self.state.feeds.iter();
         !self.state.consumers.is_empty() || feeds.any(|feed| feed.ended.is_empty())
-    }
-
-    /// Whether changes of this row are: not for indexes whose fills have yet to reach it.
-    pub(super) fn is_row_logged(&self, row: &[u8]) -> bool {
-        let reads = |feed: &Feed| {
-            feed.kind() != FeedKind::Sweep && feed.ended.is_empty() && !feed.is_short_of(row)
-        };
-        !self.state.consumers.is_empty() || self.state.feeds.iter().any(reads)
     }
 
     /// Of this change of an item. Who reads when it is applied is among the readers of the state, if an earlier leader named them, or among those of
@@ -90,16 +81,13 @@ mod tests {
     use kv_model::encoding::item;
     use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
     use kv_model::value::AttributeValue;
-    use prost::Message;
 
     use super::*;
     use crate::api::{Action, Write};
-    use crate::ids::GroupId;
     use crate::meta::records::{Index, KeyAttribute, ProjectionKind, Stream, Table};
-    use crate::partition::command::{Change, Do, ReplicaState, RowWrite};
+    use crate::partition::command::{Do, ReplicaState};
     use crate::partition::feeds::SWEEP;
-    use crate::partition::{Effects, record_of};
-    use crate::store::Op;
+    use crate::partition::record_of;
     use crate::time::Hybrid;
     use crate::wire::Forward;
 
@@ -187,43 +175,6 @@ mod tests {
             ..keys
         };
         assert_eq!(logged(&streamed, &OWN, put("other")), Needed::OldAndNew);
-    }
-
-    #[test]
-    fn a_change_is_not_for_indexes_whose_fills_will_find_it() {
-        let feed = |id, kind: FeedKind, reach: &'static str| Feed {
-            id,
-            kind: kind as i32,
-            reach: reach.into(),
-            ..Default::default()
-        };
-        // Who passes the change over, if it is logged.
-        let logged = |other: Option<Feed>, row: &'static str| {
-            let own = [
-                feed(9, FeedKind::Index, "m"),
-                feed(SWEEP, FeedKind::Sweep, ""),
-            ];
-            let mut partition = Partition::new(ReplicaState {
-                feeds: own.into_iter().chain(other).collect(),
-                ..Default::default()
-            });
-            let write = RowWrite {
-                row: row.into(),
-                ..Default::default()
-            };
-            let (id, entry) = (Default::default(), Default::default());
-            let mut fx = Effects::default();
-            partition.apply_write(GroupId(1), id, 1, write, &entry, &mut fx);
-            fx.batch.ops.into_iter().find_map(|op| match op {
-                Op::Put { value, .. } => Some(Change::decode(value).unwrap().unreached_by),
-                _ => None,
-            })
-        };
-        assert_eq!(logged(None, "l"), Some(vec![]));
-        assert_eq!(logged(None, "m"), None);
-        for kind in [FeedKind::Index, FeedKind::Stream] {
-            assert_eq!(logged(Some(feed(10, kind, "")), "m"), Some(vec![9]));
-        }
     }
 
     #[test]

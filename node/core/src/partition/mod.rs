@@ -47,7 +47,6 @@ pub mod feeds;
 pub mod intents;
 pub mod latch;
 mod logging;
-mod reach;
 mod reads;
 mod replies;
 pub mod requests;

@@ -28,7 +28,7 @@ use crate::transactions::ATTEMPT_MS;
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
 /// Whether it deletes an item whose time has come.
-fn expires(forward: &Forward) -> bool {
+pub(super) fn expires(forward: &Forward) -> bool {
     let caller = forward.caller.as_ref();
     caller.is_some_and(|caller| caller.class() == RequestClass::TimeToLive)
 }

@@ -44,23 +44,9 @@ struct Led {
 #[derive(Debug, Default)]
 pub(super) struct Heats {
     led: BTreeMap<GroupId, Led>,
-    /// Reads a second of all replicas here, led or not, and when that was looked at, µs.
-    served: (f64, u64),
 }
 
 impl Shard {
-    /// What the replicas here have served lately, in small reads a second. Followers count: eventual reads, which SDKs make unless told otherwise,
-    /// are served wherever they arrive.
-    pub(super) fn reads_served(&mut self) -> f64 {
-        let tickets = self.replicas.keys().filter_map(|id| self.view.ticket(*id));
-        let served: f64 = tickets.map(|ticket| ticket.meter.take_served()).sum();
-        let (before, at_us) = self.heats.served;
-        let past_us = self.now.mono_us.saturating_sub(at_us).max(1);
-        let rate = before.midpoint(served * 1e6 / past_us as f64);
-        self.heats.served = (rate, self.now.mono_us);
-        rate
-    }
-
     /// A request that this node's replica is asked to serve.
     pub(super) fn meter(&self, group: GroupId, forward: &Forward) {
         let leads = |id| self.replicas.get(&id).is_some_and(|r| r.group.is_leader());

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Shard;
+use super::feeder::backfill_reports;
 use super::groups::Replica;
 use super::io::{Lane, Output};
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -210,6 +211,7 @@ impl Shard {
             moving_bytes,
             heat: self.heat_of(group.id),
             newest: newest(state),
+            backfills: replica.partition().map_or_else(Vec::new, backfill_reports),
         }
     }
 
@@ -224,7 +226,6 @@ impl Shard {
                 shards: self.config.shards,
                 groups: groups.to_vec(),
                 cpu_us: self.cpu_us,
-                held_back: self.yielding.held_back(),
                 shuns: self.handing_over || self.mood.refuse_writes || self.mood.clock_ahead,
                 crowded,
                 full: crowded && self.full.lasts(self.now.mono_us),

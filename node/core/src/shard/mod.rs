@@ -6,6 +6,7 @@
 //! [`Shard::step`] takes what has happened since the last step and the time, and returns what is to be done. It reads no clock, no
 //! file and no randomness, so that a run is a function of its inputs: the simulator runs whole clusters of this very code.
 
+mod background;
 mod beats;
 #[cfg(test)]
 mod example;
@@ -47,7 +48,7 @@ use self::gateway::{Act, Gateway};
 use self::groups::Replica;
 pub use self::io::{Fatal, Input, Lane, MetaError, Output, Request};
 use self::metadata::Pace;
-pub use self::metadata::{BlockedSplits, Governed, IndexPhases};
+pub use self::metadata::{BlockedSplits, Governed, IndexBuild, IndexPhases};
 pub use self::recover::Error as RecoverError;
 use self::replay::Replays;
 use self::shortage::Shortage;
@@ -55,11 +56,10 @@ pub use self::snapshots::Allowance;
 use self::snapshots::{Receivers, Senders};
 pub use self::territory::Territory;
 use self::transactions::Coordinator;
+use crate::admission::background::Scheduler;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::View;
 use crate::meta::wire::{MetaReply, MetaRequest};
-use crate::moves;
-use crate::moves::yields::{Beside, Yield};
 use crate::partition::command::ReplicaState;
 use crate::partition::{Effect, Effects, Mood};
 use crate::store::{LogWrite, RecoveredLog};
@@ -268,8 +268,7 @@ pub struct Shard {
     heats: heat::Heats,
     borrowers: loans::Borrowers,
     rounds: rounds::Rounds,
-    /// How much moves give way to requests.
-    yielding: Yield,
+    background: Scheduler,
     /// Whether replicas that are missing are made somewhere; that waits for nobody.
     repairs: bool,
     /// Processor time of the node a second, µs.
@@ -309,6 +308,7 @@ impl Shard {
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Now) -> Vec<Output> {
         self.now = now;
         self.steps += 1;
+        self.charge_background();
         self.release_rows();
         if !std::mem::replace(&mut self.begun, true) {
             // What is known to be committed is applied before anything else happens.
@@ -389,6 +389,15 @@ impl Shard {
     pub fn governed(&self) -> Option<Governed> {
         let metadata = self.replicas.get(&GroupId::META)?.metadata()?;
         metadata.governed(self.now)
+    }
+
+    /// The progress of all index builds. The list is empty unless this shard leads the metadata.
+    pub fn index_builds(&self) -> Vec<IndexBuild> {
+        let metadata = self
+            .replicas
+            .get(&GroupId::META)
+            .and_then(Replica::metadata);
+        metadata.map_or_else(Vec::new, |metadata| metadata.index_builds())
     }
 
     fn leads(&self, group: GroupId) -> bool {
@@ -539,6 +548,7 @@ impl Shard {
         if self.now.mono_us < self.last_tick + TICK_US && self.ticks > 0 {
             return;
         }
+        self.tick_background(self.now.mono_us.saturating_sub(self.last_tick + TICK_US));
         self.last_tick = self.now.mono_us;
         self.ticks += 1;
         self.tick_groups();
@@ -564,29 +574,7 @@ impl Shard {
         let sent = self.senders.tick(leads, self.now, &mut self.out);
         self.on_sent(sent);
         self.tick_tails();
-        let settings = self.view.state.cluster.settings.as_ref();
-        let limit = settings.map_or(0, |settings| settings.move_bytes_per_second);
-        if self.yielding.is_due(self.now.mono_us) {
-            let moves = || moves::plan::under_way(&self.view.state);
-            let moving = moves().next().is_some() || !self.leaving.is_empty();
-            self.repairs = moves().any(|group| moves::plan::is_repaired(&self.view.state, group));
-            let tables = self.view.state.tables.values();
-            let beside = Beside {
-                moves: moving,
-                builds: tables.flat_map(|t| &t.indexes).any(|i| i.backfilling),
-            };
-            let reads = self.reads_served();
-            self.yielding.look(beside, reads, self.now.mono_us);
-        }
-        // Each shard gives way to its own writes, but for the sake of what has too few replicas.
-        let limit = match self.repairs {
-            true => limit,
-            false => self.yielding.limit(limit),
-        };
-        let (shard, shards) = (self.config.shard, self.config.shards);
-        let sends = self.senders.is_limited();
-        let part = self.config.allowance.part(limit, shard, shards, sends);
-        self.senders.throttle(part, self.now, &mut self.out);
+        self.throttle_moves();
         self.receivers.tick(self.now, &mut self.out);
         self.maybe_flush();
     }
@@ -654,7 +642,8 @@ impl Shard {
 
     fn realise(&mut self, group: GroupId, fx: Effects) {
         for since in &fx.written {
-            self.yielding.note(self.now.mono_us.saturating_sub(*since));
+            self.background
+                .record_write(self.now.mono_us.saturating_sub(*since));
         }
         self.next_read = fx.next_read;
         if !fx.batch.is_empty() {

@@ -16,6 +16,7 @@ use super::install::{intents_of, requests_of};
 use super::snapshots::{Receivers, Senders};
 use super::transactions::Coordinator;
 use super::{Config, Counts, Shard};
+use crate::admission::background::Scheduler;
 use crate::consensus::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::{MetaState, View};
@@ -81,7 +82,7 @@ impl Shard {
             heats: Default::default(),
             borrowers: Default::default(),
             rounds: Default::default(),
-            yielding: Default::default(),
+            background: Scheduler::new(now.mono_us),
             repairs: false,
             cpu_us: 0,
             begun: false,

@@ -289,7 +289,6 @@ impl RocksStore {
             return Ok(());
         }
         self.headroom.admit(&self.db, batch.size_in_bytes())?;
-        self.pace.note_write();
         self.db
             .write_opt(batch, options)
             .map_err(|error| full_to_fatal(store_error("write", error)))

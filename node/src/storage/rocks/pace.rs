@@ -1,15 +1,11 @@
 //! Compactions take the processor in small pieces, and the more of it the further they are behind.
 //!
 //! ```text
-//!   flush ─► backlog: files of level 0, bytes to compact ─► rest (0 to 5) ─► a compaction works for a slice, and sleeps for `rest` slices;
-//!                                                                            for `rest`² if the engine was written to meanwhile
+//!   flush ─► backlog: files of level 0, bytes to compact ─► rest (0 to 5) ─► a compaction works for a slice, and sleeps for `rest` slices
 //! ```
 //! Left alone each takes a whole core for seconds, and those seconds are the requests' tail. A lower priority is no help under a limit of CPU time,
 //! as a container's: what a compaction uses up stops all threads. RocksDB's rate limiter counts compressed bytes, of which nobody knows beforehand
 //! what they cost. The idea is that of ScyllaDB's backlog controller.
-//!
-//! Replicas get the same writes, and so compact at the same time. A sixth of a core for each, during some seconds of every minute, is much where they
-//! share a machine that is busy: so beside writes it is spread over more of that minute. Where nobody writes, space is given back sooner.
 //!
 //! Invariant: compactions don't rest at all before RocksDB would slow writers down (20 files, 64 GiB).
 
@@ -38,14 +34,7 @@ const ROWS_A_LOOK: u32 = 16;
 
 /// Slices that the compactions of an engine rest for after each one of work; none before its first flush.
 #[derive(Clone, Debug, Default)]
-pub struct Pace(Arc<Shared>);
-
-#[derive(Debug, Default)]
-struct Shared {
-    rest: AtomicU32,
-    /// Writes of the engine so far; it wraps.
-    writes: AtomicU32,
-}
+pub struct Pace(Arc<AtomicU32>);
 
 impl Pace {
     /// Looks at the backlog, which grows by flushes and ingests alone. One that can't be told counts as endless.
@@ -59,20 +48,11 @@ impl Pace {
             most(&num_files_at_level(0)),
             most(ESTIMATE_PENDING_COMPACTION_BYTES),
         );
-        self.0.rest.store(rest, Ordering::Relaxed);
+        self.0.store(rest, Ordering::Relaxed);
     }
 
     pub fn rest(&self) -> u32 {
-        self.0.rest.load(Ordering::Relaxed)
-    }
-
-    /// The engine is written to.
-    pub fn note_write(&self) {
-        self.0.writes.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn writes(&self) -> u32 {
-        self.0.writes.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -86,19 +66,6 @@ pub struct Paced {
     pace: Pace,
     rows: u32,
     rested_at: Instant,
-    /// [`Pace::writes`] when its last rest began.
-    writes: u32,
-}
-
-impl Paced {
-    /// In slices. The square keeps the steps small where the backlog is large: 25, 16, 9, 4, 1, none.
-    fn next_rest(&mut self) -> u32 {
-        let before = std::mem::replace(&mut self.writes, self.pace.writes());
-        match self.writes == before {
-            true => self.pace.rest(),
-            false => self.pace.rest().pow(2),
-        }
-    }
 }
 
 impl CompactionFilterFactory for Pace {
@@ -109,7 +76,6 @@ impl CompactionFilterFactory for Pace {
             pace: self.clone(),
             rows: 0,
             rested_at: Instant::now(),
-            writes: self.writes(),
         }
     }
 
@@ -123,7 +89,7 @@ impl CompactionFilter for Paced {
         self.rows = (self.rows + 1) % ROWS_A_LOOK;
         // One that took longer has mostly waited for the disk, and owes no more for that.
         if self.rows == 0 && self.rested_at.elapsed() >= SLICE {
-            std::thread::sleep(SLICE * self.next_rest());
+            std::thread::sleep(SLICE * self.pace.rest());
             self.rested_at = Instant::now();
         }
         Decision::Keep
@@ -136,22 +102,7 @@ impl CompactionFilter for Paced {
 
 #[cfg(test)]
 mod tests {
-    use kv_core::store::{Batch, Store};
-
     use super::*;
-    use crate::storage::{RocksConfig, RocksStore};
-
-    #[test]
-    fn the_engine_tells_of_its_writes() {
-        let dir = tempfile::tempdir().unwrap();
-        let [engine, staging] = ["engine", "staging"].map(|name| dir.path().join(name));
-        let store = RocksStore::open(engine, staging, &RocksConfig::default()).unwrap();
-        let mut batch = Batch::default();
-        batch.put(Keyspace::Data, "row", "record");
-        store.write(&batch).unwrap();
-        assert!(store.write_at_once(&batch).unwrap());
-        assert_eq!(store.pace.writes(), 2);
-    }
 
     #[test]
     fn compactions_rest_the_less_the_further_they_are_behind() {
@@ -163,20 +114,5 @@ mod tests {
             [0, 1, 2, 3, 64].map(|gib| rest(4, gib << 30)),
             [5, 3, 1, 0, 0]
         );
-    }
-
-    #[test]
-    fn they_rest_longer_beside_writes_unless_they_are_far_behind() {
-        let mut pace = Pace::default();
-        let mut paced = pace.create(CompactionFilterContext {
-            is_full_compaction: false,
-            is_manual_compaction: false,
-        });
-        for (rest, beside_writes) in [(5, 25), (2, 4), (0, 0)] {
-            pace.0.rest.store(rest, Ordering::Relaxed);
-            pace.note_write();
-            assert_eq!(paced.next_rest(), beside_writes);
-            assert_eq!(paced.next_rest(), rest);
-        }
     }
 }

@@ -28,6 +28,8 @@ const BUSY: Duration = Duration::from_millis(500);
 const WAITING: Duration = Duration::from_secs(2);
 /// How soon one is looked at again that is as it should be: what the other API does to it is seen then.
 const CALM: Duration = Duration::from_secs(30);
+/// How often the progress of an index build is copied from the status of the cluster.
+const BUILDING: Duration = Duration::from_secs(10);
 /// Where a person must do something first, or nodes are in trouble.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long another table of the cluster is waited for.
@@ -130,7 +132,8 @@ impl Tended {
             Ok(Some((seen, pause))) => {
                 self.write(means, object, seen, &changes).await?;
                 self.failures = 0;
-                Ok(Some(pause))
+                let is_building = !status::index_builds(object, cluster.as_deref()).is_empty();
+                Ok(Some(pause.min(if is_building { BUILDING } else { pause })))
             }
             Err(error) => {
                 self.tell_failure(means, object, &error, &changes).await?;
@@ -244,7 +247,9 @@ impl Tended {
         let before = before.unwrap_or_default();
         let now = Timestamp::now();
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        let after = status::status(object, &before, seen, now);
+        let mut after = status::status(object, &before, seen, now);
+        let cluster = means.clusters.get(&cluster_of(object));
+        after.index_builds = status::index_builds(object, cluster.as_deref());
         self.written
             .write(&means.client, &means.metrics, object, &after)
             .await?;

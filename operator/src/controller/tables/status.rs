@@ -5,8 +5,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
 use crate::crd::condition::{ConditionType, Reason, Verdict, find};
-use crate::crd::{KvTable, KvTableStatus, TableOrigin};
+use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
 use crate::plan::table::{Change, Declared, Found, State};
+use crate::platform::kubernetes::ACCOUNT;
 
 /// What a look has shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +72,16 @@ pub fn status(
         replace(&mut status.conditions, verdict, object, now);
     }
     status
+}
+
+/// The index builds of a table, taken from the status of its cluster.
+#[must_use]
+pub fn index_builds(object: &KvTable, cluster: Option<&KvCluster>) -> Vec<IndexBuildStatus> {
+    let name = object.table_name();
+    let status = cluster.and_then(|cluster| cluster.status.as_ref());
+    let builds = status.into_iter().flat_map(|status| &status.index_builds);
+    let own = builds.filter(|build| build.account == ACCOUNT && build.table == name);
+    own.cloned().collect()
 }
 
 fn of_table(declared: &Declared, found: &Found, difference: Option<Difference>) -> Vec<Verdict> {
@@ -295,5 +306,25 @@ mod tests {
         );
         let (gone, _) = after(&unseen, Seen::Absent);
         assert_eq!((gone.table_id, gone.origin), (None, None));
+    }
+
+    #[test]
+    fn a_table_shows_only_its_own_index_builds() {
+        let table = KvTable::new("rides", crate::crd::KvTableSpec::default());
+        let build = |account: &str, table: &str| IndexBuildStatus {
+            account: account.to_owned(),
+            table: table.to_owned(),
+            percent_done: 40,
+            ..IndexBuildStatus::default()
+        };
+        let own = build(ACCOUNT, "rides");
+        let mut cluster = KvCluster::new("cluster", crate::crd::KvClusterSpec::default());
+        cluster.status.get_or_insert_default().index_builds = vec![
+            build(ACCOUNT, "other"),
+            own.clone(),
+            build("other", "rides"),
+        ];
+        assert_eq!(index_builds(&table, Some(&cluster)), [own]);
+        assert_eq!(index_builds(&table, None), []);
     }
 }

@@ -110,6 +110,7 @@ impl World {
     }
 
     pub(in crate::sim) fn wake(&mut self, node: u64, shard: u32, after_us: u64) {
+        let after_us = after_us + self.node(node).cpu_wait_us;
         let at = self.at_us + after_us;
         let cell = &mut self.node(node).cells[shard as usize];
         if cell.wake_at.is_none_or(|wake| at < wake) {

@@ -31,6 +31,7 @@ use crate::sim::permits::Restarts;
 use crate::sim::random::Random;
 use crate::sim::schedule::Fault;
 use crate::sim::schedule::Order;
+use crate::sim::schedule::Scenario;
 use crate::sim::topology::Missing;
 use crate::sim::trace::Trace;
 use crate::sim::workload::PARTITIONS;
@@ -140,6 +141,8 @@ pub(super) enum What {
     Operator,
     /// By a permit that was given.
     Restart(Permit),
+    /// [`World::run_until`] returns.
+    Pause,
     Sample,
 }
 
@@ -182,7 +185,11 @@ impl World {
 
     /// One that grows, and nothing else.
     pub fn growing(options: Options) -> World {
-        World::planned(options, growth::plan(), Random::new(options.seed))
+        World::with_plan(options, growth::plan())
+    }
+
+    pub(super) fn with_plan(options: Options, plan: Plan) -> World {
+        World::planned(options, plan, Random::new(options.seed))
     }
 
     /// One with the faults of [`World::new`], in which indexes are built too.
@@ -257,10 +264,13 @@ impl World {
             self.begin_ledger();
         }
         self.push(50 * MILLISECOND, What::Tables);
-        self.push(3_000 * MILLISECOND, What::Nodes);
+        let is_disturbed = self.plan.scenario != Scenario::Contention;
+        if is_disturbed {
+            self.push(3_000 * MILLISECOND, What::Nodes);
+        }
         if self.is_growth() {
             self.push(growth::BEGINS_US, What::Growth);
-        } else {
+        } else if is_disturbed {
             self.push(2_000 * MILLISECOND, What::Splits);
             self.push(4_000 * MILLISECOND, What::Restarts);
         }
@@ -312,7 +322,20 @@ impl World {
         self.outcome()
     }
 
-    fn outcome(mut self) -> Outcome {
+    /// Runs until the given time. The invariants of each step are checked, but not the final ones.
+    pub(super) fn run_until(&mut self, until_us: u64) {
+        self.push(until_us, What::Pause);
+        while let Some((at, what)) = self.agenda.pop() {
+            self.at_us = at;
+            self.sequence += 1;
+            if matches!(what, What::Pause) {
+                return;
+            }
+            self.happen(what);
+        }
+    }
+
+    pub(super) fn outcome(mut self) -> Outcome {
         for node in &mut self.nodes {
             for cell in &node.cells {
                 self.counts.add_core(&cell.shard.counts);
@@ -402,6 +425,7 @@ impl World {
             What::Order(order) => self.operator.obey(order),
             What::Operator => self.tend_cluster(),
             What::Restart(permit) => self.restart_by_permit(permit),
+            What::Pause => {}
             What::Sample => {
                 self.sample();
                 self.ask_barriers();

@@ -77,37 +77,6 @@ fn moves_of_a_node_are_bounded_and_can_be_paused() {
 }
 
 #[test]
-fn where_writes_suffer_fewer_moves_begin_unless_a_replica_is_missing() {
-    let mut state = with_partitions(cluster(6), 50);
-    state.cluster.settings = Some(Settings {
-        moves_per_node: 8,
-        ..Default::default()
-    });
-    let leave = |state: &mut MetaState, lost| {
-        let node = state.nodes.get_mut(&2).unwrap();
-        node.set_state(NodeState::Draining);
-        node.lost = lost;
-    };
-    let begun = |state: &MetaState, held_back| {
-        let (ring, mut reports) = (state.ring().unwrap(), led(state));
-        for node in 1..=6 {
-            let report = NodeReport {
-                node,
-                held_back,
-                ..Default::default()
-            };
-            reports.take(report, state, 0);
-        }
-        aims(state, &ring, &reports, Now::default()).len()
-    };
-    leave(&mut state, false);
-    let (all, least) = (begun(&state, 0), begun(&state, yields::WHOLE - 1));
-    assert!(0 < least && least < all, "{least} of {all}");
-    leave(&mut state, true);
-    assert_eq!(begun(&state, yields::WHOLE - 1), begun(&state, 0));
-}
-
-#[test]
 fn a_move_to_a_node_that_died_is_turned_round() {
     let mut state = with_partitions(cluster(4), 1);
     let group = state.groups.get_mut(&10).unwrap();

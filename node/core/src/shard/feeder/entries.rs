@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
-use kv_model::index::{IndexSchema, Place};
+use kv_model::index::IndexSchema;
 
 use crate::api::{Entries, Entry, Operation, Row};
 use crate::partition::Definition;
@@ -34,11 +34,7 @@ pub fn entries_of_changes(
     changes: &[Change],
 ) -> Option<ByRow> {
     let mut rows = ByRow::new();
-    let is_for_fill = |change: &&Change| match index.place {
-        Place::Global(keyspace) => change.unreached_by.contains(&keyspace),
-        _ => false,
-    };
-    for change in changes.iter().filter(|change| !is_for_fill(change)) {
+    for change in changes {
         let (old, new) = (item_in(change.old.as_ref()), item_in(change.new.as_ref()));
         let entries = definition.entries(index, &change.row, old.as_ref(), new.as_ref());
         let (before, after) = entries.ok()?;

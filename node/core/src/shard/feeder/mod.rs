@@ -13,6 +13,7 @@
 //! For the same reason several batches may be on their way to an index at a time; the position follows them in the order in which they were read.
 //! A write made of what was read must arrive within [`WRITE_US`] of the read, and tombstones live much longer ([`TOMBSTONE_MS`]).
 
+mod backfill;
 mod entries;
 mod plan;
 mod ripe;
@@ -21,7 +22,8 @@ mod tasks;
 
 use bytes::Bytes;
 
-use self::plan::{EXPIRE_PAGE_US, fill_until};
+pub(super) use self::backfill::backfill_reports;
+use self::plan::EXPIRE_PAGE_US;
 pub(super) use self::tasks::Feeder;
 use self::tasks::{Batch, Job, Progress, TOKEN, TaskId};
 use super::Shard;
@@ -62,6 +64,7 @@ impl Shard {
             self.keep_feeds(id);
             self.work_feeds(id);
         }
+        self.continue_backfill();
         self.counts.index_lag_ms = self.index_lag_ms();
     }
 
@@ -85,15 +88,6 @@ impl Shard {
         let wanted = partition.wanted_feeds(definition, next_id);
         let mut change = wanted.unwrap_or_default();
         let state = &partition.state;
-        // Where nobody is to be given way to, a fill is through sooner without a reach.
-        if self.fills_give_way() {
-            let indexes = definition.record.indexes.iter();
-            for index in indexes.filter(|index| index.backfilling) {
-                if let Some(new) = change.set.iter_mut().find(|new| new.id == index.id) {
-                    new.reach = state.reach_from(&state.start, false);
-                }
-            }
-        }
         for feed in &state.feeds {
             let done = |job| {
                 let task = TaskId {
@@ -122,10 +116,7 @@ impl Shard {
             if let Some(done) = done(Job::Fill) {
                 moved.fill = moved.fill.clone().max(done.at.clone());
             }
-            if !feed.reach.is_empty() && feed.reach < state.end {
-                moved.reach = state.reach_from(&moved.fill, moved.fill >= feed.reach);
-            }
-            if moved.at != feed.at || moved.fill != feed.fill || moved.reach > feed.reach {
+            if moved.at != feed.at || moved.fill != feed.fill {
                 change.set.push(moved);
             }
         }
@@ -191,13 +182,11 @@ impl Shard {
             match feed.kind() {
                 FeedKind::Index => {
                     self.start_task(task(Job::Feed), term, at, |done| done.logged < logged);
-                    let fill = || Progress {
-                        at: feed.fill.clone().max(start.clone()),
-                        ..Default::default()
-                    };
-                    let may = self.feeder.may_fill(self.now.mono_us);
-                    let until = fill_until(feed, &end);
-                    self.start_task(task(Job::Fill), term, fill, |done| may && done.at < until);
+                    if !feed.is_filled(&end) {
+                        // `continue_backfill` starts the task when its turn comes.
+                        let begin = || Progress::of_fill(feed, &start);
+                        self.feeder.task(task(Job::Fill), term, begin);
+                    }
                 }
                 FeedKind::Sweep if feed.parent_group > 0 => {
                     self.ask_parent(task(Job::Settle), term, feed.parent_group);
@@ -244,7 +233,9 @@ impl Shard {
     ) {
         let now = self.now;
         let task = self.feeder.task(id, term, begin);
-        if !task.is_free(id.job, now.mono_us) || !wanted(task.ahead()) {
+        let work = id.job.work();
+        let is_admitted = work.is_none_or(|work| self.background.admits(work));
+        if !is_admitted || !task.is_free(id.job, now.mono_us) || !wanted(task.ahead()) {
             return;
         }
         let at = task.ahead().at.clone();
@@ -256,12 +247,11 @@ impl Shard {
         let Some(operation) = self.what_to_read(id, &at) else {
             return self.feeder.forget(id);
         };
-        if id.job == Job::Fill {
-            self.feeder.filled = Some(id);
+        if work.is_some() {
+            self.feeder.running.insert(id);
         }
         if let Some(task) = self.feeder.tasks.get_mut(&id) {
             (task.reads, task.asked_at) = (true, now.mono_us);
-            task.until = operation.end.clone();
             if task.behind_ms == 0 {
                 task.behind_ms = now.wall_ms;
             }
@@ -302,10 +292,9 @@ impl Shard {
         let Some((_, partition)) = self.leading(group) else {
             return self.feeder.forget(id);
         };
-        let Some((mut operations, next)) = self.plan(id, partition, rows) else {
+        let Some((operations, next)) = self.plan(id, partition, rows) else {
             return self.fail_task(id);
         };
-        let gives_way = id.job == Job::Fill && self.fills_give_way();
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
             return;
         };
@@ -320,9 +309,6 @@ impl Shard {
         });
         if operations.is_empty() {
             return self.settle_task(id);
-        }
-        if gives_way {
-            task.hold_most(&mut operations);
         }
         self.send_operations(id, read, operations, asked_at + WRITE_US);
     }
@@ -494,19 +480,9 @@ impl Shard {
             (Ok(_), _) => self.counts.index_entries += 1,
             (Err(_), _) => (task.failed, batch.failed) = (true, true),
         }
-        self.follow_reply(id, read);
-    }
-
-    /// Sends a request that waited for an answer, or settles a batch that has all of its own.
-    fn follow_reply(&mut self, id: TaskId, read: u64) {
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
-            return;
-        };
-        let deadline_us = task.asked_at + WRITE_US;
         let is_answered = |batch: &Batch| batch.read == read && batch.left == 0;
-        if let Some(next) = task.release(self.now.mono_us >= deadline_us) {
-            self.send_operations(id, read, vec![next], deadline_us);
-        } else if task.batches.iter().any(is_answered) {
+        let task = self.feeder.tasks.get(&id);
+        if task.is_some_and(|task| task.batches.iter().any(is_answered)) {
             self.settle_task(id);
         }
     }
@@ -520,11 +496,15 @@ impl Shard {
         };
         task.settle(logged, now_us);
         let took_us = now_us.saturating_sub(task.asked_at);
+        if task.is_idle() {
+            self.feeder.running.remove(&id);
+        }
         match id.job {
-            // One that was refused keeps the others waiting too: the disk of who refused may be nearly full, and they would all read on for nothing.
+            // A rejected page delays the other backfills too. The disk of the index's leader may be
+            // nearly full, and they would all read their pages in vain.
             Job::Fill => {
-                let from_us = now_us + self.yielding.pause_us(took_us);
-                self.feeder.fill_from = from_us.max(task.not_before);
+                self.feeder.fill_from = task.not_before;
+                self.continue_backfill();
             }
             // Nobody waits for that.
             Job::Sweep => task.not_before = task.not_before.max(now_us + took_us),

@@ -13,14 +13,12 @@ use crate::api::{Action, Entry, Expired, Operation, Row, Rows, RowsOf, RowsRead,
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::command::Change;
-use crate::partition::feeds::{Feed, FeedKind, key_after, log_end};
+use crate::partition::feeds::{FeedKind, key_after, log_end};
 use crate::partition::{Partition, record_of, tombstone_of};
 use crate::time::Hybrid;
 
 /// Rows looked at in one go, bytes.
 const READ_BYTES: u64 = 256 << 10;
-/// The same for an index that is filled beside requests: what follows from it keeps them waiting.
-const READ_BESIDE_BYTES: u64 = 64 << 10;
 /// Entries in one request.
 const ENTRIES_MAX: usize = 256;
 const ENTRIES_BYTES: usize = 512 << 10;
@@ -36,20 +34,12 @@ const EXPIRE_ROWS: u32 = 100;
 const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 /// Pause after a read that found nothing, µs.
 const EMPTY_US: u64 = 50_000;
-/// Changes gather for so long on their way to an index that is still being built, µs: nobody reads it, and few batches cost less than many. Each
-/// is a round of Raft in every partition of the index that it has an entry for. Longer makes bursts that requests wait behind (`node/DESIGN.md`).
-const GATHER_US: u64 = 100_000;
 /// The longest pause until a change is old enough to be trimmed, µs: the clock that says so may have been wrong.
 const TRIM_MAX_US: u64 = 600_000_000;
 /// Where a position begins in a change's key: behind the group.
 const POSITION_AT: usize = 8;
 
 impl Shard {
-    /// Whether fills leave room for requests at present. Where the size of their pages is set they always do.
-    pub(super) fn fills_give_way(&self) -> bool {
-        self.yielding.gives_way() || self.config.fill_bytes > 0
-    }
-
     pub(super) fn what_to_read(&self, id: TaskId, at: &Bytes) -> Option<Rows> {
         let (_, partition) = self.leading(id.group)?;
         let log = |start| Rows {
@@ -71,19 +61,13 @@ impl Shard {
         Some(match id.job {
             Job::Feed | Job::Sweep | Job::Trim => log(key_after(id.group, at)),
             Job::Settle => return None,
-            Job::Fill => {
-                let state = &partition.state;
-                let feed = state.feeds.iter().find(|feed| feed.id == id.feed)?;
-                Rows {
-                    end: fill_until(feed, &state.end),
-                    max_bytes: match self.config.fill_bytes {
-                        0 if self.yielding.gives_way() => READ_BESIDE_BYTES,
-                        0 => READ_BYTES,
-                        set => set,
-                    },
-                    ..data()
-                }
-            }
+            Job::Fill => Rows {
+                max_bytes: match self.config.fill_bytes {
+                    0 => READ_BYTES,
+                    set => set,
+                },
+                ..data()
+            },
             Job::Expire => {
                 let expiry = partition.definition()?.record.expiry.as_ref()?;
                 let now_s = self.now.wall_ms / 1000;
@@ -114,13 +98,8 @@ impl Shard {
         match id.job {
             Job::Feed => {
                 let index = definition.index(id.feed)?;
-                let (changes, mut next) = changes_until(&read, u64::MAX, done);
+                let (changes, next) = changes_until(&read, u64::MAX, done);
                 let entries = entries_of_changes(definition, index, &changes)?;
-                let mut indexes = definition.record.indexes.iter();
-                let is_built = indexes.any(|index| index.id == id.feed && index.backfilling);
-                if is_built && read.last.is_none() && self.yielding.gives_way() {
-                    next.rest_us = GATHER_US;
-                }
                 Some((self.group_entries(id.feed, entries, false)?, next))
             }
             Job::Sweep => {
@@ -163,7 +142,7 @@ impl Shard {
                 let at = match &read.last {
                     Some(_) if active(Mutant::FillsOnePage) => partition.state.end.clone(),
                     Some(last) => behind(last),
-                    None => task.until.clone().min(partition.state.end.clone()),
+                    None => partition.state.end.clone(),
                 };
                 let next = Progress {
                     at,
@@ -240,14 +219,6 @@ impl Shard {
             }
         }
         Some(operations)
-    }
-}
-
-/// The first row that the fill of an index may not read, in a partition that ends at `end`.
-pub(super) fn fill_until(feed: &Feed, end: &Bytes) -> Bytes {
-    match feed.is_short_of(end) && !active(Mutant::FillsBeyondReach) {
-        true => feed.reach.clone(),
-        false => end.clone(),
     }
 }
 

@@ -1,12 +1,13 @@
 //! What is under way for the readers of change logs, and how far it is.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use super::ripe::Ripe;
-use crate::api::Operation;
+use crate::admission::background::Work;
 use crate::ids::GroupId;
+use crate::partition::feeds::Feed;
 
 /// Distinguishes the feeder's tokens from the rim's.
 pub(super) const TOKEN: u64 = 1 << 63;
@@ -14,9 +15,6 @@ pub(super) const TOKEN: u64 = 1 << 63;
 /// all later changes waiting.
 const BATCHES_MAX: usize = 4;
 const BETWEEN_US: u64 = 10_000;
-/// What follows from a page of a fill that gives way is sent in so many parts, one after the other: all at once would keep every node busy at the
-/// same moment, and requests would wait for all of it.
-const PARTS: usize = 4;
 /// The second pause after a failure, µs; each is twice the one before. The first try again is at once: it sends to the partitions that there are by then.
 const PAUSE_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 200_000;
@@ -29,6 +27,18 @@ pub(super) enum Job {
     Settle,
     Trim,
     Expire,
+}
+
+impl Job {
+    /// The kind of background work that the job is. The other jobs must keep up with client writes,
+    /// so the scheduler never delays them.
+    pub(super) fn work(self) -> Option<Work> {
+        match self {
+            Job::Fill => Some(Work::IndexBuild),
+            Job::Expire => Some(Work::Expiry),
+            Job::Feed | Job::Sweep | Job::Settle | Job::Trim => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +73,14 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// The replicated position of a backfill in a partition that begins at `start`.
+    pub(super) fn of_fill(feed: &Feed, start: &Bytes) -> Progress {
+        Progress {
+            at: feed.fill.clone().max(start.clone()),
+            ..Default::default()
+        }
+    }
+
     /// With a pause if it did not move.
     pub(super) fn rested(self, pause_us: u64) -> Progress {
         let rest_us = if self.rest_us > 0 { pause_us } else { 0 };
@@ -77,12 +95,8 @@ pub(super) struct Task {
     pub(super) reads: bool,
     /// When it last began to read, monotonic µs.
     pub(super) asked_at: u64,
-    /// Where that read ended at the latest.
-    pub(super) until: Bytes,
     /// What is on its way, in the order in which it was read.
     pub(super) batches: VecDeque<Batch>,
-    /// Requests of its only batch that wait for answers to others.
-    held: Vec<Operation>,
     /// A read or a batch failed: all behind `done` is read again, once nothing is on its way any more.
     pub(super) failed: bool,
     /// Times that it failed since it last got on.
@@ -110,32 +124,15 @@ impl Task {
         self.batches.back().map_or(&self.done, |batch| &batch.next)
     }
 
-    /// Whether it may begin something now. Changes that are to gather do so beside a slow batch too: batches are slow when nodes are busy.
+    /// Whether it may begin something now.
     pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
         let may_join = job == Job::Feed
             && self.batches.len() < BATCHES_MAX
-            && now_us >= self.asked_at + BETWEEN_US.max(self.ahead().rest_us);
+            && now_us >= self.asked_at + BETWEEN_US;
         !self.reads
             && !self.failed
             && now_us >= self.not_before
             && (self.batches.is_empty() || may_join)
-    }
-
-    /// Holds back all but a part of the requests of its only batch. Not after a failure: time may have been too short for that.
-    pub(super) fn hold_most(&mut self, operations: &mut Vec<Operation>) {
-        if self.failures == 0 {
-            self.held = operations.split_off(operations.len().div_ceil(PARTS));
-        }
-    }
-
-    /// A request was answered: the one that takes its place. What is held fails with its batch, and once it is late.
-    pub(super) fn release(&mut self, is_late: bool) -> Option<Operation> {
-        let batch = self.batches.front_mut().filter(|_| !self.held.is_empty())?;
-        if batch.failed || is_late {
-            batch.left -= std::mem::take(&mut self.held).len();
-            (self.failed, batch.failed) = (true, true);
-        }
-        self.held.pop()
     }
 
     /// Moves on by what is done, in the order in which it was read: all before a position has reached its reader. The partition has logged
@@ -178,9 +175,11 @@ pub struct Feeder {
     /// By token, with the read that the request followed from.
     pub(super) sends: BTreeMap<u64, (TaskId, u64)>,
     pub(super) next_token: u64,
-    /// What last gave an index older items, or does now.
+    /// The tasks that have a step of background work in flight.
+    pub(super) running: BTreeSet<TaskId>,
+    /// The backfill that had the last turn.
     pub(super) filled: Option<TaskId>,
-    /// No index is given any before, monotonic µs.
+    /// After a failed page, no backfill continues before this time, in monotonic microseconds.
     pub(super) fill_from: u64,
 }
 
@@ -215,10 +214,9 @@ impl Feeder {
         })
     }
 
-    /// Whether an index may be given older items now: one partition at a time, and with pauses for the sake of requests.
-    pub(super) fn may_fill(&self, now_us: u64) -> bool {
-        let last = self.filled.and_then(|id| self.tasks.get(&id));
-        now_us >= self.fill_from && last.is_none_or(Task::is_idle)
+    /// Whether a step of `work` is in flight.
+    pub fn is_running(&self, work: Work) -> bool {
+        self.running.iter().any(|id| id.job.work() == Some(work))
     }
 
     /// Partitions that are being looked through for expired items.
@@ -239,6 +237,7 @@ impl Feeder {
 
     pub(super) fn forget(&mut self, id: TaskId) {
         self.tasks.remove(&id);
+        self.running.remove(&id);
         self.reads.retain(|_, task| *task != id);
         self.sends.retain(|_, (task, _)| *task != id);
     }
@@ -323,40 +322,6 @@ mod tests {
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
         assert!(!task.is_free(Job::Feed, u64::MAX));
-    }
-
-    #[test]
-    fn changes_gather_beside_a_slow_batch_too() {
-        let mut task = Task::default();
-        task.batches.push_back(batch(1, 1));
-        task.batches[0].next.rest_us = 5 * BETWEEN_US;
-        assert!(!task.is_free(Job::Feed, 5 * BETWEEN_US - 1));
-        assert!(task.is_free(Job::Feed, 5 * BETWEEN_US));
-    }
-
-    #[test]
-    fn requests_that_are_held_follow_one_by_one_or_fail_together() {
-        let mut task = Task::default();
-        let sent_at_once = |task: &mut Task| {
-            let mut operations = vec![Operation::Rows(Default::default()); 2 * PARTS];
-            task.batches.push_back(batch(1, operations.len()));
-            task.hold_most(&mut operations);
-            operations.len()
-        };
-        let answer = |task: &mut Task, is_late| {
-            task.batches[0].left -= 1;
-            let next = task.release(is_late);
-            task.settle(9, 0);
-            next.is_some()
-        };
-        assert_eq!(sent_at_once(&mut task), 2);
-        assert!(answer(&mut task, false));
-        assert!(!answer(&mut task, true));
-        assert!(!task.is_idle(), "one is still on its way");
-        assert!(!answer(&mut task, true));
-        assert!(task.is_idle());
-        assert_eq!(task.done.logged, 0, "the page is read again");
-        assert_eq!(sent_at_once(&mut task), 2 * PARTS);
     }
 
     #[test]

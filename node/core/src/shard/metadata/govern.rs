@@ -42,6 +42,7 @@ impl Metadata {
             cpu_us: self.reports.cpu_us(),
             blocked_splits: self.rejected_splits.blocked(&self.state),
             hot_keys: self.relief.keys.clone(),
+            index_builds: self.index_builds(),
             ..Default::default()
         };
         for group in self.state.groups.keys() {
@@ -60,6 +61,11 @@ impl Metadata {
         Some(governed)
     }
 
+    /// The progress of all index builds. The list is empty unless this replica is the leader.
+    pub fn index_builds(&self) -> Vec<IndexBuild> {
+        self.builds.list(&self.state)
+    }
+
     /// There is a leader, here or elsewhere.
     fn note_governed(&mut self, now: Now) {
         if now.mono_us > self.governed_at + UNGOVERNED_US {
@@ -74,6 +80,7 @@ impl Metadata {
         if !self.serving || !group.may_propose() {
             return;
         }
+        self.builds.update(&self.state, &self.reports, now.mono_us);
         for change in self.node_changes(now) {
             self.want(group, Change::NodeChange(change));
         }

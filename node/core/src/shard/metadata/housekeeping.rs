@@ -47,11 +47,6 @@ impl Default for IndexPhases {
     }
 }
 
-/// Whether an index was added to a table and is not ready.
-fn is_phased(index: &Index) -> bool {
-    index.backfilling && index.state() == TableState::Creating
-}
-
 impl Metadata {
     /// A node says how far the indexes and streams in the making are in the partitions that it leads.
     pub fn on_feeds(&mut self, feeds: &[FeedReport]) {
@@ -144,7 +139,7 @@ impl Metadata {
         };
         match self.phases.get(&index.id) {
             Some((_, since)) => pace.now.mono_us >= since.saturating_add(least),
-            None => !is_phased(index),
+            None => !index.is_building(),
         }
     }
 
@@ -153,7 +148,7 @@ impl Metadata {
         let tables = self.state.tables.values();
         let indexes = tables.flat_map(|table| &table.indexes);
         let phased: BTreeMap<u64, bool> = indexes
-            .filter(|index| is_phased(index))
+            .filter(|index| index.is_building())
             .map(|index| (index.id, index.allocating))
             .collect();
         self.phases

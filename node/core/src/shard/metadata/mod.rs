@@ -1,6 +1,7 @@
 //! The metadata group's replica: its log's commands change the [`MetaState`]; its leader answers requests and feeds the watchers.
 
 mod blocked_splits;
+mod builds;
 mod govern;
 mod housekeeping;
 
@@ -12,6 +13,8 @@ use raft::eraftpb::{Entry, EntryType};
 
 pub use self::blocked_splits::BlockedSplits;
 use self::blocked_splits::RejectedSplits;
+use self::builds::Builds;
+pub use self::builds::IndexBuild;
 pub use self::housekeeping::{IndexPhases, Pace};
 use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -76,6 +79,7 @@ pub struct Governed {
     /// By group: rows that are too much for it and that no split relieves.
     pub hot_keys: BTreeMap<u64, Bytes>,
     pub blocked_splits: BlockedSplits,
+    pub index_builds: Vec<IndexBuild>,
 }
 
 #[derive(Debug)]
@@ -108,6 +112,7 @@ pub struct Metadata {
     relieved_at: (u64, u64),
     balance: Balance,
     progress: Progress,
+    builds: Builds,
     /// When this leadership began to serve, monotonic µs.
     served_from: u64,
     /// Since when the metadata have had leaders, whoever they were, and when they last had one, as far as known here, monotonic µs.
@@ -147,6 +152,7 @@ impl Metadata {
             relieved_at: (0, 0),
             balance: Balance::default(),
             progress: Progress::default(),
+            builds: Builds::default(),
             served_from: 0,
             governed_from: 0,
             governed_at: 0,
@@ -240,6 +246,7 @@ impl Metadata {
         self.relief.clear();
         self.balance.clear();
         self.progress = Progress::default();
+        self.builds = Builds::default();
         let leader = group.leader().map_or(0, |(_, n)| n.0);
         let proposed = std::mem::take(&mut self.proposed)
             .into_values()

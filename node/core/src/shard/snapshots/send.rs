@@ -90,6 +90,8 @@ struct Throttle {
     limit: u64,
     budget: f64,
     refilled_at: u64,
+    /// The scheduler for background work admits no further pieces for now.
+    paused: bool,
     /// Transfers that wait for their next piece.
     waiting: VecDeque<u64>,
 }
@@ -123,7 +125,7 @@ impl Throttle {
     }
 
     fn holds_back(&self) -> bool {
-        self.limit > 0 && self.budget <= 0.0
+        self.paused || self.limit > 0 && self.budget <= 0.0
     }
 }
 
@@ -351,12 +353,29 @@ impl Senders {
         self.sending.values().any(Sending::is_limited)
     }
 
+    /// How full the pipelines of moves are, from 0 to 100. A piece is in the pipeline from the
+    /// start of its read until its acknowledgement.
+    pub fn busy_percent(&self) -> u32 {
+        let (mut pieces, mut capacity) = (0, 0);
+        for (transfer, sending) in self.sending.iter().filter(|(_, s)| s.is_limited()) {
+            let is_reading = sending.reading && !self.throttle.waiting.contains(transfer);
+            pieces += sending.chunks.len() + usize::from(is_reading);
+            capacity += CHUNKS_MAX;
+        }
+        (100 * pieces / capacity.max(1)) as u32
+    }
+
+    /// While moves are paused, they read no further pieces. [`Self::throttle`] resumes them.
+    pub fn set_paused(&mut self, paused: bool) {
+        self.throttle.paused = paused;
+    }
+
     /// Goes on with what waited for the limit, bytes a second; 0: none.
     pub fn throttle(&mut self, limit: u64, now: Now, out: &mut Vec<Output>) {
         self.throttle.refill(limit, now);
         let piece = self.throttle.piece();
         let mut left = self.throttle.budget;
-        while self.throttle.limit == 0 || left > 0.0 {
+        while !self.throttle.paused && (self.throttle.limit == 0 || left > 0.0) {
             let Some(transfer) = self.throttle.waiting.pop_front() else {
                 break;
             };

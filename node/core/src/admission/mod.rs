@@ -1,0 +1,3 @@
+//! Admission control decides which work may start now.
+
+pub mod background;

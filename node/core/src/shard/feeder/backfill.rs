@@ -1,0 +1,129 @@
+//! Schedules the backfill of new global indexes, and reports its progress.
+
+use super::Shard;
+use super::tasks::{Job, Progress, TaskId};
+use crate::admission::background::Work;
+use crate::meta::wire::BackfillReport;
+use crate::partition::Partition;
+
+/// A row key starts with the table's id, which is followed by the token of the partition key.
+const TABLE_BYTES: usize = 8;
+const TOKEN_BYTES: usize = 16;
+
+impl Shard {
+    /// Starts the next page of a backfill. A shard has one page in flight, which bounds its memory.
+    /// Partitions and indexes take turns, so that a large build does not hold up a small one.
+    pub(super) fn continue_backfill(&mut self) {
+        let is_ready = |shard: &Shard| {
+            shard.background.admits(Work::IndexBuild)
+                && !shard.feeder.is_running(Work::IndexBuild)
+                && shard.now.mono_us >= shard.feeder.fill_from
+        };
+        if !is_ready(self) {
+            return;
+        }
+        let tasks = self.feeder.tasks.keys().copied();
+        let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == Job::Fill).collect();
+        let served = waiting.partition_point(|id| Some(*id) <= self.feeder.filled);
+        waiting.rotate_left(served);
+        for id in waiting {
+            self.start_page(id);
+            if !is_ready(self) {
+                self.feeder.filled = Some(id);
+                return;
+            }
+        }
+    }
+
+    /// Starts a page if the task has one left. Forgets the task once its completion is replicated.
+    fn start_page(&mut self, id: TaskId) {
+        let unfilled = self.leading(id.group).and_then(|(term, partition)| {
+            let state = &partition.state;
+            let feed = state.feeds.iter().find(|feed| feed.id == id.feed)?;
+            let begin = Progress::of_fill(feed, &state.start);
+            (!feed.is_filled(&state.end)).then(|| (term, begin, state.end.clone()))
+        });
+        match unfilled {
+            Some((term, begin, end)) => self.start_task(id, term, || begin, |done| done.at < end),
+            None => self.feeder.forget(id),
+        }
+    }
+}
+
+/// The progress of the indexes that are being built from a partition.
+pub(in crate::shard) fn backfill_reports(partition: &Partition) -> Vec<BackfillReport> {
+    let state = &partition.state;
+    let indexes = partition.definition().into_iter();
+    let indexes = indexes.flat_map(|definition| &definition.record.indexes);
+    let reports = indexes.filter(|i| i.backfilling).filter_map(|index| {
+        let feed = state.feeds.iter().find(|feed| feed.id == index.id)?;
+        let done = fraction(&state.start, &feed.fill, &state.end);
+        Some(BackfillReport {
+            index: index.id,
+            done_ppm: (done * 1e6) as u32,
+        })
+    });
+    reports.collect()
+}
+
+/// Estimates the fraction of the rows in `start..end` that precede `at`. Tokens are hashes, so rows
+/// are spread evenly over them. A range within one token counts as 0 until it is complete.
+fn fraction(start: &[u8], at: &[u8], end: &[u8]) -> f64 {
+    if at >= end {
+        return 1.0;
+    }
+    let table = start.get(..TABLE_BYTES).unwrap_or_default();
+    let [start, at, end] = [start, at, end].map(|key| token(table, key));
+    at.saturating_sub(start) as f64 / end.saturating_sub(start).max(1) as f64
+}
+
+/// The token of a row key or range boundary. The boundary after the table has the highest token.
+fn token(table: &[u8], key: &[u8]) -> u128 {
+    let Some(rest) = key.strip_prefix(table) else {
+        return if key < table { 0 } else { u128::MAX };
+    };
+    let mut token = [0; TOKEN_BYTES];
+    let known = rest.len().min(TOKEN_BYTES);
+    token[..known].copy_from_slice(&rest[..known]);
+    u128::from_be_bytes(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{GROUP, feed, leader};
+    use super::*;
+    use crate::partition::feeds::FeedKind;
+
+    #[test]
+    fn progress_is_the_position_among_the_tokens_of_a_range() {
+        let table = |id: u64| id.to_be_bytes().to_vec();
+        let key = |token: u128, rest: &[u8]| [&table(1), &token.to_be_bytes()[..], rest].concat();
+        for (start, at, end, expected) in [
+            (table(1), Vec::new(), table(2), 0.0),
+            (table(1), key(1 << 126, b"row"), table(2), 0.25),
+            (key(100, b""), key(175, b"row"), key(200, b""), 0.75),
+            (key(100, b""), key(900, b""), key(200, b""), 1.0),
+            (key(7, b"a"), key(7, b"b"), key(7, b"c"), 0.0),
+            (key(7, b"a"), key(7, b"c"), key(7, b"c"), 1.0),
+        ] {
+            assert_eq!(fraction(&start, &at, &end), expected);
+        }
+    }
+
+    #[test]
+    fn builds_take_turns_with_one_page_in_flight() {
+        let mut shard = leader([7, 8, 9].map(|id| feed(id, FeedKind::Index)).into());
+        let replica = shard.replicas.get_mut(&GROUP).expect("a replica");
+        replica.partition_mut().expect("a partition").state.end = "z".into();
+        shard.work_feeds(GROUP);
+        let turns = [(); 5].map(|()| {
+            shard.continue_backfill();
+            shard.continue_backfill();
+            let id = shard.feeder.running.pop_first().expect("a page");
+            assert!(shard.feeder.running.is_empty());
+            shard.feeder.tasks.get_mut(&id).expect("a task").reads = false;
+            id.feed
+        });
+        assert_eq!(turns, [7, 8, 9, 7, 8]);
+    }
+}
