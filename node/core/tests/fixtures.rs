@@ -12,7 +12,6 @@ use kv_core::partition::command::{
     intent_key, replica_key, request_key,
 };
 use kv_core::partition::counts::Count;
-use kv_core::partition::feeds::Feed;
 use kv_core::partition::intents::Intent;
 use kv_core::wire::{self, Beat, BeatFrame, Beats, Frame, RaftFrame, RaftMessage, RequestId};
 use prost::Message;

@@ -30,7 +30,7 @@ const WRITE_EVERY_US: u64 = 25_000;
 const PHASE_MAX_US: u64 = 200 * SECOND;
 /// The measured speed must lie between these multiples of the expected speed. Runs are a few
 /// seconds long, so the burst that the scheduler allows at the start raises their speed.
-const TOLERANCE: std::ops::Range<f64> = 0.8..1.7;
+const TOLERANCE: std::ops::Range<f64> = 0.85..1.8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
