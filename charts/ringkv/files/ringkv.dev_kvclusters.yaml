@@ -75,6 +75,17 @@ spec:
                 required:
                 - mode
                 type: object
+              background:
+                description: How background work shares the nodes with client requests.
+                properties:
+                  guaranteedSharePercent:
+                    description: |-
+                      Percentage of time that each kind of background work may run while client requests are
+                      delayed, from 1 to 100. Without contention, the work runs at full speed. A higher value
+                      finishes the work sooner and raises the latency of a busy cluster. Default: 25.
+                    format: int32
+                    type: integer
+                type: object
               disruption:
                 description: What planned restarts may do.
                 properties:
@@ -801,7 +812,7 @@ spec:
                 description: How fast data moves between nodes.
                 properties:
                   bytesPerSecond:
-                    description: 'The most bytes a second that a node sends to others, from 1. Default: what the data plane holds fit.'
+                    description: 'Maximum rebalancing bandwidth per node, in bytes per second. Minimum: 1. Default: no limit.'
                     format: int64
                     type: integer
                   movesPerNode:
@@ -1089,6 +1100,9 @@ spec:
             - fieldPath: .rebalance
               message: 'must have 1 to 64 for movesPerNode; to stop moves set paused: true'
               rule: '!has(self.rebalance) || !has(self.rebalance.movesPerNode) || (self.rebalance.movesPerNode >= 1 && self.rebalance.movesPerNode <= 64)'
+            - fieldPath: .background
+              message: must have 1 to 100 for guaranteedSharePercent
+              rule: '!has(self.background) || !has(self.background.guaranteedSharePercent) || (self.background.guaranteedSharePercent >= 1 && self.background.guaranteedSharePercent <= 100)'
             - fieldPath: .partitions
               message: must have at least 100k for maxBytes, as a number of bytes or a quantity such as 512Mi or 10Gi
               rule: '!has(self.partitions) || !has(self.partitions.maxBytes) || string(self.partitions.maxBytes).matches(''^([1-9][0-9]{5,14}|[1-9][0-9]{2,8}Ki|[1-9][0-9]{2,8}k|[1-9][0-9]{0,6}[MGT]i?)$'')'
@@ -1187,6 +1201,37 @@ spec:
                   - name
                   - node
                   - url
+                  type: object
+                type: array
+              indexBuilds:
+                description: Global indexes that are being built, at most 100. Omitted while there are none.
+                items:
+                  description: The progress of a global index that is being built from the existing items of a table.
+                  properties:
+                    account:
+                      default: ''
+                      description: Account that owns the table.
+                      type: string
+                    etaSeconds:
+                      description: Estimated seconds left at the rate of the last minute. Omitted if there was no progress.
+                      format: uint64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    index:
+                      default: ''
+                      description: Name of the index.
+                      type: string
+                    percentDone:
+                      default: 0
+                      description: Estimated percentage of the table that has been indexed, from 0 to 100.
+                      format: uint32
+                      minimum: 0.0
+                      type: integer
+                    table:
+                      default: ''
+                      description: Name of the table in the DynamoDB API.
+                      type: string
                   type: object
                 type: array
               nodes:

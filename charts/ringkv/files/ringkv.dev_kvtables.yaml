@@ -222,6 +222,37 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              indexBuilds:
+                description: Global indexes that are being built on the table. Omitted while there are none.
+                items:
+                  description: The progress of a global index that is being built from the existing items of a table.
+                  properties:
+                    account:
+                      default: ''
+                      description: Account that owns the table.
+                      type: string
+                    etaSeconds:
+                      description: Estimated seconds left at the rate of the last minute. Omitted if there was no progress.
+                      format: uint64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    index:
+                      default: ''
+                      description: Name of the index.
+                      type: string
+                    percentDone:
+                      default: 0
+                      description: Estimated percentage of the table that has been indexed, from 0 to 100.
+                      format: uint32
+                      minimum: 0.0
+                      type: integer
+                    table:
+                      default: ''
+                      description: Name of the table in the DynamoDB API.
+                      type: string
+                  type: object
+                type: array
               observedGeneration:
                 description: The `metadata.generation` that this status was made for.
                 format: int64
