@@ -54,7 +54,7 @@ impl BackgroundMetrics {
         self.left.clear();
         for build in shards.into_iter().flat_map(|(_, builds)| builds) {
             let labels = IndexLabels {
-                account: escape(&build.account),
+                account: build.account,
                 table: build.table,
                 index: build.index,
             };
@@ -64,13 +64,6 @@ impl BackgroundMetrics {
             }
         }
     }
-}
-
-/// The encoder writes label values as they are. Table and index names are validated, but
-/// `kv-node dev` derives the account from an access key that the client chooses.
-fn escape(value: &str) -> String {
-    let value = value.replace('\\', r"\\");
-    value.replace('"', r#"\""#).replace('\n', r"\n")
 }
 
 #[cfg(test)]
