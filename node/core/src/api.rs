@@ -206,6 +206,13 @@ pub struct Written {
     pub collection_bytes: u64,
 }
 
+impl Written {
+    /// The size by which the write is charged, in bytes: the larger of the old and the new item.
+    pub fn billed_size(&self) -> u64 {
+        self.old_size.max(self.new_size)
+    }
+}
+
 /// A read of one item.
 #[derive(Clone, PartialEq, Message)]
 pub struct Get {

@@ -127,6 +127,66 @@ async fn a_reason_is_given_for_each_item() {
 }
 
 #[tokio::test]
+async fn a_repetition_is_charged_by_the_stored_items() {
+    let server = server().await;
+    let key = json!({"a": {"S": "x"}});
+    let item = json!({"a": {"S": "x"}, "v": {"S": "v".repeat(9000)}});
+    for (token, write) in [
+        (
+            "delete",
+            json!({"Delete": {"TableName": "hash", "Key": key}}),
+        ),
+        (
+            "update",
+            json!({"Update": {"TableName": "hash", "Key": key, "UpdateExpression": "REMOVE w"}}),
+        ),
+        (
+            "check",
+            json!({"ConditionCheck": {"TableName": "hash", "Key": key, "ConditionExpression": "attribute_exists(v)"}}),
+        ),
+    ] {
+        server
+            .call("PutItem", json!({"TableName": "hash", "Item": item}))
+            .await;
+        let request = json!({"TransactItems": [write], "ClientRequestToken": token, "ReturnConsumedCapacity": "TOTAL"});
+        for (kind, units) in [("WriteCapacityUnits", 18.0), ("ReadCapacityUnits", 6.0)] {
+            let response = server.call("TransactWriteItems", request.clone()).await;
+            assert_eq!(response["ConsumedCapacity"][0][kind], units, "{token}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_update_with_a_value_that_is_nested_too_deep_cancels_the_transaction() {
+    let server = server().await;
+    let request = |maps: usize, expression: &str| {
+        let value = (0..maps).fold(json!({"S": "leaf"}), |inner, _| json!({"M": {"n": inner}}));
+        json!({"TransactItems": [put("y", 1), {"Update": {
+            "TableName": "hash", "Key": {"a": {"S": "x"}}, "UpdateExpression": expression,
+            "ExpressionAttributeValues": {":v": value},
+        }}]})
+    };
+    server
+        .call("TransactWriteItems", request(31, "SET d = :v"))
+        .await;
+    for (maps, expression) in [
+        (32, "SET d=:v"),
+        (50, "SET d = if_not_exists(e,:v)"),
+        (31, "SET d.n = :v"),
+    ] {
+        let (name, message) = server
+            .refused("TransactWriteItems", request(maps, expression))
+            .await;
+        assert_eq!(name, "TransactionCanceledException", "{maps}: {message}");
+        assert!(message.ends_with("[None, ValidationError]"), "{message}");
+    }
+    let (name, _) = server
+        .refused("TransactWriteItems", request(32, "SET d = = :v"))
+        .await;
+    assert_eq!(name, "ValidationException");
+}
+
+#[tokio::test]
 async fn a_token_holds() {
     let server = server().await;
     let request = |n: u32| {

@@ -430,7 +430,7 @@ impl World {
         let mut is_known = open.token.is_none();
         let end = match result {
             Ok(Transacted::Read(found)) => return self.read_answered(token, found),
-            Ok(Transacted::Written(_) | Transacted::Before) => {
+            Ok(Transacted::Written(_) | Transacted::Before(_)) => {
                 self.ledger.tally.committed += 1;
                 End::Committed
             }

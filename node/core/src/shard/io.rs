@@ -58,8 +58,8 @@ pub struct TransactRead {
 pub enum Transacted {
     /// In the order of the writes.
     Written(Vec<api::Written>),
-    /// It was done before, under the same token.
-    Before,
+    /// It was done before, under the same token. Holds the billed size of each item at that time.
+    Before(Vec<u64>),
     /// In the order of the reads.
     Read(Vec<api::Got>),
 }

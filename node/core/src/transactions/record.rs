@@ -6,6 +6,7 @@
 //! | `s` | `c`: committed, `a`: aborted |
 //! | `a` | the attempt that it is about; of aborted ones the greatest |
 //! | `d` | digest of the request, `p`: its items, `t`: when it committed, ms (committed alone; the last two are needed until it is closed) |
+//! | `z` | the billed size of each item, by which a repetition under the token is charged (committed alone) |
 //! | `e` | from when on it may be forgotten, s; of a committed one not before all of its intents are finished: then it is *closed* |
 //!
 //! Attempts under one token share the record. What it has once said of an attempt it never takes back:
@@ -31,6 +32,7 @@ const STATE: &str = "s";
 const ATTEMPT: &str = "a";
 const DIGEST: &str = "d";
 const ITEMS: &str = "p";
+const SIZES: &str = "z";
 const AT: &str = "t";
 const COMMITTED: &str = "c";
 const ABORTED: &str = "a";
@@ -71,6 +73,12 @@ struct Places {
     places: Vec<Place>,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct Sizes {
+    #[prost(uint64, repeated, tag = "1")]
+    sizes: Vec<u64>,
+}
+
 /// A record, as far as it was understood.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
@@ -78,6 +86,8 @@ pub struct Record {
     pub attempt: Bytes,
     pub digest: Bytes,
     pub places: Vec<Place>,
+    /// The billed size of each item in bytes; empty for a transaction without a token.
+    pub sizes: Vec<u64>,
     /// Encoded item with its key alone.
     pub key: Bytes,
     /// Its row's last part: the key's bytes.
@@ -102,6 +112,7 @@ impl Record {
         let attempt = bytes(ATTEMPT)?.ok_or("a record without an attempt")?;
         let digest = bytes(DIGEST)?.unwrap_or_default();
         let places = Places::decode(bytes(ITEMS)?.unwrap_or_default());
+        let sizes = Sizes::decode(bytes(SIZES)?.unwrap_or_default());
         let committed = match item.get(STATE) {
             Some(AttributeValue::S(state)) if state == COMMITTED => true,
             Some(AttributeValue::S(state)) if state == ABORTED => false,
@@ -112,6 +123,7 @@ impl Record {
             attempt,
             digest,
             places: places.map_err(|error| error.to_string())?.places,
+            sizes: sizes.map_err(|error| error.to_string())?.sizes,
             key: key_item(&name),
             name,
         })
@@ -156,6 +168,11 @@ fn as_item<const N: usize>(attributes: [(&str, AttributeValue); N]) -> Item {
 
 fn bytes(value: &Bytes) -> AttributeValue {
     AttributeValue::B(value.clone())
+}
+
+fn packed(sizes: &[u64]) -> AttributeValue {
+    let sizes = sizes.to_vec();
+    AttributeValue::B(Sizes { sizes }.encode_to_vec().into())
 }
 
 fn number(value: u64) -> AttributeValue {
@@ -226,7 +243,13 @@ fn decide(attempt: &Attempt, decided: Item) -> Write {
 }
 
 /// Commits the attempt, unless the record says otherwise: then the condition fails with the record.
-pub fn commit(attempt: &Attempt, digest: &Bytes, places: Vec<Place>, now_ms: u64) -> Write {
+pub fn commit(
+    attempt: &Attempt,
+    digest: &Bytes,
+    places: Vec<Place>,
+    sizes: &[u64],
+    now_ms: u64,
+) -> Write {
     let places = Places { places }.encode_to_vec();
     decide(
         attempt,
@@ -235,6 +258,7 @@ pub fn commit(attempt: &Attempt, digest: &Bytes, places: Vec<Place>, now_ms: u64
             (ATTEMPT, bytes(&attempt.id)),
             (DIGEST, bytes(digest)),
             (ITEMS, AttributeValue::B(places.into())),
+            (SIZES, packed(sizes)),
             (AT, number(now_ms)),
         ]),
     )
@@ -267,12 +291,19 @@ pub fn touch(attempt: &Attempt) -> Write {
 
 /// What becomes of the record that an attempt has written as `version`, once all of its intents are finished: it may go `TOKEN_S` after
 /// the hybrid time `committed`.
-pub fn closed(attempt: &Attempt, digest: &Bytes, version: u64, committed: Hybrid) -> Entry {
+pub fn closed(
+    attempt: &Attempt,
+    digest: &Bytes,
+    sizes: &[u64],
+    version: u64,
+    committed: Hybrid,
+) -> Entry {
     let mut whole = item::decode(&attempt.key).unwrap_or_default();
     whole.extend(as_item([
         (STATE, text(COMMITTED)),
         (ATTEMPT, bytes(&attempt.id)),
         (DIGEST, bytes(digest)),
+        (SIZES, packed(sizes)),
         (EXPIRES, number(expiry_s(committed))),
     ]));
     Entry {
@@ -384,6 +415,7 @@ mod tests {
             &named(id),
             &Bytes::from_static(b"digest"),
             vec![place],
+            &[9000],
             5000,
         )
     }
@@ -471,7 +503,13 @@ mod tests {
         assert!(apply(&mut record, &touch(&named(4))));
         assert_eq!(verdict(&record, 3), Verdict::Committed);
         // Both ways to close it say the same.
-        let entry = closed(&named(3), &parsed.digest, 9, Hybrid::from_wall(5000));
+        let entry = closed(
+            &named(3),
+            &parsed.digest,
+            &[9000],
+            9,
+            Hybrid::from_wall(5000),
+        );
         let stored = kv_model::encoding::record::Record::parse(&entry.record).unwrap();
         assert_eq!((entry.only_version, stored.clock), (9, 10));
         assert_eq!(
@@ -492,7 +530,7 @@ mod tests {
         };
         let places: Vec<Place> = (0..100).map(place).collect();
         let mut record = None;
-        let write = commit(&named(3), &Bytes::new(), places.clone(), 5000);
+        let write = commit(&named(3), &Bytes::new(), places.clone(), &[], 5000);
         assert!(apply(&mut record, &write));
         assert!(record.as_ref().unwrap().len() > ITEM_SIZE_MAX);
         assert!(apply(&mut record, &touch(&named(4))));

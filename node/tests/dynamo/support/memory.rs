@@ -33,6 +33,9 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Barrier;
 
+/// The writes of a committed transaction, and the billed size of each item.
+type Done = (Vec<Write>, Vec<u64>);
+
 /// When tables are made, wall clock, ms.
 pub const MADE_MS: u64 = 1_700_000_000_500;
 
@@ -56,7 +59,7 @@ pub struct Memory {
     /// All transactions that write are ended with this.
     pub ends_transactions: Mutex<Option<TransactError>>,
     /// Transactions done, by token.
-    tokens: Mutex<BTreeMap<String, Vec<Write>>>,
+    tokens: Mutex<BTreeMap<String, Done>>,
     /// Partitions as far as they have change logs.
     pub logged: Mutex<Logged>,
     /// Partitions answer what they have of their change logs only once as many are asked.
@@ -363,13 +366,13 @@ impl Database for Memory {
         if let Some(error) = &*self.ends_transactions.lock() {
             return Err(error.clone());
         }
-        if let Some(token) = token {
-            let mut tokens = self.tokens.lock();
-            match tokens.get(&token) {
-                Some(before) if *before == writes => return Ok(Transacted::Before),
-                Some(_) => return Err(TransactError::Mismatch),
-                None => drop(tokens.insert(token, writes.clone())),
-            }
+        match token
+            .as_ref()
+            .and_then(|token| self.tokens.lock().get(token).cloned())
+        {
+            Some((before, sizes)) if before == writes => return Ok(Transacted::Before(sizes)),
+            Some(_) => return Err(TransactError::Mismatch),
+            None => {}
         }
         let failed = |write: &Write| {
             let rows = self.rows.lock();
@@ -382,12 +385,15 @@ impl Database for Memory {
         };
         let errors: Vec<Option<Error>> = writes.iter().map(|write| failed(write).err()).collect();
         if errors.iter().any(Option::is_some) {
-            self.tokens.lock().clear();
             return Err(TransactError::Cancelled(errors));
         }
         let mut written = Vec::new();
-        for write in writes {
+        for write in writes.clone() {
             written.push(self.write(caller, write, deadline).await?);
+        }
+        if let Some(token) = token {
+            let sizes = written.iter().map(Written::billed_size).collect();
+            self.tokens.lock().insert(token, (writes, sizes));
         }
         Ok(Transacted::Written(written))
     }

@@ -43,7 +43,13 @@ impl Shard {
             let write = record::close(table, record, key, &id, committed);
             return self.send_closing(Operation::Write(write), Vec::new());
         };
-        let entry = record::closed(&running.attempt, &running.digest, version, committed);
+        let entry = record::closed(
+            &running.attempt,
+            &running.digest,
+            &running.sizes,
+            version,
+            committed,
+        );
         self.coordinator.closing.push(Closing { entry, tries: 1 });
         if self.coordinator.closing.len() >= CLOSING_MAX {
             self.close_records();

@@ -106,6 +106,8 @@ struct Running {
     version: Option<u64>,
     /// Of another attempt under the token, which is brought to its end after this one's.
     done_before: Option<Record>,
+    /// See [`Record::sizes`].
+    sizes: Vec<u64>,
     /// What the client is told in the end.
     result: Option<Result<Transacted, TransactError>>,
 }

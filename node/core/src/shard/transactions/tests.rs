@@ -43,6 +43,7 @@ fn begun(items: usize, has_client_token: bool) -> Shard {
         committed: Hybrid::default(),
         version: None,
         done_before: None,
+        sizes: Vec::new(),
         result: None,
     };
     shard.coordinator.running.insert(NUMBER, running);
@@ -141,7 +142,9 @@ fn a_repetition_is_answered_only_once_its_own_intents_are_gone() {
     shard.on_prepared(NUMBER, 0, prepared());
     let attempt = record::attempt(7, "account", None, Bytes::from_static(b"the first"));
     let places = shard.coordinator.running[&NUMBER].places.clone();
-    let Some(Action::Put(open)) = record::commit(&attempt, &Bytes::new(), places, 0).action else {
+    let Some(Action::Put(open)) =
+        record::commit(&attempt, &Bytes::new(), places, &[9000], 0).action
+    else {
         panic!("a commit is a put");
     };
     shard.coordinator.next = NUMBER;
@@ -152,7 +155,7 @@ fn a_repetition_is_answered_only_once_its_own_intents_are_gone() {
     shard.on_finished(NUMBER, 0, prepared());
     assert_eq!(answer(&mut shard), None, "the first may not have ended");
     shard.on_finished(first, 0, prepared());
-    assert_eq!(answer(&mut shard), Some(Ok(Transacted::Before)));
+    assert_eq!(answer(&mut shard), Some(Ok(Transacted::Before(vec![9000]))));
 }
 
 #[test]

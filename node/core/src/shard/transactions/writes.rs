@@ -89,6 +89,7 @@ impl Shard {
             committed: Hybrid::default(),
             version: None,
             done_before: None,
+            sizes: Vec::new(),
             result: None,
         };
         self.coordinator.running.insert(number, running);
@@ -143,7 +144,17 @@ impl Shard {
         };
         let expires = Hybrid(running.attempt.expires);
         let places = running.places.clone();
-        let write = record::commit(&running.attempt, &running.digest, places, now_ms);
+        if running.has_client_token {
+            let written = running.prepared.iter().flatten().flatten();
+            running.sizes = written.map(Written::billed_size).collect();
+        }
+        let write = record::commit(
+            &running.attempt,
+            &running.digest,
+            places,
+            &running.sizes,
+            now_ms,
+        );
         let deadline_us = running.deadline_us.min(running.started + ATTEMPT_MS * 1000);
         let caller = running.caller.clone();
         if active(Mutant::CommitsWithoutRecord) {
@@ -247,7 +258,7 @@ impl Shard {
             return self.finish_all(number, false);
         }
         if record.places.is_empty() {
-            running.result = Some(Ok(Transacted::Before));
+            running.result = Some(Ok(Transacted::Before(record.sizes)));
             return self.finish_all(number, false);
         }
         // One after the other: answered before its own intents are gone, the client's next transaction would be cancelled by them.
@@ -291,7 +302,8 @@ impl Shard {
             committed: Hybrid::from_wall(self.now.wall_ms),
             version: None,
             done_before: None,
-            result: Some(Ok(Transacted::Before)),
+            sizes: Vec::new(),
+            result: Some(Ok(Transacted::Before(record.sizes))),
         };
         self.coordinator.running.insert(number, running);
         self.finish_all(number, true);

@@ -1,13 +1,14 @@
 //! The items of a transaction: each as its own operation would have it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_core::api::{Action, Consistency, Expression, Get, Write};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Limits, Update};
-use kv_model::value::{self, Item, check_item};
+use kv_model::json::{self, Checked};
+use kv_model::value::{self, AttributeValue, Item, check_item};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -90,6 +91,8 @@ pub struct ParsedWrite<'a> {
     item: Item,
     update: Option<(Update, Expression)>,
     condition: Option<(Condition, Expression)>,
+    /// The update uses a value that is nested too deep for an item.
+    is_too_deep: bool,
 }
 
 /// What keeps an item from its table.
@@ -156,6 +159,7 @@ impl<'a> WriteItem<'a> {
         if kind == Kind::Put {
             check_item(&item).map_err(|error| Error::Validation(error.to_string()))?;
         }
+        let is_too_deep = kind == Kind::Update && replace_deep_values(&mut part);
         let Parsed { update, condition } = Parsed::of(kind, &mut part, limits)?;
         Ok(ParsedWrite {
             kind,
@@ -163,8 +167,31 @@ impl<'a> WriteItem<'a> {
             item,
             update,
             condition,
+            is_too_deep,
         })
     }
+}
+
+/// Replaces the values of the update expression that are nested too deep, and returns whether there
+/// were any. DynamoDB validates the rest of such a request and then cancels the transaction
+/// (recorded by paritysuite/dynamodb-conformance, `limits/nestingDepth`).
+fn replace_deep_values(part: &mut Part<'_>) -> bool {
+    let text = part.update_expression.as_deref().unwrap_or_default();
+    let is_separator = |c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':');
+    let used: BTreeSet<&str> = text.split(is_separator).collect();
+    let mut found = false;
+    for (name, value) in part
+        .expression_attribute_values
+        .iter_mut()
+        .flat_map(|all| &mut all.0)
+    {
+        let is_too_deep = value.0 == Err(json::Error::Validation(value::Error::TooDeep));
+        if is_too_deep && used.contains(&**name) {
+            *value = Checked(Ok(AttributeValue::L(Vec::new())));
+            found = true;
+        }
+    }
+    found
 }
 
 /// The expressions of a write, checked and as they travel.
@@ -260,6 +287,7 @@ pub fn prepare_write<'a>(
         item,
         update,
         condition,
+        is_too_deep,
     } = parsed;
     let keyed = match kind {
         Kind::Put => keys::of_item(table, &item)?,
@@ -276,6 +304,9 @@ pub fn prepare_write<'a>(
     }
     if let Some((condition, _)) = &condition {
         check_condition_keys(condition, table)?;
+    }
+    if is_too_deep {
+        return Err(Wrong::Item(value::Error::TooDeep.to_string()));
     }
     // A check touches nothing.
     let metrics = metrics.filter(|_| kind != Kind::Check);

@@ -120,9 +120,9 @@ async fn write_all<D: Database>(
     let done = coordinate(context, returned, transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
-    let written = match done {
-        Transacted::Written(written) => Some(written),
-        Transacted::Before => None,
+    let (written, sizes_before) = match done {
+        Transacted::Written(written) => (Some(written), Vec::new()),
+        Transacted::Before(sizes) => (None, sizes),
         Transacted::Read(_) => return Err(Error::Internal("a read among writes".into())),
     };
     let mut used = Vec::new();
@@ -133,8 +133,11 @@ async fn write_all<D: Database>(
                 sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
                 sum.indexes.push(&one.indexes);
             }
-            // Done before: its items are read, to say so.
-            None => sum.units += capacity::read_units(item.bytes, true) * FACTOR,
+            // A repetition is charged as a read of the items that the first request was charged for.
+            None => {
+                let size = sizes_before.get(at).copied().unwrap_or(item.bytes);
+                sum.units += capacity::read_units(size, true) * FACTOR;
+            }
         }
     }
     output::object(out, |o| {
