@@ -235,7 +235,10 @@ spec:
                 description: When partitions split.
                 properties:
                   maxBytes:
-                    description: 'The size at which a partition splits: bytes, or a quantity as `10Gi`; at least 100k. Default: 10Gi.'
+                    description: |-
+                      Maximum size of a partition, in bytes or as a quantity such as `10Gi`. A table or global
+                      index splits earlier while it has few partitions: at 128Mi with fewer than 2 per node, and
+                      at 1Gi with fewer than 8 per node. Minimum: 100k. Default: 10Gi.
                     x-kubernetes-int-or-string: true
                 type: object
               pod:

@@ -24,6 +24,7 @@ TEST_SEEDS = {
     "GROWTH_SEEDS": "4",
     "BACKFILL_SEEDS": "24",
     "CONTENTION_SEEDS": "6",
+    "SCALE_OUT_SEEDS": "8",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }

@@ -1,13 +1,14 @@
 //! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
-//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS` and `REPLAY_SEEDS`.
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS` and
+//! `REPLAY_SEEDS`.
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
 use kv_tests::sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip,
+    run_with_lying_gossip, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -93,6 +94,12 @@ fn simulation_adds_replicas_under_constant_writes() {
         let copied = counts.refactored > 0 && counts.pages_sent > 0;
         assert!(copied, "seed {seed}: nothing was copied");
     }
+}
+
+#[test]
+fn simulation_gives_new_nodes_their_share() {
+    let seeds = setting("SCALE_OUT_SEEDS", 1);
+    run_seeds(run_with_scale_out, Some("scale-out"), 1, seeds);
 }
 
 #[test]

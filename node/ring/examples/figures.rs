@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use kv_ring::balance::{self, Partition};
+use kv_ring::balance::{self, Options, Partition};
 use kv_ring::diff::moved_fraction;
 use kv_ring::{Error, MemberState, NodeId, NodeSpec, Ring, Token, best_loads, loads, plan, shares};
 use rand::{Rng, SeedableRng};
@@ -82,10 +82,13 @@ fn large(count: u64) -> Result<(), Error> {
             key,
             position: Token::of(&key.to_be_bytes()),
             bytes: 1 << 30,
+            holders: Vec::new(),
         })
         .collect();
     let started = Instant::now();
-    let moved = balance::positions(&ring, &partitions, REPLICAS, usize::MAX)?.len();
+    let moved = balance::plan(&ring, &partitions, &Options::new(REPLICAS))?
+        .positions
+        .len();
     println!(
         "  {moved} of {} partitions balanced in {:.2?}",
         partitions.len(),

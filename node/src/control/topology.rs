@@ -206,6 +206,7 @@ pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&G
     ));
     reply.permit = state.cluster.permit.clone().map(permit_of);
     if let Some(governed) = governed {
+        reply.moves_left = governed.moves_left(state, reply.moves_left);
         reply.weakened = governed.health.weakened;
         reply.without_quorum = governed.health.without_quorum;
         reply.is_informed = governed.health.is_informed;
@@ -239,7 +240,7 @@ pub fn progress(view: &View, governed: &Governed) -> GetProgressReply {
     let builds = governed.index_builds.iter().take(INDEX_BUILDS_MAX);
     GetProgressReply {
         moves,
-        moves_left: off.len() as u64,
+        moves_left: governed.moves_left(state, off.len() as u64),
         bytes_done: governed.moved_bytes,
         bytes_left: left.map(|(moving, all)| all.saturating_sub(*moving)).sum(),
         bytes_per_second: governed.moved_rate,

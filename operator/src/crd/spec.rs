@@ -283,7 +283,9 @@ pub struct Background {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Partitions {
-    /// The size at which a partition splits: bytes, or a quantity as `10Gi`; at least 100k. Default: 10Gi.
+    /// Maximum size of a partition, in bytes or as a quantity such as `10Gi`. A table or global
+    /// index splits earlier while it has few partitions: at 128Mi with fewer than 2 per node, and
+    /// at 1Gi with fewer than 8 per node. Minimum: 100k. Default: 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Bytes>,
 }

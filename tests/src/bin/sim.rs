@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_tests::sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip,
+    run_with_lying_gossip, run_with_scale_out,
 };
 
 /// Simulates clusters from seeds.
@@ -33,6 +33,9 @@ struct Arguments {
     /// Clients compete with background work, whose speed is measured.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill"])]
     contention: bool,
+    /// Three nodes become six.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention"])]
+    scale_out: bool,
     /// Run seed after seed.
     #[arg(long)]
     soak: bool,
@@ -53,6 +56,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         growth,
         backfill,
         contention,
+        scale_out,
         soak,
     } = arguments;
     let end = if soak {
@@ -65,6 +69,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         (_, true, _) => (run_with_growth, " WORLD=growth"),
         (_, _, true) => (run_with_backfill, " WORLD=backfill"),
         _ if contention => (run_with_contention, " WORLD=contention"),
+        _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -52,6 +52,10 @@ impl World {
             if self.plan.scenario == Scenario::Contention {
                 (settings.split_paused, settings.move_bytes_per_second) = (true, 0);
             }
+            if self.plan.scenario == Scenario::ScaleOut {
+                // The default maximum keeps the partitions few.
+                settings.partition_bytes_max = 0;
+            }
             if self.is_growth() {
                 settings.split_paused = true;
                 settings.move_bytes_per_second = MOVE_BYTES_PER_SECOND;

@@ -26,6 +26,7 @@ pub mod node;
 mod operator;
 mod permits;
 pub mod random;
+mod scale_out;
 pub mod schedule;
 pub mod serial;
 mod splits;
@@ -77,6 +78,11 @@ pub fn run_with_lying_gossip(options: Options) -> Outcome {
 /// Runs one seed in which nothing goes wrong, and everything gets more copies while one partition is written to all the time.
 pub fn run_with_growth(options: Options) -> Outcome {
     run_world(options, || World::growing(options).run())
+}
+
+/// Runs one seed in which three nodes become six, and checks their balance.
+pub fn run_with_scale_out(options: Options) -> Outcome {
+    run_world(options, || World::scaling_out(options))
 }
 
 /// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.

@@ -164,6 +164,8 @@ pub enum Scenario {
     Growth,
     /// No faults, but clients compete with background work ([`super::contention`]).
     Contention,
+    /// Three nodes become six ([`super::scale_out`]).
+    ScaleOut,
 }
 
 /// A run's plan.
@@ -385,7 +387,7 @@ impl Drawing<'_> {
                 80..90 => self.leader(at),
                 _ => self.hand_over(at),
             },
-            Scenario::Growth | Scenario::Contention => {}
+            Scenario::Growth | Scenario::Contention | Scenario::ScaleOut => {}
         }
     }
 

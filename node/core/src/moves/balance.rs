@@ -1,55 +1,123 @@
-//! When partitions get other positions on the ring, since some nodes hold much more than others: pure, from the metadata, what leaders report,
-//! and the time. Which ones get them is [`kv_ring::balance`]'s.
+//! Decides when partitions get new positions so that all nodes hold their share.
+//! [`kv_ring::balance`] chooses the partitions. This module is pure: its inputs are the metadata,
+//! the reports and the time.
 //!
-//! Only a calm cluster is looked at: whatever else moves partitions goes first, and sizes are known by then.
+//! ```text
+//!   the ring changes ─► rebalancing moves are held ─► plan ─► ChangeRing ─► the moves begin
+//!   replica counts are uneven ──────────────────────► plan ─► ChangeRing
+//!   only bytes are uneven, in every plan for 30 s ──► plan ─► ChangeRing
+//! ```
+//!
+//! A plan starts from the placement that the ring wants, and prices its steps by where the data is.
+//! After a scale-out, each replica therefore goes straight to its final node.
 
 use std::collections::BTreeMap;
 
-use kv_ring::balance::{self, Partition};
+use kv_ring::balance::{self, Options, Partition, Plan};
 use kv_ring::{Ring, Token};
 
 use super::plan::desired;
 use super::reports::Reports;
+use super::split_size::SplitSize;
+use super::voters;
+use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
-use crate::meta::records::{Group, NodeState, Role};
+use crate::meta::records::{Group, Node, NodeState, Role};
 
-/// A cluster is calm before it is looked at for so long, unless set, µs.
+/// How long bytes must be uneven before they are moved, and how long moves are held at most, in
+/// microseconds. The other intervals of this module are fractions of it.
 pub const CALM_US: u64 = 30_000_000;
-/// Looks in this time.
-const LOOKS: u64 = 3;
-/// Looks are more seldom by as much for each so many partitions, since a look is a pass over all.
-const LOOK_GROUPS: u64 = 20_000;
-/// Partitions that are balanced at a time. Of more each part is within the bounds, and so are all together.
+/// The number of plans in that time while the cluster is balanced, and while it is not.
+const IDLE_PLANS: u64 = 3;
+const BUSY_PLANS: u64 = 30;
+/// A plan is a pass over all partitions, so each further so many of them add one interval.
+const GROUPS_PER_INTERVAL: u64 = 20_000;
+/// The partitions in one plan. Larger clusters are balanced part by part.
 const PARTITIONS_MAX: usize = 50_000;
-/// Steps of the planner in a look.
-const STEPS_MAX: usize = 32;
-/// All sizes together have not changed while they change by less than one part in so many.
-const STEADY: u64 = 100;
-/// The longest time for which a partition that got a position keeps it, µs: a day.
-const STAY_MAX_US: u64 = 86_400_000_000;
+/// The steps in one plan.
+const STEPS_MAX: usize = 64;
+/// A node's excess bytes are ignored up to the maximum partition size divided by this: 1 MiB by
+/// default. The engine's estimates for nearly empty partitions are mostly noise.
+const IGNORED_PART: u64 = 10_240;
+/// The longest cooldown of a partition, in microseconds.
+const COOLDOWN_MAX_US: u64 = 86_400_000_000;
 
-/// Since when nothing has changed that matters here.
-#[derive(Clone, Copy, Debug)]
-struct Calm {
-    since_us: u64,
+/// The inputs of placement that apply to all partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Topology {
     ring_epoch: u64,
-    bytes: u64,
+    replicas: u32,
+    /// The nodes that have tokens and are not leaving.
+    nodes: Vec<u64>,
+    /// Rebalancing is not paused, all these nodes are up, and there are more nodes than replicas.
+    can_balance: bool,
 }
 
-/// A partition that got a position keeps it for a time, and for twice as long if it gets another soon after.
+impl Topology {
+    fn of(state: &MetaState) -> Topology {
+        let settings = state.cluster.settings.as_ref();
+        let is_paused = settings.is_some_and(|settings| settings.rebalance_paused);
+        let has_data = |node: &&Node| !node.tokens.is_empty() && voters::stays(node);
+        let nodes = || state.nodes.values().filter(has_data);
+        let replicas = state.cluster.replication_factor;
+        Topology {
+            ring_epoch: state.cluster.ring_epoch,
+            replicas,
+            nodes: nodes().map(|node| node.id).collect(),
+            can_balance: !is_paused
+                && nodes().all(|node| node.state() == NodeState::Up)
+                && nodes().count() > replicas as usize,
+        }
+    }
+}
+
+/// Changes whenever a partition is created or deleted.
+fn partition_set(state: &MetaState) -> (u64, usize) {
+    (state.cluster.next_group, state.groups.len())
+}
+
+/// The result of the latest plan, for the cluster's status.
+#[derive(Clone, Debug, Default)]
+pub struct Due {
+    /// The metadata that the plan was made for.
+    planned_for: Option<(Topology, (u64, usize))>,
+    partitions: u64,
+}
+
+impl Due {
+    /// The number of partitions that balancing has yet to move. It is at least 1 while the balancer
+    /// has not been able to check these metadata, and 0 while the cluster cannot be balanced.
+    pub fn partitions(&self, state: &MetaState) -> u64 {
+        let topology = Topology::of(state);
+        if !topology.can_balance {
+            return 0;
+        }
+        let is_current = self.planned_for == Some((topology, partition_set(state)));
+        self.partitions.max(u64::from(!is_current))
+    }
+}
+
+/// A partition that was moved for its size is not moved for its size again for some time. The time
+/// doubles if it is moved again soon afterwards.
 #[derive(Clone, Copy, Debug)]
-struct Stay {
+struct Cooldown {
     until_us: u64,
     for_us: u64,
 }
 
-/// What a leader of the metadata remembers.
+/// The state of the balancer on the metadata leader.
 #[derive(Debug, Default)]
 pub struct Balance {
-    looked_at: u64,
-    looks: usize,
-    calm: Option<Calm>,
-    stays: BTreeMap<u64, Stay>,
+    pub due: Due,
+    /// The topology at the previous call.
+    topology: Option<Topology>,
+    /// Rebalancing moves wait for a plan until this time.
+    held_until_us: Option<u64>,
+    planned_at_us: u64,
+    plans: usize,
+    /// Since when every plan has found only the bytes uneven.
+    uneven_since_us: Option<u64>,
+    cooldowns: BTreeMap<u64, Cooldown>,
 }
 
 impl Balance {
@@ -57,7 +125,23 @@ impl Balance {
         *self = Balance::default();
     }
 
-    /// Partitions with their new positions; none in a cluster that is balanced, or has not been calm for `calm_us`.
+    /// Whether rebalancing moves wait for a plan.
+    pub fn is_holding(&self) -> bool {
+        self.held_until_us.is_some()
+    }
+
+    /// Whether a group must not begin a move yet. Repairs, drains and changes of the replication
+    /// factor never wait.
+    pub fn holds(&self, state: &MetaState, group: u64) -> bool {
+        let only_rebalances = |group: &Group| {
+            let votes = group.members.iter().all(|m| m.role() == Role::Voter);
+            group.table > 0 && group.target.is_empty() && votes && !must_move(state, group)
+        };
+        self.is_holding() && state.groups.get(&group).is_some_and(only_rebalances)
+    }
+
+    /// Returns the partitions that get new positions now. Call it on every tick, before moves are
+    /// planned.
     pub fn positions(
         &mut self,
         state: &MetaState,
@@ -65,103 +149,182 @@ impl Balance {
         calm_us: u64,
         now_us: u64,
     ) -> Vec<(u64, Token)> {
-        let pause = calm_us / LOOKS * (1 + state.groups.len() as u64 / LOOK_GROUPS);
-        if now_us < self.looked_at + pause {
+        let topology = Topology::of(state);
+        if self.topology.replace(topology.clone()).as_ref() != Some(&topology) {
+            self.held_until_us.get_or_insert(now_us + calm_us);
+        }
+        self.held_until_us
+            .take_if(|until_us| now_us >= *until_us || !topology.can_balance);
+        if !topology.can_balance {
+            self.uneven_since_us = None;
             return Vec::new();
         }
-        self.looked_at = now_us;
-        self.stays
-            .retain(|_, stay| now_us < stay.until_us + stay.for_us);
-        let settled = state.ring().ok().and_then(|ring| {
-            let partitions = settled(state, &ring, reports, now_us)?;
-            Some((ring, partitions))
-        });
-        let Some((ring, mut partitions)) = settled else {
-            self.calm = None;
-            return Vec::new();
+        let plans = match self.due.partitions(state) {
+            0 if !self.is_holding() => IDLE_PLANS,
+            _ => BUSY_PLANS,
         };
-        let bytes: u64 = partitions.iter().map(|partition| partition.bytes).sum();
-        if !self.is_calm(ring.epoch(), bytes, calm_us, now_us) {
+        let intervals = 1 + state.groups.len() as u64 / GROUPS_PER_INTERVAL;
+        if now_us < self.planned_at_us + calm_us / plans * intervals {
             return Vec::new();
         }
-        self.looks += 1;
-        let parts = partitions.len().div_ceil(PARTITIONS_MAX).max(1);
-        let part = (self.looks % parts) as u64;
-        partitions.retain(|partition| partition.key % parts as u64 == part);
-        let replicas = state.cluster.replication_factor as usize;
-        let found = balance::positions(&ring, &partitions, replicas, STEPS_MAX).unwrap_or_default();
-        let stays = |id: &u64| {
-            self.stays
-                .get(id)
-                .is_some_and(|stay| now_us < stay.until_us)
+        self.planned_at_us = now_us;
+        self.due = Due {
+            planned_for: Some((topology, partition_set(state))),
+            partitions: 0,
         };
-        if found.iter().any(|(id, _)| stays(id)) {
-            return Vec::new();
+        match state.ring() {
+            Ok(ring) => self.decide(state, &ring, reports, calm_us, now_us),
+            Err(_) => Vec::new(),
         }
-        for (id, _) in &found {
-            let before = self.stays.get(id).map_or(calm_us, |stay| stay.for_us);
-            let for_us = (2 * before).min(STAY_MAX_US);
-            let until_us = now_us + for_us;
-            self.stays.insert(*id, Stay { until_us, for_us });
-        }
-        found
     }
 
-    fn is_calm(&mut self, ring_epoch: u64, bytes: u64, calm_us: u64, now_us: u64) -> bool {
-        let same = self.calm.filter(|calm| {
-            calm.ring_epoch == ring_epoch && calm.bytes.abs_diff(bytes) <= calm.bytes / STEADY
-        });
-        let calm = same.unwrap_or(Calm {
-            since_us: now_us,
-            ring_epoch,
-            bytes,
-        });
-        self.calm = Some(calm);
-        now_us >= calm.since_us + calm_us
+    fn decide(
+        &mut self,
+        state: &MetaState,
+        ring: &Ring,
+        reports: &Reports,
+        calm_us: u64,
+        now_us: u64,
+    ) -> Vec<(u64, Token)> {
+        // A split is waited for only after a change of the ring, because it may never happen: a
+        // single item collection cannot be split.
+        let waits = self.is_holding() && is_about_to_split(state, reports);
+        let Some(partitions) = partitions(state, ring, reports, now_us).filter(|_| !waits) else {
+            self.due.partitions = 1;
+            return Vec::new();
+        };
+        let is_moving = partitions.iter().any(|p| !p.holders.is_empty());
+        let plan = self.plan(state, ring, partitions);
+        self.due.partitions = plan.positions.len() as u64;
+        // Data that is about to move anyway should go to the right nodes at once.
+        let is_urgent = plan.evens_replicas || self.is_holding() && is_moving;
+        if plan.positions.is_empty() || is_urgent {
+            self.uneven_since_us = None;
+            self.held_until_us.take_if(|_| plan.positions.is_empty());
+            return plan.positions;
+        }
+        self.held_until_us = None;
+        let since_us = *self.uneven_since_us.get_or_insert(now_us);
+        if now_us < since_us + calm_us || !self.begin_cooldowns(&plan, calm_us, now_us) {
+            return Vec::new();
+        }
+        self.uneven_since_us = None;
+        plan.positions
+    }
+
+    fn plan(
+        &mut self,
+        state: &MetaState,
+        ring: &Ring,
+        mut partitions: Vec<Partition<u64>>,
+    ) -> Plan<u64> {
+        let parts = partitions.len().div_ceil(PARTITIONS_MAX).max(1);
+        let part = (self.plans % parts) as u64;
+        partitions.retain(|partition| partition.key % parts as u64 == part);
+        let options = Options {
+            replicas: state.cluster.replication_factor as usize,
+            fixed: metadata_voters(state).into_iter().map(NodeId).collect(),
+            bytes_min: SplitSize::of(state).bytes_max.min(10 << 30) / IGNORED_PART,
+            steps_max: STEPS_MAX,
+        };
+        let plan = balance::plan(ring, &partitions, &options).unwrap_or_default();
+        // Stay with a part whose bytes are uneven until its plan has been carried out.
+        self.plans += usize::from(plan.positions.is_empty() || plan.evens_replicas);
+        plan
+    }
+
+    /// Starts a cooldown for each partition of the plan, unless one of them is still in one.
+    fn begin_cooldowns(&mut self, plan: &Plan<u64>, calm_us: u64, now_us: u64) -> bool {
+        self.cooldowns
+            .retain(|_, cooldown| now_us < cooldown.until_us + cooldown.for_us);
+        let ids = || plan.positions.iter().map(|(id, _)| *id);
+        let is_cooling = |id| self.cooldowns.get(&id).is_some_and(|c| now_us < c.until_us);
+        if ids().any(is_cooling) {
+            return false;
+        }
+        for id in ids() {
+            let before = self.cooldowns.get(&id).map_or(calm_us, |c| c.for_us);
+            let for_us = (2 * before).min(COOLDOWN_MAX_US);
+            let until_us = now_us + for_us;
+            self.cooldowns.insert(id, Cooldown { until_us, for_us });
+        }
+        true
     }
 }
 
-/// All partitions, if each is measured and lies where the ring wants it, or would if there were room, and nothing else is about to move any.
-fn settled(
+/// The nodes that have, or are about to get, a replica of the metadata.
+fn metadata_voters(state: &MetaState) -> Vec<u64> {
+    let group = state.groups.get(&GroupId::META.0);
+    let votes = group.map(holders).unwrap_or_default();
+    voters::voters(state.nodes.values(), &votes, |_| true)
+}
+
+/// The nodes that have a group's data once its current move has ended.
+fn holders(group: &Group) -> Vec<u64> {
+    let members = match group.target.is_empty() {
+        true => &group.members,
+        false => &group.target,
+    };
+    members.iter().map(|member| member.node).collect()
+}
+
+/// Whether a group has the wrong number of replicas, or one on a node that is leaving.
+fn must_move(state: &MetaState, group: &Group) -> bool {
+    let stays = |id| state.nodes.get(&id).is_some_and(voters::stays);
+    holders(group).len() != state.cluster.replication_factor as usize
+        || !group.members.iter().all(|member| stays(member.node))
+}
+
+/// Whether a partition is being split or exceeds its split threshold.
+fn is_about_to_split(state: &MetaState, reports: &Reports) -> bool {
+    let settings = state.cluster.settings.as_ref();
+    if settings.is_some_and(|settings| settings.split_paused) {
+        return false;
+    }
+    // By table or global index: the number of partitions and the size of the largest.
+    let mut tables: BTreeMap<u64, (usize, u64)> = BTreeMap::new();
+    for group in state.groups.values().filter(|group| group.table > 0) {
+        if group.valid_split().is_some() {
+            return true;
+        }
+        let bytes = reports.group(group.id).map_or(0, |(_, r)| r.bytes);
+        let (count, largest) = tables.entry(group.table).or_default();
+        (*count, *largest) = (*count + 1, bytes.max(*largest));
+    }
+    let size = SplitSize::of(state);
+    let mut tables = tables.into_values();
+    tables.any(|(count, largest)| largest > size.bytes(count))
+}
+
+/// All partitions, or `None` while one has not been measured or is being repaired or drained.
+fn partitions(
     state: &MetaState,
     ring: &Ring,
     reports: &Reports,
     now_us: u64,
 ) -> Option<Vec<Partition<u64>>> {
-    let settings = state.cluster.settings.as_ref();
-    let is_paused = settings.is_some_and(|settings| settings.rebalance_paused);
-    let mut placed = state.nodes.values().filter(|node| !node.tokens.is_empty());
-    let can_hold = placed.all(|node| matches!(node.state(), NodeState::Up | NodeState::Draining));
-    if is_paused || !can_hold {
-        return None;
-    }
     let replicas = state.cluster.replication_factor as usize;
     let groups = state.groups.values().filter(|group| group.table > 0);
     let measured = groups.map(|group| {
         let (_, report) = reports.fresh(group.id, now_us)?;
         let desired = desired(ring, group, replicas);
-        if !report.measured || !lies_as_desired(group, &desired, |node| reports.crowded(node)) {
+        // A move that waits for disk space may wait for long, and balancing may free that space.
+        let lacks_room = || desired.iter().any(|node| reports.crowded(*node));
+        if !report.measured || must_move(state, group) && !lacks_room() {
             return None;
+        }
+        let mut holders = holders(group);
+        if desired.iter().all(|node| holders.contains(node)) {
+            holders.clear();
         }
         Some(Partition {
             key: group.id,
             position: Token(u128::from_be_bytes(group.position[..].try_into().ok()?)),
             bytes: report.bytes,
+            holders: holders.into_iter().map(NodeId).collect(),
         })
     });
     measured.collect()
-}
-
-/// What waits for room on a disk may wait for long, and to even out what nodes hold may be what makes some.
-fn lies_as_desired(group: &Group, desired: &[u64], is_crowded: impl Fn(u64) -> bool) -> bool {
-    let is_there = |node: u64| group.members.iter().any(|m| m.node == node);
-    group.target.is_empty()
-        && group.split.is_none()
-        && group.members.len() == desired.len()
-        && group.members.iter().all(|m| m.role() == Role::Voter)
-        && desired
-            .iter()
-            .all(|node| is_there(*node) || is_crowded(*node))
 }
 
 #[cfg(test)]
@@ -172,6 +335,7 @@ mod tests {
     use kv_ring::{NodeSpec, best_loads};
 
     use super::*;
+    use crate::meta::records::Settings;
     use crate::meta::wire::{GroupReport, NodeReport};
     use crate::moves::example::{cluster, next_random, settle, with_partitions};
 
@@ -205,6 +369,10 @@ mod tests {
                 let bytes = (1 << 30) + next_random(&mut world.random) % (spread << 30);
                 world.bytes.insert(id, bytes);
             }
+            world.state.cluster.settings = Some(Settings {
+                split_paused: true,
+                ..Default::default()
+            });
             settle(&mut world.state);
             world
         }
@@ -235,22 +403,57 @@ mod tests {
         fn run(&mut self, for_us: u64, waver: u64) -> usize {
             let (end, mut moved) = (self.now_us + for_us, 0);
             while self.now_us < end {
-                self.now_us += (CALM_US / LOOKS).max(for_us / 2000);
+                self.now_us += (CALM_US / IDLE_PLANS).max(for_us / 2000);
                 let reports = self.reports(waver);
                 let positions = self
                     .balance
                     .positions(&self.state, &reports, CALM_US, self.now_us);
-                if positions.is_empty() {
-                    continue;
-                }
+                self.state.cluster.ring_epoch += u64::from(!positions.is_empty());
                 for (id, position) in positions {
                     let group = self.state.groups.get_mut(&id).unwrap();
                     group.position = Bytes::copy_from_slice(&position.0.to_be_bytes());
                 }
-                self.state.cluster.ring_epoch += 1;
-                moved += settle(&mut self.state);
+                if !self.balance.is_holding() && self.due() > 0 {
+                    moved += settle(&mut self.state);
+                }
             }
             moved
+        }
+
+        /// The partitions that the status reports as left to move.
+        fn due(&self) -> u64 {
+            let left = crate::moves::plan::left(&self.state, &self.state.ring().unwrap());
+            left.max(self.balance.due.partitions(&self.state))
+        }
+
+        /// Adds nodes with planned tokens until there are `count`.
+        fn scale_out(&mut self, count: u64) {
+            let mut joining = Vec::new();
+            for (id, mut node) in cluster(count)
+                .nodes
+                .split_off(&(self.state.nodes.len() as u64 + 1))
+            {
+                node.tokens.clear();
+                self.state.nodes.insert(id, node);
+                joining.push(NodeId(id));
+            }
+            let ring = self.state.ring().unwrap();
+            let spec = |id: &NodeId| NodeSpec::from(ring.member(*id).unwrap());
+            let specs: Vec<NodeSpec> = joining.iter().map(spec).collect();
+            let delta = kv_ring::plan::join(&ring, &specs, 3).unwrap();
+            for member in ring.apply(&delta).unwrap().members() {
+                let tokens = member.tokens.iter();
+                let tokens = tokens.map(|token| Bytes::copy_from_slice(&token.0.to_be_bytes()));
+                self.state.nodes.get_mut(&member.id.0).unwrap().tokens = tokens.collect();
+            }
+            self.state.cluster.ring_epoch += 1;
+        }
+
+        /// The replicas of each node, including those of the metadata.
+        fn replicas(&self) -> Vec<usize> {
+            let members = || self.state.groups.values().flat_map(|group| &group.members);
+            let count = |node: &u64| members().filter(|member| member.node == *node).count();
+            self.state.nodes.keys().map(count).collect()
         }
 
         /// Nodes above a tenth more than the best that zones allow, and above one partition more than it.
@@ -319,7 +522,7 @@ mod tests {
                     .set_state(NodeState::Down)
             },
             |world| {
-                let settings = crate::meta::records::Settings {
+                let settings = Settings {
                     rebalance_paused: true,
                     ..Default::default()
                 };
@@ -327,7 +530,8 @@ mod tests {
             },
             |world| {
                 let group = world.state.groups.get_mut(&12).unwrap();
-                group.split = Some(Default::default());
+                let node = world.state.nodes.get_mut(&group.members[0].node).unwrap();
+                node.set_state(NodeState::Draining);
             },
             |world| {
                 world.bytes.remove(&13);
@@ -336,45 +540,96 @@ mod tests {
         let moved = changes.map(|change| {
             let mut world = World::new(5, 170, 10, 2);
             change(&mut world);
-            world.run(HOUR, 0) > 0
+            let epoch = world.state.cluster.ring_epoch;
+            world.run(CALM_US / IDLE_PLANS, 0);
+            world.state.cluster.ring_epoch > epoch
         });
         assert_eq!(moved, [true, false, false, false, false]);
     }
 
     #[test]
-    fn what_waits_for_room_on_a_disk_holds_up_nobody_else() {
+    fn a_drain_that_waits_for_disk_space_does_not_block_balancing() {
         let mut world = World::new(6, 20, 1, 1);
         let mut reports = world.reports(0);
-        let group = world.state.groups.get_mut(&12).unwrap();
-        let is_free = |node: &u64| !group.members.iter().any(|m| m.node == *node);
-        let elsewhere = (1..=6).find(is_free).unwrap();
-        let wanted = std::mem::replace(&mut group.members[0].node, elsewhere);
+        let node = world.state.nodes.get_mut(&1).unwrap();
+        node.set_state(NodeState::Draining);
         let ring = world.state.ring().unwrap();
-        let is_settled = |reports: &Reports| {
-            let partitions = settled(&world.state, &ring, reports, world.now_us);
-            partitions.is_some()
-        };
-        assert!(!is_settled(&reports));
+        let can_plan =
+            |reports: &Reports| partitions(&world.state, &ring, reports, world.now_us).is_some();
+        assert!(!can_plan(&reports));
         let report = NodeReport {
-            node: wanted,
+            node: 4,
             crowded: true,
             ..Default::default()
         };
         reports.take(report, &world.state, world.now_us);
-        assert!(is_settled(&reports));
+        assert!(can_plan(&reports));
     }
 
     #[test]
-    fn it_waits_until_sizes_are_steady() {
-        let mut world = World::new(5, 170, 10, 2);
-        for _ in 0..30 {
-            world
-                .bytes
-                .values_mut()
-                .for_each(|bytes| *bytes += *bytes / 50);
-            assert_eq!(world.run(CALM_US / LOOKS, 0), 0);
+    fn a_scale_out_is_due_until_it_is_balanced_and_copies_each_replica_once() {
+        for seed in 0..40 {
+            let mut world = World::new(3, 14 + seed % 2, 1, seed);
+            if seed % 4 < 2 {
+                world.bytes.values_mut().for_each(|bytes| *bytes = 0);
+            }
+            world.run(CALM_US, 0);
+            assert_eq!(world.due(), 0);
+            world.scale_out(6);
+            let mut moved = 0;
+            for _ in 0..5 {
+                if world.due() > 0 {
+                    // Writes go on meanwhile.
+                    world
+                        .bytes
+                        .values_mut()
+                        .for_each(|bytes| *bytes += *bytes / 20);
+                    moved += world.run(1, 0);
+                }
+            }
+            assert_eq!(world.due(), 0);
+            let replicas = world.replicas();
+            for zone in 0..3 {
+                assert!(
+                    replicas[zone].abs_diff(replicas[zone + 3]) <= 1,
+                    "{replicas:?}"
+                );
+            }
+            assert_eq!(moved, replicas[3..].iter().sum::<usize>(), "seed {seed}");
+            assert_eq!(world.run(HOUR, 0), 0, "seed {seed}");
         }
-        assert!(world.run(HOUR, 0) > 0);
+    }
+
+    #[test]
+    fn moves_wait_for_splits_for_a_limited_time_and_repairs_never_wait() {
+        let mut world = World::new(3, 4, 1, 1);
+        world.state.cluster.settings = None;
+        world.scale_out(6);
+        assert_eq!(world.run(CALM_US, 0), 0);
+        assert!(world.balance.holds(&world.state, 10));
+        world.state.groups.get_mut(&10).unwrap().members.pop();
+        assert!(!world.balance.holds(&world.state, 10));
+        assert!(world.run(CALM_US, 0) > 0);
+    }
+
+    #[test]
+    fn uneven_bytes_are_due_at_once_and_move_after_a_delay_even_while_they_grow() {
+        let mut world = World::new(6, 16, 1, 2);
+        world.bytes.values_mut().for_each(|bytes| *bytes = 0);
+        world.run(HOUR, 0);
+        let is_on_first = |group: &&Group| group.table > 0 && holders(group).contains(&1);
+        let groups = world.state.groups.values().filter(is_on_first);
+        let growing: Vec<u64> = groups.map(|group| group.id).collect();
+        let mut write_and_run = || {
+            for id in &growing {
+                *world.bytes.get_mut(id).unwrap() += 10 << 20;
+            }
+            (world.run(1, 0) > 0, world.due() > 0)
+        };
+        for _ in 0..IDLE_PLANS {
+            assert_eq!(write_and_run(), (false, true));
+        }
+        assert!((0..2).any(|_| write_and_run().0));
     }
 
     #[test]

@@ -3,13 +3,15 @@
 //!
 //! A leader that can go to a colder replica goes there first. A partition that alone is too much for its node is split, and the leaders of its
 //! parts go apart. Moving one group between two nodes is worth it only if it leaves them closer by more than what rates tell by chance, so
-//! steady load moves nothing for long.
+//! steady load moves nothing for long. The number of leaders per node is then evened out with transfers
+//! that do not make the load less even.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_ring::Token;
 
+use super::leaders::{self, Count, Transfer};
 use super::pauses::Pauses;
 use super::places::Places;
 use super::reports::Reports;
@@ -21,6 +23,16 @@ use crate::meta::wire::{GroupReport, Heat};
 
 /// A leader that went elsewhere stays there for so long, µs.
 const STAY_US: u64 = 20_000_000;
+/// A transfer shows in the reports within this time, in microseconds.
+const REPORTED_US: u64 = 2_000_000;
+/// After the last replica move, the status reports leader transfers as due for at most this time,
+/// in microseconds.
+const FOLLOW_US: u64 = 30_000_000;
+/// Fractions of the load of a hot partition. A leader is transferred for its load only above the
+/// first, and regardless of the nodes' loads only below the second. The gap keeps the two rules
+/// from undoing each other.
+const BUSY: f64 = 0.04;
+const QUIET: f64 = 0.004;
 /// Steps in one round.
 const STEPS_MAX: usize = 8;
 /// A partition is hot for so long before it is split, µs.
@@ -48,11 +60,22 @@ pub enum Step {
     },
 }
 
+/// A leader transfer that was requested.
+#[derive(Clone, Copy, Debug)]
+struct Requested {
+    at_us: u64,
+    /// The term of the old leader.
+    term: u64,
+    to: u64,
+}
+
 /// What a leader of the metadata remembers of what it did.
 #[derive(Debug, Default)]
 pub struct Relief {
-    /// Leaders stay until then, µs.
-    stay: BTreeMap<u64, u64>,
+    /// The transfers of the last [`STAY_US`], by group.
+    stay: BTreeMap<u64, Requested>,
+    /// When a replica last moved, in microseconds, until the leaders have been spread after that.
+    moved_at_us: Option<u64>,
     /// Since when partitions are too much for their nodes, µs.
     hot: BTreeMap<u64, u64>,
     /// Partitions that were split wait.
@@ -125,6 +148,11 @@ impl Relief {
         *self = Relief::default();
     }
 
+    /// Whether replicas have just moved and their leaders may still have to be spread.
+    pub fn is_following_moves(&self) -> bool {
+        self.moved_at_us.is_some()
+    }
+
     /// The next steps; none in a cluster whose load is as even as it gets. A partition with fewer than `hot` requests a second is not split.
     pub fn steps(
         &mut self,
@@ -134,7 +162,8 @@ impl Relief {
         now_us: u64,
     ) -> Vec<Step> {
         let known = |id: &u64| state.groups.contains_key(id);
-        self.stay.retain(|id, until| known(id) && now_us < *until);
+        self.stay
+            .retain(|id, stay| known(id) && now_us < stay.at_us + STAY_US);
         let load_of = |group| Some(asked(reports.fresh(group, now_us)?.1).1);
         self.pauses.look(state, load_of, now_us);
         let takers = takers(state, |node| reports.shuns(node));
@@ -159,6 +188,7 @@ impl Relief {
                 .iter()
                 .filter(|(group, ..)| !moved.contains(&group.id))
                 .filter(|(group, ..)| !self.stay.contains_key(&group.id))
+                .filter(|(_, from, report)| asked(report).1 >= hot * BUSY || !takers.contains(from))
                 .filter_map(|(group, from, report)| {
                     let (to, gain) = best_taker(group, *from, report, &takers, &loads)?;
                     Some((gain, group.id, *from, report, to))
@@ -170,17 +200,122 @@ impl Relief {
             moved.insert(group);
             loads.entry(from).or_default().add(report, -1.0);
             loads.entry(to.node).or_default().add(report, 1.0);
-            self.stay.insert(group, now_us + STAY_US);
-            steps.push(Step::Lead {
-                group: GroupId(group),
-                from,
-                term: report.term,
-                to: ReplicaId(to.replica),
-            });
+            let (term, to) = (report.term, *to);
+            steps.push(self.request(
+                Transfer {
+                    group,
+                    term,
+                    from,
+                    to,
+                },
+                now_us,
+            ));
         }
+        let weight = |node: &u64| state.nodes.get(node).map_or(1, |node| node.weight.max(1));
+        let weights = takers
+            .iter()
+            .map(|node| (*node, weight(node).into()))
+            .collect();
+        while steps.len() < STEPS_MAX {
+            let Some(chain) = self.next_by_count(&led, &weights, &loads, hot, now_us) else {
+                break;
+            };
+            for transfer in chain {
+                if let Some((_, report)) = reports.group(transfer.group) {
+                    loads.entry(transfer.from).or_default().add(report, -1.0);
+                    loads.entry(transfer.to.node).or_default().add(report, 1.0);
+                }
+                moved.insert(transfer.group);
+                steps.push(self.request(transfer, now_us));
+            }
+        }
+        self.follow_moves(state, now_us);
         let too_much = |group: u64, mine: f64| mine >= hot && !moved.contains(&group);
         self.split_hot(state, &led, &loads, too_much, now_us, &mut steps);
         steps
+    }
+
+    fn request(&mut self, transfer: Transfer, at_us: u64) -> Step {
+        let Transfer {
+            group,
+            term,
+            from,
+            to,
+        } = transfer;
+        self.stay.insert(
+            group,
+            Requested {
+                at_us,
+                term,
+                to: to.node,
+            },
+        );
+        Step::Lead {
+            group: GroupId(group),
+            from,
+            term,
+            to: ReplicaId(to.replica),
+        }
+    }
+
+    /// The next transfers that even out the number of leaders over the nodes in `weights`.
+    fn next_by_count(
+        &self,
+        led: &[(&Group, u64, &GroupReport)],
+        weights: &BTreeMap<u64, u64>,
+        loads: &Works,
+        hot: f64,
+        now_us: u64,
+    ) -> Option<Vec<Transfer>> {
+        let none = |(node, &weight): (&u64, &u64)| (*node, Count { leaders: 0, weight });
+        let mut counts: BTreeMap<u64, Count> = weights.iter().map(none).collect();
+        let mut possible: BTreeMap<u64, Vec<Transfer>> = BTreeMap::new();
+        let load_of = |node: u64| loads.get(&node).map_or(0.0, |work| work.load);
+        for &(group, from, report) in led {
+            let stay = self.stay.get(&group.id);
+            let is_recent = |stay: &Requested| now_us < stay.at_us + REPORTED_US;
+            let pending = stay.filter(|stay| stay.term == report.term && is_recent(stay));
+            if let Some(count) = counts.get_mut(&pending.map_or(from, |stay| stay.to)) {
+                count.leaders += 1;
+            }
+            let is_quiet = asked(report).1 < hot * QUIET;
+            // A quiet leader may move again soon, unless its last transfer failed.
+            if stay.is_some_and(|stay| !is_quiet || stay.term == report.term || is_recent(stay)) {
+                continue;
+            }
+            // In a steady state, noise in the rates must not cause a transfer that the load undoes.
+            let margin = match loads.get(&from) {
+                Some(work) if !self.is_following_moves() => chance(work.load, work.variance),
+                _ => 0.0,
+            };
+            let fits = |to: &&Member| {
+                let keeps_load_even = load_of(to.node) + load(report) + margin <= load_of(from);
+                weights.contains_key(&to.node) && (is_quiet || keeps_load_even)
+            };
+            let transfers = successors(group, from, report)
+                .filter(fits)
+                .map(|to| Transfer {
+                    group: group.id,
+                    term: report.term,
+                    from,
+                    to: *to,
+                });
+            possible.entry(from).or_default().extend(transfers);
+        }
+        leaders::chain(&counts, &possible)
+    }
+
+    /// Updates [`Self::is_following_moves`].
+    fn follow_moves(&mut self, state: &MetaState, now_us: u64) {
+        let is_moving = |group: &Group| group.table > 0 && !group.target.is_empty();
+        if state.groups.values().any(is_moving) {
+            self.moved_at_us = Some(now_us);
+        }
+        let transferred_at_us = self.stay.values().map(|stay| stay.at_us).max();
+        self.moved_at_us.take_if(|moved_at_us| {
+            let last_us = transferred_at_us.unwrap_or(0).max(*moved_at_us);
+            now_us >= (last_us + REPORTED_US).min(*moved_at_us + FOLLOW_US)
+        });
     }
 
     /// Partitions that alone are too much for the nodes that lead them.
@@ -266,6 +401,21 @@ fn choice(state: &MetaState, led: &[(&Group, u64, &GroupReport)], loads: &Works)
     Some(Places::new(state.ring().ok()?, replicas, led))
 }
 
+/// The healthy voters that could take over from the leader on `from`; none during a move or split.
+fn successors<'a>(
+    group: &Group,
+    from: u64,
+    report: &'a GroupReport,
+) -> impl Iterator<Item = &'a Member> + use<'a> {
+    let is_steady = !report.joint && group.target.is_empty() && group.split.is_none();
+    report.members.iter().filter(move |m| {
+        is_steady
+            && m.node != from
+            && m.role() == Role::Voter
+            && report.healthy.contains(&m.replica)
+    })
+}
+
 /// The healthy voter elsewhere that leads a group with most gain, if there is one that is worth it.
 fn best_taker<'a>(
     group: &Group,
@@ -274,18 +424,12 @@ fn best_taker<'a>(
     takers: &BTreeSet<u64>,
     loads: &Works,
 ) -> Option<(&'a Member, f64)> {
-    if report.joint || !group.target.is_empty() || group.split.is_some() {
-        return None;
-    }
     let load_of = |node: u64| loads.get(&node).map_or(0.0, |work| work.load);
     let busy = loads.get(&from).map_or(0.0, |work| work.variance);
     let (mine, before) = (load(report), load_of(from));
     let leaves = !takers.contains(&from);
-    report
-        .members
-        .iter()
-        .filter(|m| m.node != from && m.role() == Role::Voter)
-        .filter(|m| report.healthy.contains(&m.replica) && takers.contains(&m.node))
+    successors(group, from, report)
+        .filter(|m| takers.contains(&m.node))
         .filter_map(|to| {
             let gap = before - load_of(to.node);
             // What both ends are closer to each other afterwards.
@@ -430,6 +574,49 @@ mod tests {
             assert!((3..=5).contains(&led), "{:?}", cluster.led);
         }
         assert_eq!(leads(&cluster.round(|load| load)), 0);
+    }
+
+    #[test]
+    fn idle_leaders_are_spread_beside_busy_ones() {
+        for busy in [
+            [75.0, 75.0, 0.0],
+            [400.0, 400.0, 400.0],
+            [300.0, 10.0, 10.0],
+        ] {
+            let mut led = vec![(1, 0.0); 12];
+            led.extend((1..).zip(busy));
+            let mut cluster = Cluster::new(&led);
+            for _ in 0..100 {
+                cluster.round(|load| load);
+            }
+            for node in 1..=3 {
+                let led = cluster.led.values().filter(|led| led.0 == node).count();
+                assert_eq!(led, 5, "{:?}", cluster.led);
+            }
+            let moves: usize = (0..200).map(|_| leads(&cluster.round(|load| load))).sum();
+            assert_eq!(moves, 0);
+        }
+    }
+
+    #[test]
+    fn lightly_loaded_leaders_are_due_after_a_move_until_they_are_spread() {
+        let mut cluster = Cluster::new(&[
+            (1, 10.0),
+            (1, 10.0),
+            (1, 10.0),
+            (2, 10.0),
+            (2, 10.0),
+            (3, 10.0),
+        ]);
+        cluster.state.groups.get_mut(&10).unwrap().target = vec![Member::default()];
+        cluster.round(|load| load);
+        cluster.state.groups.get_mut(&10).unwrap().target.clear();
+        assert!(cluster.relief.is_following_moves());
+        for _ in 0..10 {
+            cluster.round(|load| load);
+        }
+        assert!(!cluster.relief.is_following_moves());
+        assert_eq!(cluster.loads(), [20.0; 3]);
     }
 
     #[test]

@@ -582,9 +582,9 @@ impl Shard {
             let (mut leads, mut repositioned) = (Vec::new(), 0);
             self.with_metadata(|metadata, group, _| {
                 metadata.housekeeping(group, true, &pace);
+                repositioned = metadata.even_out(group, calm_us, now);
                 metadata.govern(group, now);
                 leads = metadata.relieve(group, hot, now);
-                repositioned = metadata.even_out(group, calm_us, now);
             });
             self.counts.repositioned += repositioned;
             for (to, lead) in leads {

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use super::Shard;
 use super::io::Output;
 use crate::ids::GroupId;
+use crate::meta::records::Group;
 use crate::meta::wire::{BeginSplit, Change};
+use crate::moves::split_size::SplitSize;
 use crate::partition::Partition;
 use crate::partition::collections::{self, Collections};
 use crate::partition::feeds::{FeedKind, key_at, log_end};
 use crate::store::{KeyRange, Keyspace};
 
-/// A partition larger than this is split, unless set.
-const BYTES_MAX: u64 = 10 << 30;
 /// Pause between two looks at a partition that has applied something since, µs.
 const LOOK_US: u64 = 10_000_000;
 /// And at one that has not: compactions change what is estimated.
@@ -44,6 +44,8 @@ pub(super) struct Sizes {
 struct Size {
     bytes: u64,
     log_bytes: u64,
+    /// The number of partitions in its table or global index at that time.
+    siblings: usize,
     /// When that was learnt, µs, what the partition had applied then, and how often the engine had been flushed: what it estimates
     /// hardly has what was not.
     at_us: u64,
@@ -69,12 +71,10 @@ impl Sizes {
 }
 
 impl Shard {
-    fn bytes_max(&self) -> u64 {
-        let settings = self.view.state.cluster.settings.as_ref();
-        match settings.map_or(0, |settings| settings.partition_bytes_max) {
-            0 => BYTES_MAX,
-            set => set,
-        }
+    /// The number of partitions in the table or global index that a partition belongs to.
+    fn siblings(&self, id: GroupId) -> usize {
+        let count = |group: &Group| self.view.state.groups_of(group.table).count();
+        self.view.group(id).map_or(0, count)
     }
 
     /// Looks at the partition that was not looked at for longest.
@@ -94,13 +94,13 @@ impl Shard {
         self.sizes.known.retain(|id, _| leads(id));
         let led = self.replicas.iter().filter(|(_, r)| r.group.is_leader());
         let led = led.filter_map(|(id, r)| Some((*id, r.partition()?)));
-        let most = self.bytes_max();
+        let split_size = SplitSize::of(&self.view.state);
         let due_us = |id, partition: &Partition| {
             self.sizes.known.get(&id).map_or(0, |size| {
-                // One that is too large waits for its split, or is so since the limit was lowered.
+                // One that is too large waits for its split, or is so since the threshold fell.
                 let is_settled = (size.applied, size.flushes)
                     == (partition.state.applied_index, self.counts.flushes)
-                    && size.bytes <= most;
+                    && size.bytes <= split_size.bytes(size.siblings);
                 size.at_us + if is_settled { LOOK_AGAIN_US } else { LOOK_US }
             })
         };
@@ -122,9 +122,10 @@ impl Shard {
             start: key_at(id, &[]),
             end: log_end(id),
         });
+        let threshold = split_size.bytes(self.siblings(id));
         let cut_above = match self.view.state.splits_collections(partition.state.table) {
-            true => self.bytes_max(),
-            false => self.bytes_max().min(collections::LOOKED_INTO),
+            true => threshold,
+            false => threshold.min(collections::LOOKED_INTO),
         };
         self.sizes.looking = Some((id, now));
         self.out.push(Output::Measure {
@@ -139,10 +140,12 @@ impl Shard {
     pub(super) fn on_measured(&mut self, id: GroupId, bytes: u64, log_bytes: u64, cuts: &[Bytes]) {
         let now = self.now.mono_us;
         self.sizes.looking.take_if(|(looking, _)| *looking == id);
+        let siblings = self.siblings(id);
         let partition = self.replicas.get_mut(&id).and_then(|r| r.partition_mut());
         let size = Size {
             bytes,
             log_bytes,
+            siblings,
             at_us: now,
             applied: partition.as_ref().map_or(0, |p| p.state.applied_index),
             flushes: self.counts.flushes,
@@ -159,7 +162,7 @@ impl Shard {
             .settings
             .as_ref()
             .is_some_and(|settings| settings.split_paused);
-        if bytes <= self.bytes_max() || paused {
+        if bytes <= SplitSize::of(state).bytes(siblings) || paused {
             return;
         }
         let leads = self.replicas.get(&id).is_some_and(|r| r.group.is_leader());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::common::*;
-use kv_ring::balance::{self, Partition};
+use kv_ring::balance::{Options, Partition};
 use kv_ring::diff::moved_fraction;
 use kv_ring::{Member, NodeId, NodeSpec, Ring, Token, best_loads, loads, partition_position, plan};
 use proptest::prelude::*;
@@ -44,10 +44,10 @@ proptest! {
         prop_assert_eq!(&ring_of(&nodes, replicas), &ring, "deterministic");
         prop_assert!(worst_load(&ring, replicas) <= LOAD_MAX, "load {}", worst_load(&ring, replicas));
         let partitions = partitions(100 * nodes.len(), seed);
-        let moved = balance::positions(&ring, &partitions, replicas, usize::MAX).unwrap();
-        prop_assert_eq!(&balance::positions(&ring, &partitions, replicas, usize::MAX).unwrap(), &moved, "deterministic");
+        let moved = positions(&ring, &partitions, &Options::new(replicas));
+        prop_assert_eq!(&positions(&ring, &partitions, &Options::new(replicas)), &moved, "deterministic");
         let after = repositioned(&partitions, &moved);
-        prop_assert!(balance::positions(&ring, &after, replicas, usize::MAX).unwrap().is_empty(), "what is balanced stays");
+        prop_assert!(positions(&ring, &after, &Options::new(replicas)).is_empty(), "what is balanced stays");
         let over = over_bounds(&ring, &after, replicas);
         prop_assert!(over.is_empty(), "{over:?} {nodes:?}");
     }
@@ -72,7 +72,7 @@ proptest! {
             let (moved, ideal) = (moved_fraction(&ring, &next, replicas), ideal_move(&ring, &next, replicas).max(had));
             prop_assert!(moved <= MOVED_MAX * ideal + 1e-3, "{moved} {ideal} {nodes:?}");
             let partitions = partitions(100 * specs(&next).len(), id);
-            let moved = balance::positions(&next, &partitions, replicas, usize::MAX).unwrap();
+            let moved = positions(&next, &partitions, &Options::new(replicas));
             let over = over_bounds(&next, &repositioned(&partitions, &moved), replicas);
             prop_assert!(over.is_empty(), "{over:?} {:?}", specs(&next));
             ring = next;
@@ -101,33 +101,11 @@ fn partitions(count: usize, seed: u64) -> Vec<Partition<(u64, usize)>> {
                 key: (table, index),
                 position,
                 bytes,
+                holders: Vec::new(),
             });
         }
     }
     partitions
-}
-
-fn repositioned<K: Clone + Ord>(
-    partitions: &[Partition<K>],
-    moved: &[(K, Token)],
-) -> Vec<Partition<K>> {
-    let moved: BTreeMap<&K, Token> = moved
-        .iter()
-        .map(|(key, position)| (key, *position))
-        .collect();
-    let at = |partition: &Partition<K>| {
-        moved
-            .get(&partition.key)
-            .copied()
-            .unwrap_or(partition.position)
-    };
-    partitions
-        .iter()
-        .map(|partition| Partition {
-            position: at(partition),
-            ..partition.clone()
-        })
-        .collect()
 }
 
 /// Everything lies at one place: a few steps at a time lead within the bounds, and to as many places as partitions move.
@@ -140,11 +118,16 @@ fn what_is_heaped_up_is_spread_step_by_step() {
             key,
             position: heap,
             bytes: 1 << 30,
+            holders: Vec::new(),
         })
         .collect();
+    let options = Options {
+        steps_max: 16,
+        ..Options::new(3)
+    };
     let mut rounds = 0;
     loop {
-        let moved = balance::positions(&ring, &partitions, 3, 16).unwrap();
+        let moved = positions(&ring, &partitions, &options);
         if moved.is_empty() {
             break;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kv_ring::balance::{self, Options, Partition};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, best_loads, loads, plan, shares};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -137,4 +138,37 @@ pub fn naive_ring(nodes: &[NodeSpec], seed: u64) -> Ring {
         node.member(MemberState::Up, tokens.collect())
     });
     Ring::new(1, members.collect()).unwrap()
+}
+
+pub fn positions<K: Clone + Ord>(
+    ring: &Ring,
+    partitions: &[Partition<K>],
+    options: &Options,
+) -> Vec<(K, Token)> {
+    balance::plan(ring, partitions, options).unwrap().positions
+}
+
+/// The partitions after they have moved to their new positions.
+pub fn repositioned<K: Clone + Ord>(
+    partitions: &[Partition<K>],
+    moved: &[(K, Token)],
+) -> Vec<Partition<K>> {
+    let moved: BTreeMap<&K, Token> = moved
+        .iter()
+        .map(|(key, position)| (key, *position))
+        .collect();
+    let at = |partition: &Partition<K>| {
+        moved
+            .get(&partition.key)
+            .copied()
+            .unwrap_or(partition.position)
+    };
+    partitions
+        .iter()
+        .map(|partition| Partition {
+            position: at(partition),
+            holders: Vec::new(),
+            ..partition.clone()
+        })
+        .collect()
 }

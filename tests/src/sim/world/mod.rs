@@ -29,6 +29,7 @@ use crate::sim::operator::BEGINS_US;
 use crate::sim::operator::Operator;
 use crate::sim::permits::Restarts;
 use crate::sim::random::Random;
+use crate::sim::scale_out;
 use crate::sim::schedule::Fault;
 use crate::sim::schedule::Order;
 use crate::sim::schedule::Scenario;
@@ -171,6 +172,8 @@ pub struct World {
     pub(super) entries_built: u64,
     /// The highest metadata revision that any request has been told.
     pub(super) acknowledged_revision: u64,
+    /// The status has reported a complete scale-out.
+    pub(super) was_balanced: bool,
     next_uuid: u64,
     /// By partition: when a write and a strong read last succeeded.
     progress: Vec<(u64, u64)>,
@@ -190,6 +193,11 @@ impl World {
 
     pub(super) fn with_plan(options: Options, plan: Plan) -> World {
         World::planned(options, plan, Random::new(options.seed))
+    }
+
+    /// One in which three nodes become six.
+    pub fn scaling_out(options: Options) -> World {
+        World::planned(options, scale_out::plan(), Random::new(options.seed))
     }
 
     /// One with the faults of [`World::new`], in which indexes are built too.
@@ -244,6 +252,7 @@ impl World {
             healed: false,
             entries_built: 0,
             acknowledged_revision: 0,
+            was_balanced: false,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -270,7 +279,7 @@ impl World {
         }
         if self.is_growth() {
             self.push(growth::BEGINS_US, What::Growth);
-        } else if is_disturbed {
+        } else if is_disturbed && self.plan.scenario != Scenario::ScaleOut {
             self.push(2_000 * MILLISECOND, What::Splits);
             self.push(4_000 * MILLISECOND, What::Restarts);
         }
@@ -318,6 +327,9 @@ impl World {
         }
         if self.failure.is_none() {
             self.finish();
+            if self.plan.scenario == Scenario::ScaleOut && !self.was_balanced {
+                self.fail("the scale-out never ended");
+            }
         }
         self.outcome()
     }
@@ -429,6 +441,7 @@ impl World {
             What::Sample => {
                 self.sample();
                 self.ask_barriers();
+                self.check_scale_out();
                 let next = self.at_us + 300 * MILLISECOND + self.random.below(400 * MILLISECOND);
                 self.push(next, What::Sample);
             }

@@ -43,6 +43,8 @@ impl Metadata {
             blocked_splits: self.rejected_splits.blocked(&self.state),
             hot_keys: self.relief.keys.clone(),
             index_builds: self.index_builds(),
+            balance_due: self.balance.due.clone(),
+            leaders_due: self.relief.is_following_moves(),
             ..Default::default()
         };
         for group in self.state.groups.keys() {
@@ -99,6 +101,7 @@ impl Metadata {
         };
         let aims: Vec<Aim> = plan::aims(&self.state, &ring, &self.reports, now)
             .into_iter()
+            .filter(|aim| !self.balance.holds(&self.state, aim.group))
             .map(|aim| Aim {
                 group: aim.group,
                 nodes: aim.nodes,
@@ -176,12 +179,14 @@ impl Metadata {
         leads
     }
 
-    /// Gives partitions other positions where some nodes hold much more than others, once nothing has moved for `calm_us`; returns how many.
+    /// Gives partitions new positions if the nodes are uneven, and returns how many. Call it before
+    /// [`Self::govern`], whose moves it may hold back.
     pub fn even_out(&mut self, group: &mut Group, calm_us: u64, now: Now) -> u64 {
         if !self.serving || !group.may_propose() {
             return 0;
         }
         let (state, reports) = (&self.state, &self.reports);
+        let was_holding = self.balance.is_holding();
         let positions = self
             .balance
             .positions(state, reports, calm_us, now.mono_us)
@@ -191,6 +196,9 @@ impl Metadata {
                 position: Bytes::copy_from_slice(&position.0.to_be_bytes()),
             })
             .collect::<Vec<_>>();
+        if was_holding && !self.balance.is_holding() {
+            self.settled_at = (0, 0);
+        }
         let count = positions.len() as u64;
         if count > 0 {
             let change = ChangeRing {

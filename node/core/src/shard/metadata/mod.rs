@@ -24,7 +24,7 @@ use crate::meta::wire::{
     Change, Follow, Heat, MetaEvents, MetaRefusal, MetaReply, MetaRequest, MetaWatch, NodeEvent,
     NodeReport, Outcome, ReturnPermit,
 };
-use crate::moves::balance::Balance;
+use crate::moves::balance::{Balance, Due};
 use crate::moves::permit;
 use crate::moves::progress::Progress;
 use crate::moves::relief::Relief;
@@ -80,6 +80,19 @@ pub struct Governed {
     pub hot_keys: BTreeMap<u64, Bytes>,
     pub blocked_splits: BlockedSplits,
     pub index_builds: Vec<IndexBuild>,
+    /// The balancing that has been planned but not begun.
+    pub balance_due: Due,
+    /// Replicas have just moved, and their leaders are still being spread.
+    pub leaders_due: bool,
+}
+
+impl Governed {
+    /// The number of partitions that have yet to move, given that `misplaced` are not where the
+    /// ring wants them. It is 0 only if no balancing is due either.
+    pub fn moves_left(&self, state: &MetaState, misplaced: u64) -> u64 {
+        let due = self.balance_due.partitions(state);
+        misplaced.max(due).max(u64::from(self.leaders_due))
+    }
 }
 
 #[derive(Debug)]

@@ -1,0 +1,115 @@
+//! Evens out the number of leaders per node, in proportion to the nodes' weights.
+//!
+//! Leadership can only go to a node that has a replica. The node with the most leaders may share no
+//! partition with the node that has the fewest, so a transfer may pass through nodes in between.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::meta::records::Member;
+
+/// A possible leader transfer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Transfer {
+    pub group: u64,
+    pub term: u64,
+    pub from: u64,
+    pub to: Member,
+}
+
+/// The leaders and the weight of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Count {
+    pub leaders: u64,
+    pub weight: u64,
+}
+
+impl Count {
+    /// Compares the leaders per weight.
+    fn compare(self, other: Count) -> Ordering {
+        (self.leaders * other.weight).cmp(&(other.leaders * self.weight))
+    }
+
+    /// Whether `other` would have fewer leaders per weight with one more than this node has now.
+    /// Each such transfer reduces the sum of `leaders * (leaders + 1) / weight`, so they end.
+    fn can_give_to(self, other: Count) -> bool {
+        (other.leaders + 1) * self.weight < self.leaders * other.weight
+    }
+}
+
+/// The shortest chain of transfers that takes one leader from a node with too many to a node with
+/// too few, or `None` if there is no such chain. `possible` lists the transfers by their source.
+pub fn chain(
+    counts: &BTreeMap<u64, Count>,
+    possible: &BTreeMap<u64, Vec<Transfer>>,
+) -> Option<Vec<Transfer>> {
+    let mut givers: Vec<(u64, Count)> = counts.iter().map(|(id, count)| (*id, *count)).collect();
+    givers.sort_by(|a, b| b.1.compare(a.1));
+    // A node that was of no use to a fuller giver is of no use to the following ones.
+    let mut seen = BTreeSet::new();
+    for (giver, count) in givers {
+        if !seen.insert(giver) {
+            continue;
+        }
+        let mut reached_by: BTreeMap<u64, Transfer> = BTreeMap::new();
+        let mut queue = VecDeque::from([giver]);
+        while let Some(from) = queue.pop_front() {
+            let transfers = possible.get(&from).map_or(&[][..], Vec::as_slice);
+            let takers = transfers.iter().filter_map(|transfer| {
+                let taker = *counts.get(&transfer.to.node)?;
+                let is_new = !seen.contains(&transfer.to.node);
+                (is_new && count.can_give_to(taker)).then_some((taker, *transfer))
+            });
+            if let Some((_, last)) = takers.min_by(|a, b| a.0.compare(b.0)) {
+                let before = |next: &Transfer| reached_by.get(&next.from).copied();
+                return Some(std::iter::successors(Some(last), before).collect());
+            }
+            for transfer in transfers {
+                if seen.insert(transfer.to.node) {
+                    reached_by.insert(transfer.to.node, *transfer);
+                    queue.push_back(transfer.to.node);
+                }
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The groups to transfer, given (leaders, weight) of nodes 0, 1, ... and (from, to) of groups.
+    fn groups(nodes: &[(u64, u64)], edges: &[(u64, u64)]) -> Vec<u64> {
+        let count = |&(leaders, weight): &(u64, u64)| Count { leaders, weight };
+        let counts = (0..).zip(nodes.iter().map(count)).collect();
+        let mut possible: BTreeMap<u64, Vec<Transfer>> = BTreeMap::new();
+        for (group, &(from, node)) in (0..).zip(edges) {
+            let to = Member {
+                node,
+                ..Default::default()
+            };
+            let term = 1;
+            possible.entry(from).or_default().push(Transfer {
+                group,
+                term,
+                from,
+                to,
+            });
+        }
+        let chain = chain(&counts, &possible).unwrap_or_default();
+        chain.iter().map(|transfer| transfer.group).collect()
+    }
+
+    #[test]
+    fn a_leader_passes_through_a_node_in_between() {
+        assert_eq!(groups(&[(3, 1), (2, 1), (1, 1)], &[(0, 1), (1, 2)]), [1, 0]);
+        assert!(groups(&[(3, 1), (2, 1), (2, 1)], &[(0, 1), (1, 2)]).is_empty());
+    }
+
+    #[test]
+    fn leaders_follow_the_weights() {
+        assert_eq!(groups(&[(3, 1), (3, 2)], &[(1, 0), (0, 1)]), [1]);
+        assert!(groups(&[(2, 1), (4, 2)], &[(1, 0), (0, 1)]).is_empty());
+    }
+}
