@@ -21,7 +21,8 @@ use crate::load::percentile;
 use crate::process::anonymous_bytes;
 use crate::report::Report;
 
-const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"},{"AttributeName":"n","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
+/// The local index stays empty. It keeps the item collection in one partition, whatever its size.
+const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"},{"AttributeName":"n","AttributeType":"S"},{"AttributeName":"unused","AttributeType":"S"}],"LocalSecondaryIndexes":[{"IndexName":"unused","KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"unused","KeyType":"RANGE"}],"Projection":{"ProjectionType":"KEYS_ONLY"}}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 /// Of a value, and of its text.
 const VALUE_BYTES: u64 = 8190;
