@@ -74,6 +74,10 @@ def test_three_nodes_become_six_under_writes(cluster, say, mebibytes):
     rides.start()
     for table in (TABLE, "second", "third"):
         create_table(rides.client(), table)
+    # Three splits make 15 partitions, which two nodes per zone cannot share equally.
+    for key in "abc":
+        at = json.dumps({"id": {"S": key}})
+        eventually("a split", lambda at=at: rides.run("split", "third", "--at", at)[0] == 0, every=0.2)
     if mebibytes:
         fill(rides, TABLE, mebibytes)
     load = Load(rides.urls(), TABLE, workers=2, think=0.02).start()

@@ -182,3 +182,19 @@ def test_money_survives_kills(cluster, seed, say):
     bank.stop()
     verify(rides, bank)
     say(f"seed {seed}: {kills} kills; {bank.report()}")
+
+
+def test_a_repetition_on_another_node_is_charged_by_the_deleted_item(cluster):
+    rides = cluster()
+    rides.start()
+    create_table(rides.client(), TABLE)
+    rides.client().put_item(TableName=TABLE, Item=key(0) | {"data": {"S": "x" * 9000}})
+    units = []
+    for name in rides.names:
+        response = rides.client(name, retries=10).transact_write_items(
+            TransactItems=[{"Delete": {"TableName": TABLE, "Key": key(0)}}],
+            ClientRequestToken="delete",
+            ReturnConsumedCapacity="TOTAL",
+        )
+        units.append(response["ConsumedCapacity"][0]["CapacityUnits"])
+    assert units == [18, 6, 6]
