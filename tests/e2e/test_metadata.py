@@ -119,6 +119,7 @@ def test_every_node_rejoins_when_the_metadata_exceeds_a_frame(cluster):
     assert_no_frame_was_too_large(rides)
 
 
+@pytest.mark.part("large-metadata")
 def test_a_cluster_with_100_mib_of_metadata_restarts_scales_and_repairs(cluster, say):
     began = time.monotonic()
 

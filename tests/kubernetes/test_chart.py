@@ -17,14 +17,14 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: Labels that the PodMonitor and the ServiceMonitor give to all that is scraped.
 TARGETS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: Those of the metrics' own.
-OWN = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type"}
+OWN = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget"}
 #: Where metrics are registered, by the beginning of their names; the longest that fits. A folder stands for all in it.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
     "ringkv_kv_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/node"],
+    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/node", "node/src/frontend/mod.rs"],
 }
 
 

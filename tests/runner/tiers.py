@@ -136,6 +136,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),

@@ -132,12 +132,23 @@ impl Limits {
             ("unauthenticated", unauthenticated.evictions.clone()),
             ("transfers", transfers.evictions.clone()),
         ];
-        let help = "Memory that is reserved for clients";
-        registry.register_with_unit("client_memory", help, Unit::Bytes, ByBudget(used));
-        let help = "Most memory that may be reserved for clients";
-        registry.register_with_unit("client_memory_limit", help, Unit::Bytes, ByBudget(limit));
-        let help = "Connections and uploads that were ended to free memory for newer ones";
-        registry.register("client_evictions", help, ByBudget(evictions));
+        registry.register_with_unit(
+            "client_memory",
+            "Memory that is reserved for clients",
+            Unit::Bytes,
+            ByBudget(used),
+        );
+        registry.register_with_unit(
+            "client_memory_limit",
+            "Most memory that may be reserved for clients",
+            Unit::Bytes,
+            ByBudget(limit),
+        );
+        registry.register(
+            "client_evictions",
+            "Connections and uploads that were ended to free memory for newer ones",
+            ByBudget(evictions),
+        );
     }
 }
 
