@@ -1,4 +1,8 @@
-"""Whatever a test starts is stopped at its end, however it ends; when it fails, the last words of every process are in the report."""
+"""Fixtures of the end-to-end tests.
+
+Everything that a test starts is stopped when the test ends. The report of a failed test includes
+the end of each process's log.
+"""
 
 import os
 import random
@@ -14,56 +18,56 @@ from harness.process import STARTED
 def pytest_runtest_makereport(item, call):
     report = yield
     if report.failed and call.when in ("setup", "call"):
-        for thing in list(STARTED):
-            for name, text in thing.logs().items():
+        for resource in list(STARTED):
+            for name, text in resource.logs().items():
                 if text:
                     report.sections.append((f"log of {name}", text))
     return report
 
 
 @pytest.fixture(autouse=True)
-def everything_ends():
-    """What was there before belongs to a fixture of wider scope, which ends it."""
+def close_started_resources():
+    """Closes what the test started. Older resources belong to fixtures of a wider scope."""
     before = list(STARTED)
     yield
-    for thing in reversed([thing for thing in STARTED if thing not in before]):
-        thing.close()
+    for resource in reversed([resource for resource in STARTED if resource not in before]):
+        resource.close()
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Makes clusters: cluster(nodes=3, …); not started yet."""
+    """Returns a factory of clusters that are not yet started, as in `cluster(nodes=3)`."""
     return lambda **options: Cluster(tmp_path, **options)
 
 
 @pytest.fixture
 def dev(tmp_path):
-    """Starts `kv-node dev` with more arguments; serves when it returns."""
+    """Returns a function that starts `kv-node dev` with extra arguments and waits for it."""
     return lambda *arguments, **options: Dev(tmp_path, *arguments, **options)
 
 
 @pytest.fixture
 def seed():
-    """E2E_SEED repeats the choices of a run; when processes meet them is not repeated."""
+    """The seed of the test's random choices. E2E_SEED repeats the choices, but not their timing."""
     return int(os.environ.get("E2E_SEED") or random.randrange(1_000_000))
 
 
 @pytest.fixture
 def root():
-    """For tests that mount file systems, make namespaces or change users."""
-    assert os.geteuid() == 0, "this test mounts file systems or makes network namespaces: run the tests as root"
+    """Requires root, for tests that mount file systems, create namespaces or switch users."""
+    assert os.geteuid() == 0, "this test mounts file systems or creates network namespaces: run the tests as root"
 
 
 @pytest.fixture
-def say(request):
-    """Notes a figure that belongs to the result; all of them are printed at the end, whichever process ran the test."""
-    return lambda text: request.node.user_properties.append(("said", text))
+def log_result(request):
+    """Records a measurement for the summary at the end of the run, also under pytest-xdist."""
+    return lambda text: request.node.user_properties.append(("result", text))
 
 
 def pytest_terminal_summary(terminalreporter):
     reports = [r for kind in ("passed", "failed") for r in terminalreporter.stats.get(kind, [])]
-    said = [(r.nodeid, text) for r in reports if r.when == "call" for name, text in r.user_properties if name == "said"]
-    if said:
-        terminalreporter.section("figures")
-    for test, text in said:
+    results = [(r.nodeid, text) for r in reports if r.when == "call" for name, text in r.user_properties if name == "result"]
+    if results:
+        terminalreporter.section("measurements")
+    for test, text in results:
         terminalreporter.line(f"{test.rpartition('::')[2]}: {text}")

@@ -1,11 +1,14 @@
-"""`ItemCount` and the sizes of DescribeTable: exact here, also for indexes. DynamoDB Local counts items as exactly; of an index it counts the
-bytes of the whole items, though, not of what is projected."""
+"""`ItemCount` and the sizes in DescribeTable are exact, also for indexes.
+
+DynamoDB Local also counts items exactly, but its index sizes include attributes that are not
+projected.
+"""
 
 import random
 
 import pytest
 from api.local import Local
-from harness.client import Bare
+from harness.client import RawClient
 from harness.wait import eventually
 
 TABLE = {
@@ -27,13 +30,13 @@ TABLE = {
 }
 
 
-def described(server):
+def describe_table(server):
     return server.call("DescribeTable", TableName="counted")["Table"]
 
 
 def counts(server):
-    """(items, bytes) of the table and of each index."""
-    table = described(server)
+    """Returns (item count, bytes) by index name. The name of the table itself is ""."""
+    table = describe_table(server)
     found = {"": (table["ItemCount"], table["TableSizeBytes"])}
     for index in table["GlobalSecondaryIndexes"] + table["LocalSecondaryIndexes"]:
         found[index["IndexName"]] = (index["ItemCount"], index["IndexSizeBytes"])
@@ -41,33 +44,33 @@ def counts(server):
 
 
 def size(item):
-    """Bytes of an item of strings and of numbers of five digits, by the service's rules."""
+    """Returns the size, by DynamoDB's rules, of an item of strings and five-digit numbers."""
     return sum(len(name) + (len(value["S"]) if "S" in value else 4) for name, value in item.items())
 
 
 def scanned(server, index):
-    """(items, bytes) that are in an index."""
+    """Scans an index and returns (item count, bytes)."""
     items = server.call("Scan", TableName="counted", IndexName=index)["Items"]
     return len(items), sum(size(item) for item in items)
 
 
 @pytest.fixture
 def servers(dev, tmp_path):
-    both = [Bare(dev().address), Bare(Local(tmp_path).address)]
+    both = [RawClient(dev().address), RawClient(Local(tmp_path).address)]
     for server in both:
         server.call("CreateTable", **TABLE)
-        eventually("the table is active", lambda s=server: described(s)["TableStatus"] == "ACTIVE")
+        eventually("the table is active", lambda s=server: describe_table(s)["TableStatus"] == "ACTIVE")
     yield both
     for server in both:
         server.close()
 
 
 def requests(seed):
-    choose = random.Random(seed)
+    rng = random.Random(seed)
     for _ in range(120):
-        key = {"p": {"S": choose.choice("ab")}, "r": {"S": str(choose.randrange(6))}}
-        item = {name: {"S": choose.choice("uvw") * choose.randrange(1, 9)} for name in "glx" if choose.random() < 0.6}
-        kind = choose.randrange(4)
+        key = {"p": {"S": rng.choice("ab")}, "r": {"S": str(rng.randrange(6))}}
+        item = {name: {"S": rng.choice("uvw") * rng.randrange(1, 9)} for name in "glx" if rng.random() < 0.6}
+        kind = rng.randrange(4)
         if kind == 0:
             yield "DeleteItem", {"Key": key}
         elif kind == 1:
@@ -76,40 +79,40 @@ def requests(seed):
             yield "PutItem", {"Item": key | item}
 
 
-def test_counts_are_those_of_dynamodb_local(servers):
+def test_counts_match_dynamodb_local(servers):
     ours, local = servers
     assert counts(ours) == counts(local) == {"": (0, 0), "global": (0, 0), "keys": (0, 0), "local": (0, 0)}
     for seed in (1, 2):
         for operation, parameters in requests(seed):
             for server in servers:
                 server.call(operation, TableName="counted", **parameters)
-        right = counts(local)
-        items = {name: count for name, (count, _) in right.items()}
+        expected = counts(local)
+        items = {name: count for name, (count, _) in expected.items()}
 
-        # Global indexes follow the table.
-        def agree(right=right, items=items):
+        # Global indexes are updated asynchronously.
+        def counts_match(expected=expected, items=items):
             found = counts(ours)
-            whole = all(found[name] == right[name] for name in ("", "global"))
-            return whole and {name: count for name, (count, _) in found.items()} == items
+            exact = all(found[name] == expected[name] for name in ("", "global"))
+            return exact and {name: count for name, (count, _) in found.items()} == items
 
-        eventually(f"the counts are {right}", agree, seconds=20)
+        eventually(f"the counts are {expected}", counts_match, seconds=20)
         for index in ("global", "keys", "local"):
             assert counts(ours)[index] == scanned(ours, index), index
 
 
 def test_counts_survive_a_restart(dev, tmp_path):
-    where = {"data_dir": str(tmp_path / "data")}
-    node = dev(**where)
-    server = Bare(node.address)
+    options = {"data_dir": str(tmp_path / "data")}
+    node = dev(**options)
+    server = RawClient(node.address)
     server.call("CreateTable", **TABLE)
-    eventually("the table is active", lambda: described(server)["TableStatus"] == "ACTIVE")
+    eventually("the table is active", lambda: describe_table(server)["TableStatus"] == "ACTIVE")
     for number in range(10):
         server.call("PutItem", TableName="counted", Item={"p": {"S": "a"}, "r": {"S": str(number)}})
     before = counts(server)
     assert before[""] == (10, 40)
     server.close()
     node.kill()
-    server = Bare(dev(**where).address)
-    # A partition without a leader is left out.
+    server = RawClient(dev(**options).address)
+    # The counts omit partitions that have no leader yet.
     eventually(f"the counts are {before}", lambda: counts(server) == before, seconds=20)
     server.close()

@@ -1,4 +1,4 @@
-"""HTTP as odd clients speak it: compressed bodies both ways."""
+"""Compressed HTTP request and response bodies."""
 
 import gzip
 import http.client
@@ -6,12 +6,12 @@ import json
 import zlib
 
 import pytest
-from harness.client import SIGNED, create_table
+from harness.client import AUTHORIZATION, create_table
 
 
 @pytest.fixture
 def call(dev):
-    """Sends a body as it is; answers status, headers and the body as it came."""
+    """Returns a function that sends a raw body and returns (status, headers, raw response body)."""
     node = dev()
     create_table(node.client(), "things")
     connection = http.client.HTTPConnection(node.address, timeout=15)
@@ -21,7 +21,7 @@ def call(dev):
             "Content-Type": "application/x-amz-json-1.0",
             "X-Amz-Target": "DynamoDB_20120810." + operation,
             "X-Amz-Date": "20260101T000000Z",
-            "Authorization": SIGNED,
+            "Authorization": AUTHORIZATION,
         }
         connection.request("POST", "/", body, fixed | {name.replace("_", "-"): value for name, value in headers.items()})
         response = connection.getresponse()
@@ -31,7 +31,7 @@ def call(dev):
     connection.close()
 
 
-def test_bodies_are_compressed_both_ways(call):
+def test_compresses_requests_and_responses(call):
     item = {"id": {"S": "a"}, "text": {"S": "x" * 5000}}
     put = json.dumps({"TableName": "things", "Item": item}).encode()
     status, _, _ = call("PutItem", gzip.compress(put), Content_Encoding="gzip")
@@ -39,24 +39,24 @@ def test_bodies_are_compressed_both_ways(call):
     get = json.dumps({"TableName": "things", "Key": {"id": {"S": "a"}}, "ConsistentRead": True})
     status, headers, body = call("GetItem", get, Accept_Encoding="gzip")
     assert (status, headers["Content-Encoding"]) == (200, "gzip")
-    assert int(headers["x-amz-crc32"]) == zlib.crc32(body), "the checksum is of what is on the wire"
+    assert int(headers["x-amz-crc32"]) == zlib.crc32(body), "the checksum covers the compressed body"
     assert json.loads(gzip.decompress(body)) == {"Item": item}
     _, headers, body = call("GetItem", get)
     assert headers["Content-Encoding"] is None
     assert json.loads(body) == {"Item": item}
     _, headers, _ = call("ListTables", "{}", Accept_Encoding="gzip")
-    assert headers["Content-Encoding"] is None, "a small answer goes as it is"
+    assert headers["Content-Encoding"] is None, "a small response is not compressed"
 
 
-def test_a_body_that_is_no_gzip_is_refused(call):
+def test_rejects_invalid_compressed_body(call):
     for encoding, sent in [("gzip", b"{}"), ("gzip", b""), ("gzip", gzip.compress(b"{}")[:-9]), ("br", b"{}")]:
         status, _, body = call("ListTables", sent, Content_Encoding=encoding)
-        # As the service has it, which blames itself.
+        # DynamoDB also reports this as an internal error.
         assert status == 500, (encoding, sent)
         assert json.loads(body)["__type"].endswith("#InternalServerError")
 
 
-def test_a_small_body_that_grows_beyond_the_bound_is_refused(call):
+def test_rejects_body_that_decompresses_beyond_limit(call):
     status, _, body = call("ListTables", gzip.compress(b" " * (17 * 1024 * 1024)), Content_Encoding="gzip")
     assert status == 400
     assert json.loads(body)["__type"].endswith("#SerializationException")

@@ -1,7 +1,7 @@
-"""Limits of the service's quota page, one below, at and one above; and the words in which they are told, compared with DynamoDB Local.
+"""Tests each DynamoDB quota at its boundary, and compares the errors with DynamoDB Local.
 
-`api/limit_differences.json` has where DynamoDB Local says something else: each entry names one rule, one request, both answers and a
-source. One that is not listed fails, and so does one that is no longer seen.
+`api/limit_differences.json` lists the known differences, each with a rule, a request, both
+responses and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
 import json
@@ -9,9 +9,9 @@ import re
 from pathlib import Path
 
 import pytest
-from api.limits import ITEM_BYTES, TABLES, cases, pages, sized, table
-from api.local import Local, told
-from harness.client import Bare, Refused
+from api.limits import ITEM_BYTES, TABLES, cases, item_of_size, pages, table
+from api.local import Local, normalized_error
+from harness.client import ApiError, RawClient
 from harness.wait import eventually
 
 KNOWN = Path(__file__).parent / "api" / "limit_differences.json"
@@ -22,36 +22,36 @@ def status(server, table):
     return server.call("DescribeTable", TableName=table)["Table"]["TableStatus"]
 
 
-def forget(server, table):
-    """Deletes a table that was made by a case, as soon as it may be deleted."""
+def delete_table(server, table):
+    """Deletes a table that a case created, as soon as its status allows that."""
 
-    def gone():
+    def is_deleted():
         try:
             server.call("DeleteTable", TableName=table)
-        except Refused as refused:
-            return refused.name == "ResourceNotFoundException"
+        except ApiError as error:
+            return error.name == "ResourceNotFoundException"
         return False
 
-    eventually(f"{table} is gone", gone)
+    eventually(f"{table} is deleted", is_deleted)
 
 
-def answer(server, operation, parameters):
-    """`ok`, or the exception and its message, with long values cut."""
+def outcome(server, operation, parameters):
+    """Returns ["ok", ""] or [exception, message], with long values removed from the message."""
     try:
         server.call(operation, **parameters)
-    except Refused as refused:
-        name, message = told(refused)
+    except ApiError as error:
+        name, message = normalized_error(error)
         if len(message) > SHOWN_MAX:
             message = re.sub(r"Value '.*' at '", "Value … at '", message, flags=re.DOTALL)
         return [name, message]
     if operation == "CreateTable":
-        forget(server, parameters["TableName"])
+        delete_table(server, parameters["TableName"])
     return ["ok", ""]
 
 
 @pytest.fixture
 def servers(dev, tmp_path):
-    both = [Bare(dev().address, seconds=30), Bare(Local(tmp_path).address, seconds=30)]
+    both = [RawClient(dev().address, seconds=30), RawClient(Local(tmp_path).address, seconds=30)]
     for server in both:
         for definition in TABLES:
             server.call("CreateTable", **definition)
@@ -62,31 +62,31 @@ def servers(dev, tmp_path):
         server.close()
 
 
-def test_limits_are_kept_and_told_of(servers, say):
+def test_limits_are_enforced_with_expected_messages(servers, log_result):
     ours, local = servers
     known = {tuple(entry["request"]): entry for entry in json.loads(KNOWN.read_text())}
-    wrong, seen, count = [], set(), 0
+    mismatches, seen, count = [], set(), 0
     for name, operation, parameters, fits in cases():
         count += 1
-        mine, theirs = (answer(server, operation, parameters) for server in (ours, local))
+        our_response, local_response = (outcome(server, operation, parameters) for server in (ours, local))
         request = (operation, name)
-        if (mine[0] == "ok") != fits:
-            wrong.append({"request": request, "ours": mine, "fits": fits})
+        if (our_response[0] == "ok") != fits:
+            mismatches.append({"request": request, "ours": our_response, "fits": fits})
         if request in known:
             seen.add(request)
-            if [known[request]["ours"], known[request]["local"]] != [mine, theirs]:
-                wrong.append({"request": request, "ours": mine, "local": theirs, "was": known[request]["rule"]})
-        elif mine != theirs:
-            wrong.append({"request": request, "ours": mine, "local": theirs})
-    report = "\n".join(json.dumps(one) for one in wrong)
-    assert not wrong, f"{len(wrong)} of {count} answers are wrong or differ and are not listed:\n{report}"
-    gone = [entry["rule"] for request, entry in known.items() if request not in seen]
-    assert not gone, f"differences that are no longer seen: {gone}"
-    say(f"{count} requests at limits, {len(known)} known differences")
+            if [known[request]["ours"], known[request]["local"]] != [our_response, local_response]:
+                mismatches.append({"request": request, "ours": our_response, "local": local_response, "was": known[request]["rule"]})
+        elif our_response != local_response:
+            mismatches.append({"request": request, "ours": our_response, "local": local_response})
+    report = "\n".join(json.dumps(one) for one in mismatches)
+    assert not mismatches, f"{len(mismatches)} of {count} responses are wrong or have unlisted differences:\n{report}"
+    obsolete = [entry["rule"] for request, entry in known.items() if request not in seen]
+    assert not obsolete, f"differences that are no longer seen: {obsolete}"
+    log_result(f"{count} requests at limits, {len(known)} known differences")
 
 
-def counts(server, partition):
-    """Items of each page of a query."""
+def page_counts(server, partition):
+    """Returns the number of items in each page of a query."""
     found, more = [], {}
     while True:
         values = {":p": {"S": partition}}
@@ -97,34 +97,34 @@ def counts(server, partition):
         more = {"ExclusiveStartKey": page["LastEvaluatedKey"]}
 
 
-def test_pages_end_where_they_do_in_dynamodb_local(servers):
+def test_page_boundaries_match_dynamodb_local(servers):
     for size, count in pages():
         partition = f"p{size}"
         for server in servers:
             for number in range(count):
-                item = sized(size, p={"S": partition}, r={"S": f"{number:04}"})
+                item = item_of_size(size, p={"S": partition}, r={"S": f"{number:04}"})
                 server.call("PutItem", TableName="limits", Item=item)
-        ours, local = (counts(server, partition) for server in servers)
+        ours, local = (page_counts(server, partition) for server in servers)
         assert ours == local, f"items of {size} bytes"
 
 
-def test_a_batch_ends_at_16_mib(servers):
-    """What is above is left for another request."""
+def test_batch_get_stops_at_16_mib(servers):
+    """The remaining keys are returned as unprocessed."""
     keys = [{"p": {"S": "batch"}, "r": {"S": f"{number:04}"}} for number in range(45)]
     found = []
     for server in servers:
         for key in keys:
-            server.call("PutItem", TableName="limits", Item=sized(ITEM_BYTES, **key))
-        got = server.call("BatchGetItem", RequestItems={"limits": {"Keys": keys}})
-        left = got["UnprocessedKeys"].get("limits", {}).get("Keys", [])
-        items = len(got["Responses"]["limits"])
-        assert items + len(left) == len(keys)
+            server.call("PutItem", TableName="limits", Item=item_of_size(ITEM_BYTES, **key))
+        response = server.call("BatchGetItem", RequestItems={"limits": {"Keys": keys}})
+        unprocessed = response["UnprocessedKeys"].get("limits", {}).get("Keys", [])
+        items = len(response["Responses"]["limits"])
+        assert items + len(unprocessed) == len(keys)
         found.append(items)
     assert found[0] == found[1]
 
 
-def test_an_answer_has_a_thousand_records_at_most(servers):
-    """Fewer if fewer are asked for; more can't be asked for."""
+def test_get_records_returns_at_most_1000_records(servers):
+    """`Limit` can lower the maximum, but not raise it."""
     found = []
     for server in servers:
         spec = {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"}
@@ -134,12 +134,12 @@ def test_an_answer_has_a_thousand_records_at_most(servers):
             puts = [{"PutRequest": {"Item": {"p": {"S": str(number)}}}} for number in range(first, first + 25)]
             assert not server.call("BatchWriteItem", RequestItems={"logged": puts})["UnprocessedItems"]
         arn = server.call("DescribeTable", TableName="logged")["Table"]["LatestStreamArn"]
-        streams = Bare(server.address, service="dynamodbstreams", seconds=30)
+        streams = RawClient(server.address, service="dynamodbstreams", seconds=30)
         (shard,) = streams.call("DescribeStream", StreamArn=arn)["StreamDescription"]["Shards"]
         start = {"StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"}
         iterator = {"ShardIterator": streams.call("GetShardIterator", **start)["ShardIterator"]}
         found.append([len(streams.call("GetRecords", **iterator, **limit)["Records"]) for limit in ({}, {"Limit": 1000}, {"Limit": 999})])
-        with pytest.raises(Refused, match="less than or equal to 1000"):
+        with pytest.raises(ApiError, match="less than or equal to 1000"):
             streams.call("GetRecords", **iterator, Limit=1001)
         streams.close()
     assert found == [[1000, 1000, 999]] * 2

@@ -1,4 +1,4 @@
-"""The generated tables of inputs are those of botocore's service model."""
+"""The generated input tables match botocore's service model."""
 
 import re
 
@@ -8,12 +8,12 @@ from harness.binaries import REPOSITORY
 FILE = "node/src/dynamo/input/generated.rs"
 
 
-def words(text):
-    """Without what formatting changes."""
+def without_formatting(text):
+    """Removes whitespace and trailing commas, which rustfmt changes."""
     return re.sub(r",(?=[\]\)}])", "", re.sub(r"\s+", "", text))
 
 
-def test_inputs_follow_the_service_model():
-    kept = (REPOSITORY / FILE).read_text()
-    mend = f"python tests/e2e/api/inputs.py > {FILE} && cargo fmt"
-    assert words(kept) == words(generated()), f"{FILE} is not what the service model says: {mend}"
+def test_generated_inputs_match_service_model():
+    committed = (REPOSITORY / FILE).read_text()
+    command = f"python tests/e2e/api/inputs.py > {FILE} && cargo fmt"
+    assert without_formatting(committed) == without_formatting(generated()), f"{FILE} does not match the service model. Run: {command}"

@@ -1,72 +1,73 @@
-"""What each operation of the service does here: `api/operations.json` says it, the README shows it, and a node does it."""
+"""`api/operations.json` lists the support for each operation. The README and a node must agree."""
 
 import json
 from pathlib import Path
 
 from api.inputs import model
 from api.model_requests import Shapes
-from harness.client import Bare, Refused, create_table
+from harness.client import ApiError, RawClient, create_table
 from harness.wait import eventually
 
 HERE = Path(__file__).parent
 README = HERE.parent.parent / "README.md"
-TOLD = json.loads((HERE / "api" / "operations.json").read_text())
+OPERATIONS = json.loads((HERE / "api" / "operations.json").read_text())
 HEADING = "## What of the API is there"
 TABLE = "rides"
 NOT_OFFERED = ("is not offered here", "global tables version 2017.11.29 is not supported")
-#: What names a thing that belongs to a table.
-BELOW = {"BackupArn": "backup", "ExportArn": "export", "ImportArn": "import"}
-#: What a refusal says where nothing of the kind exists, or where it is off.
-NONE_OF_THE_KIND = ("NotFoundException", "Bulk operation:", "Kinesis Streaming Destination:")
+#: The resource type in each ARN parameter that names a subresource of a table.
+ARN_TYPES = {"BackupArn": "backup", "ExportArn": "export", "ImportArn": "import"}
+#: Parts of the errors for a resource that does not exist or a feature that is disabled.
+NOT_FOUND = ("NotFoundException", "Bulk operation:", "Kinesis Streaming Destination:")
 UNAVAILABLE = ("PointInTimeRecoveryUnavailableException",)
 
 
-def rendered():
-    """The table of the README: operations of which the same is to be said share a row."""
+def readme_table():
+    """Renders the README's table. Operations with the same description share a row."""
     rows = {}
-    for one in TOLD:
-        rows.setdefault((one["answers"], one["differs"]), []).append(one["operation"])
-    lines = [f"| {', '.join(f'`{name}`' for name in names)} | {answers} | {differs} |" for (answers, differs), names in rows.items()]
+    for entry in OPERATIONS:
+        rows.setdefault((entry["answers"], entry["differs"]), []).append(entry["operation"])
+    lines = [f"| {', '.join(f'`{name}`' for name in names)} | {support} | {differs} |" for (support, differs), names in rows.items()]
     return "\n".join(["| operations | are | what differs |", "| --- | --- | --- |", *lines])
 
 
-def test_the_readme_shows_what_is_told():
+def test_readme_table_matches_operations_file():
     section = README.read_text().split(HEADING + "\n", 1)[1].split("\n## ", 1)[0]
-    assert rendered() in section, "the README's table is another: put in\n" + rendered()
+    assert readme_table() in section, "the README's table is out of date. Replace it with:\n" + readme_table()
 
 
-def test_every_operation_of_the_services_is_told_of_once():
-    told = [one["operation"] for one in TOLD]
-    assert sorted(told) == sorted([*model("dynamodb")["operations"], *model("dynamodbstreams")["operations"]])
+def test_every_operation_is_listed_once():
+    listed = [entry["operation"] for entry in OPERATIONS]
+    assert sorted(listed) == sorted([*model("dynamodb")["operations"], *model("dynamodbstreams")["operations"]])
 
 
-def answer(server, operation, parameters):
-    """(name, message) of the answer; `ok` if it is none of an error."""
+def outcome(server, operation, parameters):
+    """Returns (exception, message) of the response, or ("ok", "") if it is a success."""
     try:
         server.call(operation, **parameters)
-    except Refused as refused:
-        return refused.name, refused.message
+    except ApiError as error:
+        return error.name, error.message
     return "ok", ""
 
 
 KEY = {"id": {"S": "1"}}
-OF_TABLE = {"TableName": TABLE}
+ON_TABLE = {"TableName": TABLE}
 STATEMENT = {"Statement": f"SELECT * FROM {TABLE} WHERE id = '1'"}
-#: A request of each operation that is served, which can only be answered by doing it; in this order. Streams' follow from one another.
+#: Requests that succeed only if the operation is implemented. They are sent in this order. Stream
+#: requests are built in the test, because they depend on each other's responses.
 REQUESTS = {
-    "PutItem": OF_TABLE | {"Item": KEY},
-    "GetItem": OF_TABLE | {"Key": KEY},
-    "UpdateItem": OF_TABLE | {"Key": KEY, "UpdateExpression": "SET v = :v", "ExpressionAttributeValues": {":v": {"N": "1"}}},
-    "Query": OF_TABLE | {"KeyConditionExpression": "id = :id", "ExpressionAttributeValues": {":id": {"S": "1"}}},
-    "Scan": OF_TABLE,
+    "PutItem": ON_TABLE | {"Item": KEY},
+    "GetItem": ON_TABLE | {"Key": KEY},
+    "UpdateItem": ON_TABLE | {"Key": KEY, "UpdateExpression": "SET v = :v", "ExpressionAttributeValues": {":v": {"N": "1"}}},
+    "Query": ON_TABLE | {"KeyConditionExpression": "id = :id", "ExpressionAttributeValues": {":id": {"S": "1"}}},
+    "Scan": ON_TABLE,
     "BatchGetItem": {"RequestItems": {TABLE: {"Keys": [KEY]}}},
     "BatchWriteItem": {"RequestItems": {TABLE: [{"PutRequest": {"Item": KEY}}]}},
-    "TransactGetItems": {"TransactItems": [{"Get": OF_TABLE | {"Key": KEY}}]},
-    "TransactWriteItems": {"TransactItems": [{"Put": OF_TABLE | {"Item": KEY}}]},
+    "TransactGetItems": {"TransactItems": [{"Get": ON_TABLE | {"Key": KEY}}]},
+    "TransactWriteItems": {"TransactItems": [{"Put": ON_TABLE | {"Item": KEY}}]},
     "ExecuteTransaction": {"TransactStatements": [STATEMENT]},
     "ExecuteStatement": STATEMENT,
     "BatchExecuteStatement": {"Statements": [STATEMENT]},
-    "DeleteItem": OF_TABLE | {"Key": KEY},
+    "DeleteItem": ON_TABLE | {"Key": KEY},
     "CreateTable": {
         "TableName": "another",
         "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
@@ -83,92 +84,92 @@ REQUESTS = {
         ],
     },
     "SearchVectors": {"TableName": "another", "IndexName": "near", "SearchVector": [{"N": "1"}], "TopK": 1},
-    "UpdateTable": OF_TABLE | {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}},
-    "DescribeTable": OF_TABLE,
+    "UpdateTable": ON_TABLE | {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}},
+    "DescribeTable": ON_TABLE,
     "ListTables": {},
     "DescribeLimits": {},
     "DescribeEndpoints": {},
-    "UpdateTimeToLive": OF_TABLE | {"TimeToLiveSpecification": {"Enabled": True, "AttributeName": "t"}},
-    "DescribeTimeToLive": OF_TABLE,
-    "UpdateContributorInsights": OF_TABLE | {"ContributorInsightsAction": "ENABLE"},
-    "DescribeContributorInsights": OF_TABLE,
+    "UpdateTimeToLive": ON_TABLE | {"TimeToLiveSpecification": {"Enabled": True, "AttributeName": "t"}},
+    "DescribeTimeToLive": ON_TABLE,
+    "UpdateContributorInsights": ON_TABLE | {"ContributorInsightsAction": "ENABLE"},
+    "DescribeContributorInsights": ON_TABLE,
     "ListContributorInsights": {},
 }
 
 
-def test_what_is_served_is_done(dev):
+def test_supported_operations_work(dev):
     server = dev()
     client = server.client()
     create_table(client, TABLE)
-    told = {one["operation"] for one in TOLD if one["answers"] == "served"}
-    tables, streams = Bare(server.address), Bare(server.address, service="dynamodbstreams")
-    answers = {}
+    listed = {entry["operation"] for entry in OPERATIONS if entry["answers"] == "served"}
+    tables, streams = RawClient(server.address), RawClient(server.address, service="dynamodbstreams")
+    responses = {}
     for operation, parameters in REQUESTS.items():
-        answers[operation] = tables.call(operation, **parameters)
+        responses[operation] = tables.call(operation, **parameters)
         if operation == "CreateTable":
             client.get_waiter("table_exists").wait(TableName="another", WaiterConfig={"Delay": 1, "MaxAttempts": 30})
         if operation == "UpdateTable":
-            eventually("the table as before", lambda: client.describe_table(**OF_TABLE)["Table"]["TableStatus"] == "ACTIVE", 30)
-    assert answers["GetItem"]["Item"] == KEY and answers["Query"]["Count"] == 1, answers
-    assert answers["ExecuteStatement"]["Items"] == [KEY], answers
-    assert answers["DescribeContributorInsights"]["ContributorInsightsStatus"] == "ENABLED", answers
-    assert [one["TableName"] for one in answers["ListContributorInsights"]["ContributorInsightsSummaries"]] == [TABLE], answers
+            eventually("the table is active again", lambda: client.describe_table(**ON_TABLE)["Table"]["TableStatus"] == "ACTIVE", 30)
+    assert responses["GetItem"]["Item"] == KEY and responses["Query"]["Count"] == 1, responses
+    assert responses["ExecuteStatement"]["Items"] == [KEY], responses
+    assert responses["DescribeContributorInsights"]["ContributorInsightsStatus"] == "ENABLED", responses
+    assert [entry["TableName"] for entry in responses["ListContributorInsights"]["ContributorInsightsSummaries"]] == [TABLE], responses
     client.get_waiter("table_exists").wait(TableName="another", WaiterConfig={"Delay": 1, "MaxAttempts": 30})
-    assert answers["SearchVectors"] == {"SearchResults": []}, answers
-    arn = answers["DescribeTable"]["Table"]["TableArn"]
+    assert responses["SearchVectors"] == {"SearchResults": []}, responses
+    arn = responses["DescribeTable"]["Table"]["TableArn"]
     tables.call("TagResource", ResourceArn=arn, Tags=[{"Key": "a", "Value": "b"}])
     assert tables.call("ListTagsOfResource", ResourceArn=arn)["Tags"] == [{"Key": "a", "Value": "b"}]
     tables.call("UntagResource", ResourceArn=arn, TagKeys=["a"])
     statement = {"Effect": "Deny", "Principal": "*", "Action": "dynamodb:DeleteItem", "Resource": arn}
     policy = json.dumps({"Statement": statement})
     revision = tables.call("PutResourcePolicy", ResourceArn=arn, Policy=policy)["RevisionId"]
-    kept = tables.call("GetResourcePolicy", ResourceArn=arn)
-    assert (json.loads(kept["Policy"]), kept["RevisionId"]) == ({"Version": "2008-10-17", "Statement": [statement]}, revision)
-    assert answer(tables, "DeleteItem", OF_TABLE | {"Key": KEY})[0] == "AccessDeniedException"
+    stored = tables.call("GetResourcePolicy", ResourceArn=arn)
+    assert (json.loads(stored["Policy"]), stored["RevisionId"]) == ({"Version": "2008-10-17", "Statement": [statement]}, revision)
+    assert outcome(tables, "DeleteItem", ON_TABLE | {"Key": KEY})[0] == "AccessDeniedException"
     assert tables.call("DeleteResourcePolicy", ResourceArn=arn) == {"RevisionId": revision}
     tables.call("DeleteTable", TableName="another")
     stream = streams.call("ListStreams")["Streams"][0]["StreamArn"]
     shards = streams.call("DescribeStream", StreamArn=stream)["StreamDescription"]["Shards"]
     iterator = streams.call("GetShardIterator", StreamArn=stream, ShardId=shards[0]["ShardId"], ShardIteratorType="TRIM_HORIZON")
     assert "Records" in streams.call("GetRecords", ShardIterator=iterator["ShardIterator"])
-    here = {"TagResource", "ListTagsOfResource", "UntagResource", "DeleteTable", "ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"}
-    of_policies = {"PutResourcePolicy", "GetResourcePolicy", "DeleteResourcePolicy"}
-    assert told == set(REQUESTS) | here | of_policies
+    called_directly = {"TagResource", "ListTagsOfResource", "UntagResource", "DeleteTable", "ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"}
+    policy_operations = {"PutResourcePolicy", "GetResourcePolicy", "DeleteResourcePolicy"}
+    assert listed == set(REQUESTS) | called_directly | policy_operations
     tables.close()
     streams.close()
 
 
-def test_what_is_not_served_is_told_as_it_is_said(dev):
+def test_unsupported_operations_respond_as_documented(dev):
     server = dev()
     create_table(server.client(), TABLE)
     arn = server.client().describe_table(TableName=TABLE)["Table"]["TableArn"]
-    wrong = []
+    mismatches = []
     for service in ("dynamodb", "dynamodbstreams"):
         shapes = Shapes(service)
-        connection = Bare(server.address, service=service)
-        for one in TOLD:
-            operation = one["operation"]
-            if operation not in shapes.operations or one["answers"] == "served":
+        connection = RawClient(server.address, service=service)
+        for entry in OPERATIONS:
+            operation = entry["operation"]
+            if operation not in shapes.operations or entry["answers"] == "served":
                 continue
             parameters = shapes.base(shapes.input(operation))
             members = shapes.shapes[shapes.input(operation)]["members"]
             parameters |= {name: TABLE for name in ("TableName", "SourceTableName", "GlobalTableName") if name in members}
             parameters |= {name: arn for name in ("TableArn", "ResourceArn") if name in parameters}
-            parameters |= {name: f"{arn}/{kind}/01" for name, kind in BELOW.items() if name in parameters}
+            parameters |= {name: f"{arn}/{kind}/01" for name, kind in ARN_TYPES.items() if name in parameters}
             if operation == "ImportTable":
                 parameters["TableCreationParameters"]["BillingMode"] = "PAY_PER_REQUEST"
             if operation == "UpdateContinuousBackups":
                 parameters["PointInTimeRecoverySpecification"] = {"PointInTimeRecoveryEnabled": True}
-            name, message = answer(connection, operation, parameters)
-            refused = any(words in message for words in NOT_OFFERED)
-            none = any(word in name + message for word in NONE_OF_THE_KIND)
-            right = {
+            name, message = outcome(connection, operation, parameters)
+            rejected = any(text in message for text in NOT_OFFERED)
+            not_found = any(word in name + message for word in NOT_FOUND)
+            as_documented = {
                 "as with the feature off": name == "ok",
-                "as where there is none": none and not refused,
+                "as where there is none": not_found and not rejected,
                 "as where backups are unavailable": name in UNAVAILABLE,
-                "refused by name": refused,
-            }[one["answers"]]
-            if not right:
-                wrong.append((operation, one["answers"], name, message))
+                "refused by name": rejected,
+            }[entry["answers"]]
+            if not as_documented:
+                mismatches.append((operation, entry["answers"], name, message))
         connection.close()
-    assert not wrong, wrong
+    assert not mismatches, mismatches

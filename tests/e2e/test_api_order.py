@@ -1,8 +1,8 @@
-"""Two mistakes in one request: the answer tells of the one that `api.pairs.ORDER` has first, in the words that it has alone.
+"""A request with two errors gets the message of the one that is first in `api.pairs.ORDER`.
 
-DynamoDB Local keeps another order where it is a program of its own (it looks for the table first, and answers broken shapes itself):
-`api/order_differences.json` has the lines of the order that it has the other way round. Each entry names one rule, one request that shows
-it and one source; a difference that is not listed fails, and so does one that is no longer seen.
+DynamoDB Local uses a different order in places: it looks up the table first, and validates shapes
+itself. `api/order_differences.json` lists the stages that it reverses, each with a rule, a request
+and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
 import json
@@ -13,23 +13,23 @@ from api.cases import ITEM, TABLE
 from api import local as dynamodb_local
 from api.local import Local
 from api.pairs import ORDER, pairs, singles, stage
-from harness.client import Bare, Refused
+from harness.client import ApiError, RawClient
 from harness.wait import eventually
 
 KNOWN = Path(__file__).parent / "api" / "order_differences.json"
 
 
-def answer(server, operation, parameters):
+def outcome(server, operation, parameters):
     try:
         server.call(operation, **parameters)
-    except Refused as refused:
-        return dynamodb_local.told(refused)
+    except ApiError as error:
+        return dynamodb_local.normalized_error(error)
     return ["ok", ""]
 
 
 @pytest.fixture
 def servers(dev, tmp_path):
-    both = [Bare(dev().address), Bare(Local(tmp_path).address)]
+    both = [RawClient(dev().address), RawClient(Local(tmp_path).address)]
     for server in both:
         server.call("CreateTable", **TABLE)
         eventually("the table is active", lambda s=server: s.call("DescribeTable", TableName=TABLE["TableName"])["Table"]["TableStatus"] == "ACTIVE")
@@ -39,39 +39,42 @@ def servers(dev, tmp_path):
         server.close()
 
 
-def test_every_mistake_has_its_place_in_the_order():
-    named = {(operation, mistake) for operation, lines in ORDER.items() for line in lines for mistake in line}
-    assert named == {(operation, mistake) for operation, mistake, _ in singles()}
+def test_every_error_has_a_validation_stage():
+    named = {(operation, error) for operation, lines in ORDER.items() for line in lines for error in line}
+    assert named == {(operation, error) for operation, error, _ in singles()}
 
 
-def is_about(told, alone, parameters):
-    """Whether an answer is that of a mistake alone; parameters that exclude each other are told of together."""
-    both = "Can not use both expression and non-expression parameters in the same request"
-    return told == alone or alone[1].startswith(both) and told[1].startswith(both)
+def is_same_error(reported, alone, parameters):
+    """Returns whether a response reports the same error as `alone`, the response to one error.
+
+    Mutually exclusive parameters are listed in one message, so only its prefix is compared.
+    """
+    conflict = "Can not use both expression and non-expression parameters in the same request"
+    return reported == alone or alone[1].startswith(conflict) and reported[1].startswith(conflict)
 
 
-def test_of_two_mistakes_the_first_of_the_order_is_told(servers, say):
+def test_reports_the_earlier_of_two_errors(servers, log_result):
     ours, local = servers
-    alone = {(id(server), operation, name): answer(server, operation, parameters) for operation, name, parameters in singles() for server in servers}
-    fine = [key[1:] for key, told in alone.items() if told[0] == "ok"]
-    assert not fine, f"no mistakes: {fine}"
-    wrong, other_way, count = [], {}, 0
+    alone = {(id(server), operation, name): outcome(server, operation, parameters) for operation, name, parameters in singles() for server in servers}
+    accepted = [key[1:] for key, reported in alone.items() if reported[0] == "ok"]
+    assert not accepted, f"invalid requests were accepted: {accepted}"
+    mismatches, reversed_pairs, count = [], {}, 0
     for operation, first, second, parameters in pairs():
         count += 1
-        told = answer(ours, operation, parameters)
-        several = "validation errors detected" in told[1]
-        if not is_about(told, alone[id(ours), operation, first], parameters) and not several:
-            wrong.append({"operation": operation, "first": first, "second": second, "told": told})
-        told = answer(local, operation, parameters)
+        reported = outcome(ours, operation, parameters)
+        several = "validation errors detected" in reported[1]
+        if not is_same_error(reported, alone[id(ours), operation, first], parameters) and not several:
+            mismatches.append({"operation": operation, "first": first, "second": second, "told": reported})
+        reported = outcome(local, operation, parameters)
         expected, unexpected = (alone[id(local), operation, name] for name in (first, second))
-        if told == unexpected != expected:
+        if reported == unexpected != expected:
             line = (operation, stage(operation, first), stage(operation, second))
-            other_way.setdefault(line, [operation, first, second])
-    report = "\n".join(json.dumps(one) for one in wrong[:20])
-    assert not wrong, f"{len(wrong)} of {count} pairs are answered in another order:\n{report}"
+            reversed_pairs.setdefault(line, [operation, first, second])
+    report = "\n".join(json.dumps(one) for one in mismatches[:20])
+    assert not mismatches, f"{len(mismatches)} of {count} pairs report the wrong error:\n{report}"
     known = {tuple(entry["request"]): entry["rule"] for entry in json.loads(KNOWN.read_text())}
-    seen = {tuple(request) for request in other_way.values()}
+    seen = {tuple(request) for request in reversed_pairs.values()}
     report = "\n".join(json.dumps(one) for one in sorted(seen - set(known)))
-    assert not report, f"DynamoDB Local has these the other way round, which is not listed:\n{report}"
+    assert not report, f"unlisted pairs that DynamoDB Local reverses:\n{report}"
     assert not set(known) - seen, f"differences that are no longer seen: {set(known) - seen}"
-    say(f"{count} pairs of mistakes, {len(known)} lines that DynamoDB Local has the other way round")
+    log_result(f"{count} pairs of errors, {len(known)} pairs of stages that DynamoDB Local reverses")

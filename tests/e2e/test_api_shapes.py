@@ -1,8 +1,8 @@
-"""Every member of every operation, each of its constraints broken alone: the answer is what the service model says, in the service's words.
+"""Violates each constraint in the service model, one at a time, and expects DynamoDB's error.
 
-DynamoDB Local is no reference here: it answers broken shapes in words of its own. `api/shape_differences.json` has what differs from the
-rule that the model alone would give: each entry names one rule, one request and one source. One that is not listed fails, and so does one
-that is no longer seen.
+DynamoDB Local is not a reference here, because it has its own messages for invalid shapes.
+`api/shape_differences.json` lists the responses that differ from what the model predicts, each with
+a rule, a request and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
 import json
@@ -11,26 +11,26 @@ from pathlib import Path
 
 import pytest
 from api.model_requests import Shapes, cases
-from harness.client import Bare, Refused
+from harness.client import ApiError, RawClient
 
 KNOWN = Path(__file__).parent / "api" / "shape_differences.json"
-#: The service shows values whole; what is longer is cut here.
+#: DynamoDB quotes values in full. They are removed from messages longer than this.
 SHOWN_MAX = 2000
 
 
-def answer(server, case):
+def outcome(server, case):
     try:
         server.call(case.operation, **case.parameters)
-    except Refused as refused:
-        return [refused.name, refused.message]
+    except ApiError as error:
+        return [error.name, error.message]
     return ["ok", ""]
 
 
-def plain(answer):
-    """Without the order of an enum's values, which the model does not tell, without long values and without places in a body."""
-    if answer is None:
+def normalize(response):
+    """Sorts enum values, whose order is not in the model, and removes long values and columns."""
+    if response is None:
         return None
-    name, message = answer
+    name, message = response
 
     def ordered(match):
         return "enum value set: [" + ", ".join(sorted(match[1].split(", "))) + "]"
@@ -42,34 +42,34 @@ def plain(answer):
     return [name, message]
 
 
-def is_refusal_of_shape(answer):
-    name, message = answer
+def is_shape_error(response):
+    name, message = response
     return name == "SerializationException" or "to satisfy constraint: " in message or name.startswith("Internal")
 
 
 @pytest.mark.parametrize("service", ["dynamodb", "dynamodbstreams"])
-def test_each_constraint_is_told_in_the_services_words(dev, say, service):
+def test_constraint_violations_use_dynamodb_messages(dev, log_result, service):
     shapes = Shapes(service)
     known = [entry for entry in json.loads(KNOWN.read_text()) if entry["service"] == service]
     known = {tuple(entry["request"]): entry for entry in known}
-    wrong, seen, count = [], set(), 0
-    server = Bare(dev().address, service=service)
+    mismatches, seen, count = [], set(), 0
+    server = RawClient(dev().address, service=service)
     for operation in sorted(shapes.operations):
         for case in cases(shapes, operation):
             count += 1
-            mine = plain(answer(server, case))
+            actual = normalize(outcome(server, case))
             request = (case.operation, case.name)
-            expected = plain(case.expected)
-            right = mine == expected if expected else not is_refusal_of_shape(mine)
+            expected = normalize(case.expected)
+            as_expected = actual == expected if expected else not is_shape_error(actual)
             if request in known:
                 seen.add(request)
-                if right or known[request]["ours"] != mine:
-                    wrong.append({"request": request, "ours": mine, "rule": expected, "was": known[request]["rule"]})
-            elif not right:
-                wrong.append({"request": request, "ours": mine, "rule": expected})
+                if as_expected or known[request]["ours"] != actual:
+                    mismatches.append({"request": request, "ours": actual, "rule": expected, "was": known[request]["rule"]})
+            elif not as_expected:
+                mismatches.append({"request": request, "ours": actual, "rule": expected})
     server.close()
-    gone = [entry["rule"] for request, entry in known.items() if request not in seen]
-    report = "\n".join(json.dumps(one) for one in wrong[:20])
-    assert not wrong, f"{len(wrong)} of {count} answers differ and are not listed:\n{report}"
-    assert not gone, f"differences that are no longer seen: {gone}"
-    say(f"{count} requests from the model of {service}, {len(known)} known differences")
+    obsolete = [entry["rule"] for request, entry in known.items() if request not in seen]
+    report = "\n".join(json.dumps(one) for one in mismatches[:20])
+    assert not mismatches, f"{len(mismatches)} of {count} responses have unlisted differences:\n{report}"
+    assert not obsolete, f"differences that are no longer seen: {obsolete}"
+    log_result(f"{count} requests from the model of {service}, {len(known)} known differences")

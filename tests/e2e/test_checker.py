@@ -1,41 +1,41 @@
-"""The checker itself, on histories that are right and on ones that are known to be wrong: a checker that finds nothing proves nothing."""
+"""Tests the consistency models on valid histories and on histories with known violations."""
 
 from harness.models import Chain, Counter, Plain, Register
 
 
-def test_a_register_finds_lost_stale_and_invented_values():
+def test_register_detects_lost_stale_and_unwritten_values():
     key = Register("key")
     for value in (1, 2, 3):
         assert key.begin(value) == value
     key.acked(1, 0, 1)
     key.acked(2, 1, 2)
-    floor = key.look(2)
-    assert key.judge(2, floor) is None
-    assert key.judge(3, floor) is None, "the outcome of 3 is unknown: it may be there"
-    assert "acknowledged before" in key.judge(1, floor) and "acknowledged before" in key.judge(None, floor)
-    assert "nobody wrote" in key.judge(4, floor)
-    key.refused(3)
-    assert "was refused" in key.judge(3, floor)
+    floor = key.begin_read(2)
+    assert key.check_read(2, floor) is None
+    assert key.check_read(3, floor) is None, "the outcome of 3 is unknown, so it may be visible"
+    assert "acknowledged before" in key.check_read(1, floor) and "acknowledged before" in key.check_read(None, floor)
+    assert "nobody wrote" in key.check_read(4, floor)
+    key.rejected(3)
+    assert "was refused" in key.check_read(3, floor)
     assert "by its condition" in key.condition_failed(3)
 
 
-def test_a_read_that_began_before_an_acknowledgement_may_miss_it():
+def test_read_may_miss_a_concurrent_write():
     key = Register("key")
     key.begin(0)
-    floor = key.look(1)
+    floor = key.begin_read(1)
     key.acked(1, 0, 2)
-    assert key.judge(None, floor) is None
+    assert key.check_read(None, floor) is None
 
 
-def test_a_counter_finds_lost_and_doubled_additions():
+def test_counter_detects_lost_and_duplicate_additions():
     counter = Counter("counter")
     assert counter.acked(counter.begin(0), 1, 0, 1) is None
     one, two = counter.begin(1), counter.begin(1)
-    assert counter.acked(one, 3, 1, 2) is None, "the other was first"
+    assert counter.acked(one, 3, 1, 2) is None, "the other addition came first"
     assert "both answered 3" in counter.acked(two, 3, 1, 2)
-    assert counter.judge(3, counter.look(2)) is None
-    assert "it was 3 before" in counter.judge(2, counter.look(2))
-    assert "ever begun" in counter.judge(4, counter.look(2))
+    assert counter.check_read(3, counter.begin_read(2)) is None
+    assert "it was 3 before" in counter.check_read(2, counter.begin_read(2))
+    assert "ever begun" in counter.check_read(4, counter.begin_read(2))
 
     doubled = Counter("doubled")
     assert "took effect twice" in doubled.acked(doubled.begin(0), 2, 0, 1)
@@ -44,22 +44,22 @@ def test_a_counter_finds_lost_and_doubled_additions():
     assert "but the sum was 1 before" in lost.acked(lost.begin(1), 0, 1, 2)
 
 
-def test_an_addition_of_unknown_outcome_stays_open():
+def test_addition_with_unknown_outcome_may_apply_later():
     counter = Counter("counter")
     counter.begin(0)
-    floor = counter.look(1)
-    assert counter.judge(0, floor) is None and counter.judge(1, floor) is None
-    assert "it was 1 before" in counter.judge(0, counter.look(2)), "what was seen once stays"
+    floor = counter.begin_read(1)
+    assert counter.check_read(0, floor) is None and counter.check_read(1, floor) is None
+    assert "it was 1 before" in counter.check_read(0, counter.begin_read(2)), "a sum that was read cannot decrease"
 
 
-def test_a_refused_addition_must_not_show():
+def test_rejected_addition_must_not_be_visible():
     counter = Counter("counter")
     counter.begin(0)
-    counter.refused()
-    assert "ever begun" in counter.judge(1, counter.look(1))
+    counter.rejected()
+    assert "ever begun" in counter.check_read(1, counter.begin_read(1))
 
 
-def test_a_chain_finds_lost_updates_and_steps_back():
+def test_chain_detects_lost_updates_and_stale_reads():
     chain = Chain("chain")
     a, b = chain.begin(0), chain.begin(0)
     assert chain.acked(0, a, 0, 1) is None
@@ -69,47 +69,48 @@ def test_a_chain_finds_lost_updates_and_steps_back():
     a = chain.begin(0)
     assert chain.acked(0, a, 0, 1) is None
     b = chain.begin(a)
-    assert chain.judge(b, chain.look(1)) is None, "its outcome is unknown: it may be there"
-    assert "was there before" in chain.judge(a, chain.look(2)), "and was seen, so it stays"
-    assert "was there before" in chain.judge(None, chain.look(2))
-    assert "nobody wrote" in chain.judge(9, chain.look(2))
+    assert chain.check_read(b, chain.begin_read(1)) is None, "the outcome of b is unknown, so it may be visible"
+    assert "was there before" in chain.check_read(a, chain.begin_read(2)), "b was read, so a is stale"
+    assert "was there before" in chain.check_read(None, chain.begin_read(2))
+    assert "nobody wrote" in chain.check_read(9, chain.begin_read(2))
 
 
-def test_a_condition_fails_only_if_somebody_else_was_there():
+def test_condition_may_fail_only_after_a_competing_write():
     chain = Chain("chain")
     a, b = chain.begin(0), chain.begin(0)
-    assert chain.condition_failed(0, a) is None, "b may have been there"
-    assert "was refused" in chain.judge(a, 0)
+    assert chain.condition_failed(0, a) is None, "b may have replaced the value"
+    assert "was refused" in chain.check_read(a, 0)
     assert "nobody tried to" in chain.condition_failed(0, b)
 
 
-def test_plain_writes_find_stale_reads():
+def test_plain_key_detects_stale_reads():
     key = Plain("key")
     one = key.begin(0)
     key.acked(one, 0, 1)
     two = key.begin(2)
-    assert key.judge(one, key.look(3)) is None and key.judge(two, key.look(3)) is None
+    assert key.check_read(one, key.begin_read(3)) is None and key.check_read(two, key.begin_read(3)) is None
     key.acked(two, 2, 4)
-    assert "later write was acknowledged" in key.judge(one, key.look(5))
-    assert "read no item" in key.judge(None, key.look(5))
-    assert key.judge(two, key.look(5)) is None
-    assert "nobody wrote" in key.judge(7, key.look(5))
+    assert "later write was acknowledged" in key.check_read(one, key.begin_read(5))
+    assert "read no item" in key.check_read(None, key.begin_read(5))
+    assert key.check_read(two, key.begin_read(5)) is None
+    assert "nobody wrote" in key.check_read(7, key.begin_read(5))
 
-    # Two that overlap may be in either order; one of unknown outcome may come at any later time.
+    # Concurrent writes may apply in either order. A write with an unknown outcome may apply at any
+    # later time.
     three, four = key.begin(6), key.begin(6)
     key.acked(three, 6, 7)
-    assert key.judge(three, key.look(8)) is None and key.judge(four, key.look(8)) is None
+    assert key.check_read(three, key.begin_read(8)) is None and key.check_read(four, key.begin_read(8)) is None
 
 
-def test_a_delete_may_have_happened_or_not_while_its_outcome_is_open():
+def test_pending_delete_may_or_may_not_be_visible():
     key = Plain("key")
     one = key.begin(0)
     key.acked(one, 0, 1)
-    gone = key.begin(2, delete=True)
-    assert key.judge(None, key.look(3)) is None and key.judge(one, key.look(3)) is None
-    key.acked(gone, 2, 4)
-    assert key.judge(None, key.look(5)) is None
-    assert "later write was acknowledged" in key.judge(one, key.look(5))
+    delete = key.begin(2, delete=True)
+    assert key.check_read(None, key.begin_read(3)) is None and key.check_read(one, key.begin_read(3)) is None
+    key.acked(delete, 2, 4)
+    assert key.check_read(None, key.begin_read(5)) is None
+    assert "later write was acknowledged" in key.check_read(one, key.begin_read(5))
     two = key.begin(6)
     key.acked(two, 6, 7)
-    assert "read no item" in key.judge(None, key.look(8))
+    assert "read no item" in key.check_read(None, key.begin_read(8))

@@ -1,4 +1,4 @@
-"""The AWS SDK for Go v2 with its expression and attributevalue packages, waiters and paginators: the tests of clients/go."""
+"""Runs clients/go: the AWS SDK for Go v2, with expressions, marshalling, waiters and paginators."""
 
 import pytest
 
@@ -7,16 +7,16 @@ from harness import suites
 pytestmark = pytest.mark.part("sdks")
 
 
-def test_the_go_sdk_works(dev, subtests, say):
-    outcome = suites.go(dev(*suites.GUARDED).url)
-    say(f"{len(outcome.passed)} tests in Go passed")
+def test_go_sdk(dev, subtests, log_result):
+    outcome = suites.go(dev(*suites.AUTH_ARGUMENTS).url)
+    log_result(f"{len(outcome.passed)} tests in Go passed")
     for name, text in outcome.failed.items():
         with subtests.test(name):
             raise AssertionError(text)
 
 
-def test_failures_in_go_are_told_by_name():
-    said = """\
+def test_parses_go_failures_by_name():
+    output = """\
 === RUN   TestWhole
 --- PASS: TestWhole (0.00s)
 === RUN   TestParts
@@ -28,8 +28,8 @@ def test_failures_in_go_are_told_by_name():
     --- PASS: TestParts/another (0.01s)
 FAIL
 """
-    outcome = suites.of_go(said)
+    outcome = suites.parse_go_output(output)
     assert outcome.passed == ["TestWhole", "TestParts/another"]
     assert outcome.failed == {"TestParts/one_part": "    a_test.go:7: got 1"}
-    outcome = suites.of_go("=== RUN   TestA\n--- PASS: TestA (0.00s)\n=== RUN   TestB\npanic: nil map\n\ngoroutine 1\n")
+    outcome = suites.parse_go_output("=== RUN   TestA\n--- PASS: TestA (0.00s)\n=== RUN   TestB\npanic: nil map\n\ngoroutine 1\n")
     assert list(outcome.failed) == ["TestB"] and "panic: nil map" in outcome.failed["TestB"]

@@ -1,4 +1,7 @@
-"""The AWS SDK for Java v2 with the Enhanced Client, its extensions, waiters and paginators: the tests of clients/java."""
+"""Runs clients/java: the AWS SDK for Java v2.
+
+The tests cover the Enhanced Client and its extensions, waiters and paginators.
+"""
 
 import pytest
 
@@ -7,9 +10,9 @@ from harness import suites
 pytestmark = pytest.mark.part("sdks")
 
 
-def test_the_java_sdk_works(dev, tmp_path, subtests, say):
-    outcome = suites.java(dev(*suites.GUARDED).url, tmp_path)
-    say(f"{len(outcome.passed)} tests in Java passed")
+def test_java_sdk(dev, tmp_path, subtests, log_result):
+    outcome = suites.java(dev(*suites.AUTH_ARGUMENTS).url, tmp_path)
+    log_result(f"{len(outcome.passed)} tests in Java passed")
     for name, text in outcome.failed.items():
         with subtests.test(name):
             raise AssertionError(text)

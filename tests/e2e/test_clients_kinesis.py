@@ -1,4 +1,7 @@
-"""The Kinesis Client Library reads a table's stream through the adapter for DynamoDB: over splits and its own restart, and then the next stream."""
+"""The Kinesis Client Library reads a stream through the DynamoDB Streams adapter.
+
+The test covers a partition split, a restart of the consumer, and a second stream of the table.
+"""
 
 import re
 
@@ -19,8 +22,8 @@ def write(client, numbers):
         client.put_item(TableName=TABLE, Item={"id": {"S": f"item{n % ITEMS}"}, "n": {"N": str(n)}})
 
 
-def streamed(client, enabled):
-    """Begins a stream, or ends the one that there is; answers the ARN of the latest."""
+def set_stream(client, enabled):
+    """Enables or disables the table's stream, and returns the ARN of the latest stream."""
     view = {"StreamViewType": "NEW_AND_OLD_IMAGES"} if enabled else {}
     client.update_table(TableName=TABLE, StreamSpecification={"StreamEnabled": enabled, **view})
 
@@ -31,7 +34,7 @@ def streamed(client, enabled):
     return eventually("the table with its stream", latest, 30)
 
 
-def test_the_kinesis_client_reads_each_change_once_and_in_order(cluster, say):
+def test_kinesis_client_reads_each_change_once_in_order(cluster, log_result):
     rides = cluster()
     rides.start()
     client = rides.client()
@@ -39,27 +42,27 @@ def test_the_kinesis_client_reads_each_change_once_and_in_order(cluster, say):
     read, shards = [], set()
 
     def consume(stream, count):
-        said = suites.kinesis(rides.urls()[0], stream, APPLICATION, count)
-        shards.update(re.findall(r"^begin (\S+) at", said, re.MULTILINE))
-        changes = re.findall(r"^change (\S+) (\d+)$", said, re.MULTILINE)
-        assert len(changes) == count, said
+        output = suites.kinesis(rides.urls()[0], stream, APPLICATION, count)
+        shards.update(re.findall(r"^begin (\S+) at", output, re.MULTILINE))
+        changes = re.findall(r"^change (\S+) (\d+)$", output, re.MULTILINE)
+        assert len(changes) == count, output
         read.extend(changes)
 
-    first = streamed(client, True)
+    first = set_stream(client, True)
     write(client, range(CHANGES))
     status, _, err = rides.run("split", TABLE)
     assert status == 0, err
     write(client, range(CHANGES, 2 * CHANGES))
     consume(first, 2 * CHANGES)
-    # Another process goes on where that one ended, and reads the stream to its end.
+    # A new consumer process resumes from the checkpoint and reads the stream to its end.
     write(client, range(2 * CHANGES, 3 * CHANGES))
-    streamed(client, False)
+    set_stream(client, False)
     consume(first, CHANGES)
-    # What was read is kept by the names of shards: the next stream has others.
-    second = streamed(client, True)
+    # Checkpoints are stored by shard ID, so the next stream must use different IDs.
+    second = set_stream(client, True)
     write(client, range(3 * CHANGES, 4 * CHANGES))
     consume(second, CHANGES)
     for item in range(ITEMS):
         numbers = [int(n) for id, n in read if id == f"item{item}"]
         assert numbers == list(range(item, 4 * CHANGES, ITEMS)), f"item{item}"
-    say(f"{len(read)} changes from {len(shards)} shards")
+    log_result(f"{len(read)} changes from {len(shards)} shards")

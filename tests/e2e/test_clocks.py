@@ -1,4 +1,4 @@
-"""A node whose clock is wrong goes by those of most nodes where clients are concerned, and says how far it is off."""
+"""A node with a skewed clock uses the majority's time for clients, and exports its offset."""
 
 import re
 import time
@@ -13,20 +13,20 @@ from harness.wait import eventually
 
 pytestmark = pytest.mark.part("processes")
 
-WRONG, AHEAD_SECONDS = "rides-3", 3600
+SKEWED_NODE, AHEAD_SECONDS = "rides-3", 3600
 
 
-def test_a_wrong_clock_is_put_right_by_the_others(cluster, tmp_path):
-    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, WRONG, AHEAD_SECONDS))
+def test_skewed_clock_is_corrected_by_peers(cluster, tmp_path):
+    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, SKEWED_NODE, AHEAD_SECONDS))
     rides.start()
     create_table(rides.client(), "table")
-    client = rides.client(WRONG)
+    client = rides.client(SKEWED_NODE)
 
-    def ahead():
-        answer = client.list_tables()["ResponseMetadata"]["HTTPHeaders"]
-        return parsedate_to_datetime(answer["date"]).timestamp() - time.time()
+    def skew_seconds():
+        response = client.list_tables()["ResponseMetadata"]["HTTPHeaders"]
+        return parsedate_to_datetime(response["date"]).timestamp() - time.time()
 
-    eventually(lambda: f"the right date from {WRONG}, not one {ahead():.0f} s ahead", lambda: abs(ahead()) < 60, 30)
-    with urllib.request.urlopen(f"http://{rides.config(WRONG)['listen']['metrics']}/metrics", timeout=10) as answer:
-        (offset,) = re.findall(r"^ringkv_clock_offset_seconds (\S+)$", answer.read().decode(), re.M)
+    eventually(lambda: f"the correct date from {SKEWED_NODE}, not one {skew_seconds():.0f} s ahead", lambda: abs(skew_seconds()) < 60, 30)
+    with urllib.request.urlopen(f"http://{rides.config(SKEWED_NODE)['listen']['metrics']}/metrics", timeout=10) as response:
+        (offset,) = re.findall(r"^ringkv_clock_offset_seconds (\S+)$", response.read().decode(), re.M)
     assert abs(float(offset) + AHEAD_SECONDS) < 60, offset

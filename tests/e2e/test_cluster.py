@@ -1,11 +1,11 @@
-"""The new user's way: a file, three nodes in three zones, what the status says, and what may happen to any of it."""
+"""The first steps with a local cluster: a manifest, three nodes, their status, and restarts."""
 
 import signal
 
 import pytest
 
 from harness.binaries import REPOSITORY, binary, run
-from harness.client import Bare, create_table
+from harness.client import RawClient, create_table
 from harness.process import Process, is_alive
 from harness.wait import eventually
 
@@ -21,10 +21,10 @@ def get(client, key):
     return item and int(item["v"]["N"])
 
 
-def test_a_file_becomes_a_cluster(cluster, say):
+def test_manifest_creates_a_cluster(cluster, log_result):
     rides = cluster()
     seconds = rides.start()
-    say(f"three nodes Ready in {seconds:.1f} s")
+    log_result(f"three nodes Ready in {seconds:.1f} s")
     status = rides.status()
 
     nodes = status["nodes"]
@@ -35,8 +35,8 @@ def test_a_file_becomes_a_cluster(cluster, say):
     assert {e["url"] for e in status["endpoints"] if e["name"] == "dynamodb"} == set(rides.urls())
     assert status["nodesUp"] == status["replicas"] == 3 and status["observedGeneration"] == 1
     wanted = {"Ready": "True", "Progressing": "False", "Degraded": "False", "DataLost": "False", "HotKey": "False", "SplitsBlocked": "False"}
-    # For a moment after the start no leader has heard its followers.
-    eventually("nothing is wrong", lambda: {c["type"]: c["status"] for c in rides.status()["conditions"]} == wanted, 60, every=0.2)
+    # Right after the start, leaders have not yet heard from their followers.
+    eventually("all conditions are healthy", lambda: {c["type"]: c["status"] for c in rides.status()["conditions"]} == wanted, 60, every=0.2)
     status = rides.status()
     assert all(c["lastTransitionTime"] and c["reason"] and "observedGeneration" in c for c in status["conditions"])
 
@@ -47,18 +47,18 @@ def test_a_file_becomes_a_cluster(cluster, say):
     for n in range(30):
         assert get(clients[(n + 1) % 3], f"k{n}") == n, "a strong read through another node sees the write"
 
-    def counted():
+    def replicas_reported():
         nodes = rides.status()["nodes"]
-        # The table's four partitions and the metadata, if it is counted.
+        # The table has four partitions. The metadata group may be counted as well.
         return all(n["partitions"] >= 4 for n in nodes) and sum(n["leaders"] for n in nodes) >= 4
 
-    eventually("every node has a replica of each partition, each partition a leader", counted, 20, every=0.2)
+    eventually("every node has a replica of each partition, each partition a leader", replicas_reported, 20, every=0.2)
     table = rides.run("status")[1]
     assert "rides-3" in table and "Ready True" in table
     assert rides.run("status", "-o", "yaml")[1].startswith("apiVersion: ringkv.dev/v1alpha1")
 
 
-def test_a_mistake_in_the_file_is_told_with_its_line_and_changes_nothing(cluster):
+def test_invalid_manifest_is_reported_with_line_and_ignored(cluster):
     rides = cluster()
     rides.write("spec:\n  nodes: none\n")
     status, _, err = run(*rides.command())
@@ -69,19 +69,19 @@ def test_a_mistake_in_the_file_is_told_with_its_line_and_changes_nothing(cluster
     rides.start()
     pids, client = rides.pids(), rides.client()
     create_table(client, TABLE)
-    for spec, words in (("  nodes: 0\n", ":6: spec.nodes: must be at least 1, got 0"), ("  nodes: 3\n  nodez: 3\n", ":7: spec: unknown field `nodez`")):
+    for spec, text in (("  nodes: 0\n", ":6: spec.nodes: must be at least 1, got 0"), ("  nodes: 3\n  nodez: 3\n", ":7: spec: unknown field `nodez`")):
         rides.write("spec:\n" + spec)
-        rides.operator.hears(f"{rides.file}{words}")
-        # The one before may still be told.
-        eventually(f"the status says {words}", lambda w=words: w in rides.waits_for("Progressing", "False", "InvalidSpec"), 20, every=0.2)
+        rides.operator.wait_for_line(f"{rides.file}{text}")
+        # The status may still show the previous error.
+        eventually(f"the status says {text}", lambda w=text: w in rides.wait_for_condition("Progressing", "False", "InvalidSpec"), 20, every=0.2)
     rides.write("spec:\n  nodes: 3\n")
-    rides.waits_for("Progressing", "False", "UpToDate")
+    rides.wait_for_condition("Progressing", "False", "UpToDate")
     put(client, "after", 1)
     assert rides.pids() == pids and get(client, "after") == 1
-    rides.ready()
+    rides.wait_ready()
 
 
-def test_a_killed_node_comes_back_with_its_data(cluster):
+def test_killed_node_restarts_with_its_data(cluster):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
@@ -90,14 +90,14 @@ def test_a_killed_node_comes_back_with_its_data(cluster):
     for name in rides.names:
         before = rides.kill_node(name)
         eventually(f"{name} runs again", lambda name=name, before=before: rides.is_running(name) and rides.pid(name) != before, 30)
-        rides.operator.hears(f"{name} ended: signal: 9 (SIGKILL)")
-        rides.ready()
+        rides.operator.wait_for_line(f"{name} ended: signal: 9 (SIGKILL)")
+        rides.wait_ready()
     for name in rides.names:
         client = rides.client(name)
         assert [get(client, f"k{n}") for n in range(20)] == list(range(20))
 
 
-def test_a_killed_operator_leaves_its_nodes_serving_and_finds_them_again(cluster):
+def test_restarted_operator_adopts_running_nodes(cluster):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
@@ -105,14 +105,14 @@ def test_a_killed_operator_leaves_its_nodes_serving_and_finds_them_again(cluster
     rides.kill_operator()
     for n, name in enumerate(rides.names):
         put(rides.client(name), f"k{n}", n)
-    assert rides.status()["nodesUp"] == 3, "status looks for itself"
+    assert rides.status()["nodesUp"] == 3, "status queries the nodes without an operator"
     rides.start()
     assert rides.pids() == pids
     for name, pid in pids.items():
-        rides.operator.hears(f"{name} was running already (pid {pid}), adopted")
+        rides.operator.wait_for_line(f"{name} was running already (pid {pid}), adopted")
     assert [get(rides.client(), f"k{n}") for n in range(3)] == [0, 1, 2]
 
-    # One that dies while nobody looks is started again by the next operator; a pid file alone is no node.
+    # The next operator restarts a node that died in the meantime, despite its stale PID file.
     rides.kill_operator()
     rides.kill_node("rides-2")
     rides.start()
@@ -120,7 +120,7 @@ def test_a_killed_operator_leaves_its_nodes_serving_and_finds_them_again(cluster
     assert now["rides-1"] == pids["rides-1"] and now["rides-3"] == pids["rides-3"] and now["rides-2"] != pids["rides-2"]
 
 
-def test_stop_and_start_again(cluster, say):
+def test_stop_and_start_again(cluster, log_result):
     rides = cluster()
     rides.start()
     client = rides.client()
@@ -131,13 +131,13 @@ def test_stop_and_start_again(cluster, say):
     assert all(node["state"] == "Down" for node in rides.status()["nodes"])
     assert rides.condition("Ready")[:2] == ("False", "Stopped")
     seconds = rides.start()
-    say(f"stopped and Ready again in {seconds:.1f} s")
+    log_result(f"stopped and Ready again in {seconds:.1f} s")
     for name in rides.names:
         assert [get(rides.client(name), f"k{n}") for n in range(50)] == list(range(50))
 
-    # Ctrl-C in the terminal is the same.
-    rides.operator.send(signal.SIGINT)
-    assert rides.operator.wait(60) == 0, rides.operator.said()
+    # Ctrl-C has the same effect as `stop`.
+    rides.operator.send_signal(signal.SIGINT)
+    assert rides.operator.wait(60) == 0, rides.operator.output()
     assert not any(rides.is_running(name) for name in rides.names)
     rides.operator.close()
     rides.operator = None
@@ -146,7 +146,7 @@ def test_stop_and_start_again(cluster, say):
     assert rides.run("delete", "--yes")[0] == 0 and not rides.dir.exists()
 
 
-def test_a_directory_has_one_operator_and_one_cluster(cluster, tmp_path):
+def test_directory_allows_one_operator_and_one_cluster(cluster, tmp_path):
     rides = cluster(nodes=1)
     rides.start()
     status, _, err = run(*rides.command())
@@ -160,14 +160,14 @@ def test_a_directory_has_one_operator_and_one_cluster(cluster, tmp_path):
 
 
 
-def test_crds_are_those_in_the_repository():
+def test_crds_match_the_repository():
     status, out, err = run(binary("kv-operator"), "crds")
     assert status == 0, err
     written = sorted((REPOSITORY / "crds").glob("*.yaml"))
     assert out == "---\n".join(file.read_text() for file in written), "run: make crds"
 
 
-def test_an_operator_that_nobody_started_right(tmp_path):
+def test_operator_rejects_invalid_invocations(tmp_path):
     status, _, err = run(binary("kv-operator"), "local", "-f", tmp_path / "none.yaml")
     assert status == 66 and "none.yaml" in err
     assert run(binary("kv-operator"), "local", "status", "--dir", tmp_path / "nowhere")[0] == 66
@@ -175,10 +175,10 @@ def test_an_operator_that_nobody_started_right(tmp_path):
     assert Process((binary("kv-operator"), "local"), log).wait() == 64
 
 
-def test_every_node_describes_a_table_as_it_was_last_changed(cluster):
+def test_every_node_describes_the_latest_table_change(cluster):
     rides = cluster()
     rides.start()
-    nodes = [Bare(url) for url in rides.urls()]
+    nodes = [RawClient(url) for url in rides.urls()]
     create_table(rides.client(), TABLE)
     for attempt in range(30):
         protected = attempt % 2 == 0

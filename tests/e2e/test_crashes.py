@@ -1,5 +1,7 @@
-"""Three nodes under a load that is checked, while processes die, stand still or can't reach each other. Nothing acknowledged is lost, no
-read is stale, and a majority goes on."""
+"""Three nodes under a checked load, while processes are killed, paused or partitioned.
+
+No acknowledged write may be lost, no read may be stale, and a majority must keep serving.
+"""
 
 import os
 import random
@@ -9,7 +11,7 @@ import time
 
 import pytest
 
-from harness.client import Bare, create_table
+from harness.client import RawClient, create_table
 from harness.load import FAILURES, Load
 from harness.netns import Namespace
 from harness.shim import node_with_source_address
@@ -19,149 +21,150 @@ pytestmark = pytest.mark.part("processes")
 
 TABLE = "rides"
 KILL_SECONDS = float(os.environ.get("E2E_KILL_SECONDS", "120"))
-#: Seconds that a client of this load thinks between two requests: other tests run beside it.
+#: A worker's pause between requests, in seconds. It leaves CPU for tests that run in parallel.
 THINK = 0.01
 
 
 @pytest.mark.part("test")
-def test_kill_9_of_random_nodes(cluster, seed, say):
+def test_kill_9_of_random_nodes(cluster, seed, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, think=THINK, seed=seed).start()
-    load.waits_for_acks(100)
-    chance, kills = random.Random(seed), 0
+    load.wait_for_acks(100)
+    rng, kills = random.Random(seed), 0
     until = time.monotonic() + KILL_SECONDS
     while time.monotonic() < until:
-        for name in chance.sample(rides.names, chance.choice((1, 1, 1, 2))):
+        for name in rng.sample(rides.names, rng.choice((1, 1, 1, 2))):
             kills += rides.kill_node(name) is not None
-        load.go_on(chance.uniform(0.1, 3))
-        if chance.random() < 0.5:
-            # The operator waits longer each time: without this most nodes would be down most of the time.
+        load.run_for(rng.uniform(0.1, 3))
+        if rng.random() < 0.5:
+            # The restart backoff grows, so without this wait most nodes would usually be down.
             eventually("two nodes run", lambda: sum(map(rides.is_running, rides.names)) >= 2, 90)
-            load.waits_for_acks(10, 90)
-    rides.ready(120)
-    load.waits_for_acks(100, 90)
+            load.wait_for_acks(10, 90)
+    rides.wait_ready(120)
+    load.wait_for_acks(100, 90)
     load.stop()
     load.verify()
-    say(f"seed {seed}, {kills} kills: {load.report()}")
-    assert kills >= KILL_SECONDS / 15, "the test did too little"
+    log_result(f"seed {seed}, {kills} kills: {load.report()}")
+    assert kills >= KILL_SECONDS / 15, "too few nodes were killed"
 
 
-def test_kill_9_of_all_nodes_at_once(cluster, seed, say):
+def test_kill_9_of_all_nodes_at_once(cluster, seed, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, seed=seed).start()
     gaps = []
     for _ in range(4):
-        load.waits_for_acks(200)
+        load.wait_for_acks(200)
         for name in rides.names:
-            rides.send(name, signal.SIGKILL)
-        gaps.append(load.waits_for_acks(1, 90))
-    rides.ready(90)
-    load.waits_for_acks(100)
+            rides.send_signal(name, signal.SIGKILL)
+        gaps.append(load.wait_for_acks(1, 90))
+    rides.wait_ready(90)
+    load.wait_for_acks(100)
     load.stop()
     load.verify()
-    say(f"seed {seed}: all killed {len(gaps)} times, next write after {', '.join(f'{gap:.1f}' for gap in gaps)} s; {load.report()}")
+    log_result(f"seed {seed}: all killed {len(gaps)} times, next write after {', '.join(f'{gap:.1f}' for gap in gaps)} s; {load.report()}")
 
 
-def test_a_leader_that_stands_still_for_ten_seconds(cluster, seed, say):
-    """It awakes believing that it leads: what it serves then would be stale."""
+def test_leader_paused_for_ten_seconds(cluster, seed, log_result):
+    """The node resumes believing that it is the leader, and must not serve stale reads."""
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, seed=seed).start()
-    load.waits_for_acks(200)
-    leader = rides.most_leading()
-    rides.send(leader, signal.SIGSTOP)
+    load.wait_for_acks(200)
+    leader = rides.node_with_most_leaders()
+    rides.send_signal(leader, signal.SIGSTOP)
     try:
-        load.go_on(5)
-        others = load.waits_for_acks(100, 60)
-        load.go_on(max(0, 5 - others))
+        load.run_for(5)
+        others = load.wait_for_acks(100, 60)
+        load.run_for(max(0, 5 - others))
     finally:
-        rides.send(leader, signal.SIGCONT)
-    # Its own clients are the ones that it could answer from a lease that is over.
-    load.waits_for_acks(300)
-    rides.ready(60)
+        rides.send_signal(leader, signal.SIGCONT)
+    # The resumed node's own clients are the ones that it could serve under an expired lease.
+    load.wait_for_acks(300)
+    rides.wait_ready(60)
     load.stop()
     load.verify()
-    say(f"seed {seed}: {load.report()}")
+    log_result(f"seed {seed}: {load.report()}")
 
 
-def test_a_network_cut_between_two_nodes(cluster, seed, say, root, tmp_path):
-    """Each still reaches the third. Clients reach all, and every node answers for all partitions all the time."""
-    space = Namespace()
-    rides = cluster(prefix=space.prefix, node_binary=node_with_source_address(tmp_path))
+def test_network_partition_between_nodes(cluster, seed, log_result, root, tmp_path):
+    """Both nodes still reach the third. Clients send requests for all partitions to every node."""
+    namespace = Namespace()
+    rides = cluster(prefix=namespace.prefix, node_binary=node_with_source_address(tmp_path))
     rides.start()
-    inside(space, lambda: create_table(rides.client(), TABLE))
-    load = Load(rides.urls(), TABLE, enter=space.enter, seed=seed).start()
-    load.waits_for_acks(200)
-    leader = rides.most_leading()
+    run_in_namespace(namespace, lambda: create_table(rides.client(), TABLE))
+    load = Load(rides.urls(), TABLE, enter=namespace.enter, seed=seed).start()
+    load.wait_for_acks(200)
+    leader = rides.node_with_most_leaders()
     other = next(name for name in rides.names if name != leader)
-    space.cut(rides, (leader, other))
-    load.go_on(10)
-    assert space.dropped() > 0, "nothing was cut"
-    load.waits_for_acks(200)
-    space.heal()
-    # And one node cut off both others: the majority goes on, what the lonely one answers is right or an error.
-    space.cut(rides, *((leader, name) for name in rides.names if name != leader))
-    load.go_on(5)
-    load.waits_for_acks(100)
-    space.heal()
-    rides.ready(60)
-    load.waits_for_acks(200)
+    namespace.cut(rides, (leader, other))
+    load.run_for(10)
+    assert namespace.dropped() > 0, "no packets were dropped"
+    load.wait_for_acks(200)
+    namespace.heal()
+    # Isolate one node. The majority keeps serving, and the isolated node returns correct results or
+    # errors.
+    namespace.cut(rides, *((leader, name) for name in rides.names if name != leader))
+    load.run_for(5)
+    load.wait_for_acks(100)
+    namespace.heal()
+    rides.wait_ready(60)
+    load.wait_for_acks(200)
     load.stop()
-    inside(space, load.verify)
-    say(f"seed {seed}: {load.report()}")
+    run_in_namespace(namespace, load.verify)
+    log_result(f"seed {seed}: {load.report()}")
 
 
-def inside(space, what):
-    """Does something in a namespace: in a thread of its own, since a thread can't be asked back."""
-    answers = []
+def run_in_namespace(namespace, action):
+    """Calls `action` in a network namespace, on a new thread so that the caller stays outside."""
+    responses = []
 
     def run():
         try:
-            space.enter()
-            answers.append((what(), None))
-        except BaseException as error:  # noqa: BLE001 - it is raised again below
-            answers.append((None, error))
+            namespace.enter()
+            responses.append((action(), None))
+        except BaseException as error:  # noqa: BLE001 - re-raised below
+            responses.append((None, error))
 
     thread = threading.Thread(target=run)
     thread.start()
     thread.join()
-    answer, error = answers[0]
+    response, error = responses[0]
     if error:
         raise error
-    return answer
+    return response
 
 
-def test_a_killed_leader_is_followed_and_the_others_never_stop_reading(cluster, seed, say):
-    """The floor of 3 s is measured by the benches; machines that run tests are busy. What is asserted here is generous."""
+def test_leader_failover_does_not_interrupt_other_partitions(cluster, seed, log_result):
+    """The bounds are generous because test machines are busy. Benchmarks check the 3 s target."""
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
-    victim = rides.most_leading()
+    victim = rides.node_with_most_leaders()
     led = {node["name"]: node["leaders"] for node in rides.status()["nodes"]}
     survivors = [rides.url(name) for name in rides.names if name != victim]
     keys = [f"probe-{n}" for n in range(24)]
     writes, reads = Prober(survivors, keys, write), Prober(survivors, keys, read)
     for prober in (writes, reads):
-        prober.first_of_each(time.monotonic())
+        prober.wait_for_every_key(time.monotonic())
     killed = time.monotonic()
     rides.kill_node(victim)
-    seconds = writes.first_of_each(killed)
-    reads.first_of_each(killed)
+    seconds = writes.wait_for_every_key(killed)
+    reads.wait_for_every_key(killed)
     for prober in (writes, reads):
         prober.stop()
-    calm = sum(gap < 1 for gap in reads.longest.values())
+    uninterrupted = sum(gap < 1 for gap in reads.longest.values())
     share = 1 - led[victim] / sum(led.values())
-    say(
+    log_result(
         f"{victim} led {led[victim]} of {sum(led.values())} groups; first write to every key {seconds:.2f} s after its end; "
-        f"{calm} of {len(keys)} keys were read without a gap of 1 s, longest gap {max(reads.longest.values()):.2f} s"
+        f"{uninterrupted} of {len(keys)} keys were read without a gap of 1 s, longest gap {max(reads.longest.values()):.2f} s"
     )
     assert seconds < 20
-    assert calm >= 0.4 * share * len(keys), "reads of partitions that others lead went on"
+    assert uninterrupted >= 0.4 * share * len(keys), "reads of partitions with other leaders continued"
 
 
 def write(client, key):
@@ -173,21 +176,21 @@ def read(client, key):
 
 
 class Prober:
-    """A thread a key that does one thing again and again; `longest` has the longest time each key was without success."""
+    """Repeats `action` with one thread per key. `longest` has each key's longest outage."""
 
-    def __init__(self, urls, keys, what):
-        self.what, self.stopping = what, threading.Event()
+    def __init__(self, urls, keys, action):
+        self.action, self.stopping = action, threading.Event()
         self.longest, self.begun = dict.fromkeys(keys, 0.0), dict.fromkeys(keys)
         self.threads = [threading.Thread(target=self._probe, args=(urls[n % len(urls)], key), daemon=True) for n, key in enumerate(keys)]
         for thread in self.threads:
             thread.start()
 
     def _probe(self, url, key):
-        client, last = Bare(url, 1), time.monotonic()
+        client, last = RawClient(url, 1), time.monotonic()
         while not self.stopping.is_set():
             begin = time.monotonic()
             try:
-                self.what(client, key)
+                self.action(client, key)
             except FAILURES:
                 client.close()
             else:
@@ -197,9 +200,9 @@ class Prober:
             self.stopping.wait(0.1)
         client.close()
 
-    def first_of_each(self, since, seconds=60):
-        """Waits until each key has had a success that began after a moment; answers how long after it that was."""
-        eventually(f"{self.what.__name__} of every key", lambda: all(begun and begun >= since for begun in self.begun.values()), seconds, every=0.01)
+    def wait_for_every_key(self, since, seconds=60):
+        """Returns the seconds until every key has a success that began after `since`."""
+        eventually(f"{self.action.__name__} of every key", lambda: all(begun and begun >= since for begun in self.begun.values()), seconds, every=0.01)
         return time.monotonic() - since
 
     def stop(self):

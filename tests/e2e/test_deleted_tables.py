@@ -1,4 +1,4 @@
-"""What is left of a table that was deleted: its stream, with every write that was acknowledged, and nothing else."""
+"""Only the stream of a deleted table remains, and it contains every acknowledged write."""
 
 import itertools
 from concurrent.futures import ThreadPoolExecutor
@@ -12,16 +12,16 @@ pytestmark = pytest.mark.part("processes")
 TABLE = "rides"
 
 
-def streamed(client):
-    """A new table with a stream; the stream's ARN."""
+def create_table_with_stream(client):
+    """Creates a table with a stream and returns the stream's ARN."""
     create_table(client, TABLE)
     client.update_table(TableName=TABLE, StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
     client.get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
     return client.describe_table(TableName=TABLE)["Table"]["LatestStreamArn"]
 
 
-def write_until_it_is_gone(client, name, acknowledged):
-    """Puts and transactions in turns."""
+def write_until_deleted(client, name, acknowledged):
+    """Alternates between single puts and transactions."""
     for n in itertools.count():
         keys = [f"{name}-{n}-{part}" for part in range(1 + n % 2)]
         puts = [{"TableName": TABLE, "Item": {"id": {"S": key}}} for key in keys]
@@ -35,8 +35,8 @@ def write_until_it_is_gone(client, name, acknowledged):
         acknowledged.extend(keys)
 
 
-def keys_in(streams, arn):
-    """Of all records of a stream that has ended."""
+def stream_keys(streams, arn):
+    """Returns the sorted keys of all records in a closed stream."""
 
     def closed():
         shards = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
@@ -52,13 +52,13 @@ def keys_in(streams, arn):
     return sorted(keys)
 
 
-def test_the_stream_of_a_deleted_table_has_all_that_was_acknowledged(cluster):
+def test_stream_of_deleted_table_has_every_acknowledged_write(cluster):
     rides = cluster()
     rides.start()
     client = rides.client()
-    old, acknowledged = streamed(client), []
+    old, acknowledged = create_table_with_stream(client), []
     with ThreadPoolExecutor() as pool:
-        writers = [pool.submit(write_until_it_is_gone, rides.client(name), name, acknowledged) for name in rides.names]
+        writers = [pool.submit(write_until_deleted, rides.client(name), name, acknowledged) for name in rides.names]
         try:
             eventually("writes", lambda: len(acknowledged) > 200)
         finally:
@@ -69,26 +69,26 @@ def test_the_stream_of_a_deleted_table_has_all_that_was_acknowledged(cluster):
     assert client.list_tables()["TableNames"] == []
     streams = dynamodb_streams(rides.urls()[1])
     assert streams.describe_stream(StreamArn=old)["StreamDescription"]["StreamStatus"] == "DISABLED"
-    assert keys_in(streams, old) == sorted(acknowledged)
+    assert stream_keys(streams, old) == sorted(acknowledged)
 
-    # The name is free, and the next table of it has nothing of the last.
-    new = streamed(client)
+    # A new table with the same name inherits nothing from the deleted one.
+    new = create_table_with_stream(client)
     client.put_item(TableName=TABLE, Item={"id": {"S": "next"}})
     rides.stop()
     rides.start()
     client, streams = rides.client(retries=5), dynamodb_streams(rides.urls()[2], retries=5)
     assert client.scan(TableName=TABLE, ConsistentRead=True)["Items"] == [{"id": {"S": "next"}}]
-    assert keys_in(streams, old) == sorted(acknowledged)
+    assert stream_keys(streams, old) == sorted(acknowledged)
     first = streams.list_streams(TableName=TABLE, Limit=1)
     rest = streams.list_streams(ExclusiveStartStreamArn=first["LastEvaluatedStreamArn"])
     assert [stream["StreamArn"] for stream in first["Streams"] + rest["Streams"]] == [new, old], "the newest first"
 
 
-def test_nobody_else_reads_the_stream_of_a_deleted_table(dev):
+def test_other_accounts_cannot_read_stream_of_deleted_table(dev):
     server = dev()
-    arn = streamed(server.client())
+    arn = create_table_with_stream(server.client())
     server.client().delete_table(TableName=TABLE)
-    assert keys_in(dynamodb_streams(server.url), arn) == []
+    assert stream_keys(dynamodb_streams(server.url), arn) == []
     other = dynamodb_streams(server.url, access_key="other")
     assert other.list_streams()["Streams"] == []
     with pytest.raises(other.exceptions.ClientError, match="AccessDenied|ResourceNotFound"):

@@ -1,4 +1,4 @@
-"""Whose tables a client of `kv-node dev` sees: those of its access key and region, as in DynamoDB Local, or with `--shared-db` all."""
+"""Tables are scoped by access key and region, as in DynamoDB Local, unless `--shared-db` is set."""
 
 import pytest
 from harness.client import create_table, dynamodb
@@ -11,8 +11,8 @@ def tables(node, access_key="one", region="us-east-1"):
 def test_each_key_and_region_has_its_own_tables(dev):
     node = dev()
     one = dynamodb(node.url, access_key="one")
-    made = create_table(one, "things")
-    assert made["TableArn"] == "arn:aws:dynamodb:us-east-1:000000000000:table/things"
+    created = create_table(one, "things")
+    assert created["TableArn"] == "arn:aws:dynamodb:us-east-1:000000000000:table/things"
     one.put_item(TableName="things", Item={"id": {"S": "a"}})
     assert tables(node) == ["things"]
     assert tables(node, access_key="two") == []
@@ -20,21 +20,21 @@ def test_each_key_and_region_has_its_own_tables(dev):
     two = dynamodb(node.url, access_key="two")
     with pytest.raises(two.exceptions.ResourceNotFoundException):
         two.get_item(TableName="things", Key={"id": {"S": "a"}})
-    # The same name again is another table.
+    # The same name under another key is a different table.
     create_table(two, "things")
     assert "Item" not in two.get_item(TableName="things", Key={"id": {"S": "a"}})
     two.delete_table(TableName="things")
-    assert one.get_item(TableName=made["TableArn"], Key={"id": {"S": "a"}})["Item"] == {"id": {"S": "a"}}
+    assert one.get_item(TableName=created["TableArn"], Key={"id": {"S": "a"}})["Item"] == {"id": {"S": "a"}}
 
 
-def test_a_shared_database_is_one_for_all(dev):
+def test_shared_db_shares_tables_across_keys_and_regions(dev):
     node = dev("--shared-db")
     create_table(dynamodb(node.url, access_key="one"), "things")
     assert tables(node, access_key="two", region="eu-west-1") == ["things"]
 
 
-def test_a_key_that_is_too_long_is_refused(dev):
+def test_rejects_overlong_access_key(dev):
     client = dynamodb(dev().url, access_key="x" * 129)
-    with pytest.raises(client.exceptions.ClientError) as refused:
+    with pytest.raises(client.exceptions.ClientError) as caught:
         client.list_tables()
-    assert refused.value.response["Error"]["Code"] == "UnrecognizedClientException"
+    assert caught.value.response["Error"]["Code"] == "UnrecognizedClientException"

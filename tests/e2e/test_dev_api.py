@@ -1,4 +1,4 @@
-"""The DynamoDB API of `kv-node dev` as boto3 sees it: client and resource, expressions, paging, batches, errors word for word."""
+"""The DynamoDB API of `kv-node dev` through boto3: expressions, pagination, batches and errors."""
 
 from decimal import Decimal
 
@@ -35,7 +35,7 @@ def tables(node, client):
 
 @pytest.fixture(scope="module")
 def series(tables):
-    """Sixty items of one partition key, 1 to 60, each over 20 KB: more than a page of 1 MiB."""
+    """Sixty items of 20 KB under one partition key, which is more than a page of 1 MiB."""
     table = tables[1]
     with table.batch_writer() as batch:
         for n in range(1, 61):
@@ -43,22 +43,23 @@ def series(tables):
     return table
 
 
-#: What the service puts before all that PutItem, UpdateItem and DeleteItem refuse before they look at the table.
-COUNTED = "1 validation error detected: "
+#: DynamoDB's prefix for errors that PutItem, UpdateItem and DeleteItem find before the table
+#: lookup.
+VALIDATION_PREFIX = "1 validation error detected: "
 
 
-def refused(call, **parameters):
-    """(type, message, status) of the error that a call must end with."""
+def error_of(call, **parameters):
+    """Asserts that a call fails, and returns (exception, message, HTTP status)."""
     with pytest.raises(ClientError) as caught:
         call(**parameters)
-    answer = caught.value.response
-    return answer["Error"]["Code"], answer["Error"]["Message"], answer["ResponseMetadata"]["HTTPStatusCode"]
+    response = caught.value.response
+    return response["Error"]["Code"], response["Error"]["Message"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
 # Tables
 
 
-def test_a_table_comes_shows_itself_and_goes(client):
+def test_create_describe_and_delete_table(client):
     description = create_table(client, "passing", sort_key="n")
     assert description["TableName"] == "passing" and description["TableArn"].endswith(":table/passing")
     table = client.describe_table(TableName="passing")["Table"]
@@ -82,7 +83,7 @@ def test_tables_are_listed_in_pages(client):
         client.delete_table(TableName=name)
 
 
-def test_a_deleted_table_comes_back_empty(client):
+def test_recreated_table_is_empty(client):
     create_table(client, "again")
     client.put_item(TableName="again", Item={"id": {"S": "1"}})
     client.delete_table(TableName="again")
@@ -95,7 +96,7 @@ def test_a_deleted_table_comes_back_empty(client):
 # Items
 
 
-def test_all_types_come_back_as_they_went(tables):
+def test_all_types_round_trip(tables):
     things, _ = tables
     item = {
         "id": "types",
@@ -143,7 +144,7 @@ def test_updates(tables):
     things, _ = tables
     key = {"id": "update"}
     things.put_item(Item=key | {"a": 1, "list": [1, 2, 3], "tags": {"x", "y"}, "gone": True, "deep": {"b": {"c": 1}}})
-    answer = things.update_item(
+    response = things.update_item(
         Key=key,
         UpdateExpression="SET a = a + :one, deep.b.c = if_not_exists(deep.b.d, :ten), #l = list_append(#l, :more), fresh = :one"
         " REMOVE gone ADD tally :ten DELETE tags :x",
@@ -151,18 +152,18 @@ def test_updates(tables):
         ExpressionAttributeValues={":one": 1, ":ten": 10, ":more": [4], ":x": {"x"}},
         ReturnValues="ALL_NEW",
     )
-    assert answer["Attributes"] == key | {"a": 2, "list": [1, 2, 3, 4], "tags": {"y"}, "deep": {"b": {"c": 10}}, "fresh": 1, "tally": 10}
-    answer = things.update_item(Key=key, UpdateExpression="SET a = :v", ExpressionAttributeValues={":v": 7}, ReturnValues="UPDATED_OLD")
-    assert answer["Attributes"] == {"a": 2}
-    answer = things.update_item(Key={"id": "born by update"}, UpdateExpression="ADD n :v", ExpressionAttributeValues={":v": 5}, ReturnValues="UPDATED_NEW")
-    assert answer["Attributes"] == {"n": 5}
+    assert response["Attributes"] == key | {"a": 2, "list": [1, 2, 3, 4], "tags": {"y"}, "deep": {"b": {"c": 10}}, "fresh": 1, "tally": 10}
+    response = things.update_item(Key=key, UpdateExpression="SET a = :v", ExpressionAttributeValues={":v": 7}, ReturnValues="UPDATED_OLD")
+    assert response["Attributes"] == {"a": 2}
+    response = things.update_item(Key={"id": "born by update"}, UpdateExpression="ADD n :v", ExpressionAttributeValues={":v": 5}, ReturnValues="UPDATED_NEW")
+    assert response["Attributes"] == {"n": 5}
 
 
 def test_conditions(client, tables):
     things, _ = tables
     things.put_item(Item={"id": "cond", "v": 1, "name": "ada"})
     things.put_item(Item={"id": "cond", "v": 2, "name": "ada"}, ConditionExpression=Attr("v").eq(1) & Attr("name").begins_with("a"))
-    code, message, status = refused(things.put_item, Item={"id": "cond"}, ConditionExpression=Attr("id").not_exists())
+    code, message, status = error_of(things.put_item, Item={"id": "cond"}, ConditionExpression=Attr("id").not_exists())
     assert (code, message, status) == ("ConditionalCheckFailedException", "The conditional request failed", 400)
     with pytest.raises(client.exceptions.ConditionalCheckFailedException) as caught:
         client.delete_item(
@@ -188,17 +189,17 @@ def test_projections(tables):
 # Query and Scan
 
 
-def test_query_goes_by_the_sort_key_forwards_and_backwards(series):
-    def ns(**parameters):
+def test_query_orders_by_sort_key_in_both_directions(series):
+    def sort_keys(**parameters):
         return [int(item["n"]) for item in series.query(**parameters)["Items"]]
 
-    assert ns(KeyConditionExpression=Key("id").eq("s") & Key("n").between(7, 10)) == [7, 8, 9, 10]
-    assert ns(KeyConditionExpression=Key("id").eq("s") & Key("n").gt(57), ScanIndexForward=False) == [60, 59, 58]
-    assert ns(KeyConditionExpression=Key("id").eq("s") & Key("n").lte(2), ConsistentRead=True) == [1, 2]
-    assert ns(KeyConditionExpression=Key("id").eq("nobody")) == []
+    assert sort_keys(KeyConditionExpression=Key("id").eq("s") & Key("n").between(7, 10)) == [7, 8, 9, 10]
+    assert sort_keys(KeyConditionExpression=Key("id").eq("s") & Key("n").gt(57), ScanIndexForward=False) == [60, 59, 58]
+    assert sort_keys(KeyConditionExpression=Key("id").eq("s") & Key("n").lte(2), ConsistentRead=True) == [1, 2]
+    assert sort_keys(KeyConditionExpression=Key("id").eq("nobody")) == []
 
 
-def test_query_in_pages_of_limit_and_of_a_mebibyte(client, series):
+def test_query_paginates_by_limit_and_by_size(client, series):
     parameters = {"TableName": SERIES, "KeyConditionExpression": "id = :s", "ExpressionAttributeValues": {":s": {"S": "s"}}}
     pages = list(client.get_paginator("query").paginate(**parameters, PaginationConfig={"PageSize": 7}))
     assert [page["Count"] for page in pages[:8]] == [7] * 8
@@ -209,14 +210,14 @@ def test_query_in_pages_of_limit_and_of_a_mebibyte(client, series):
     assert first["Count"] + rest["Count"] == 60 and "LastEvaluatedKey" not in rest
 
 
-def test_filters_count_what_they_looked_at(series):
-    answer = series.query(KeyConditionExpression=Key("id").eq("s"), FilterExpression=Attr("even").eq(True), Limit=10)
-    assert (answer["Count"], answer["ScannedCount"]) == (5, 10)
-    answer = series.query(KeyConditionExpression=Key("id").eq("s") & Key("n").lt(11), Select="COUNT")
-    assert answer["Count"] == 10 and "Items" not in answer
+def test_filters_report_scanned_count(series):
+    response = series.query(KeyConditionExpression=Key("id").eq("s"), FilterExpression=Attr("even").eq(True), Limit=10)
+    assert (response["Count"], response["ScannedCount"]) == (5, 10)
+    response = series.query(KeyConditionExpression=Key("id").eq("s") & Key("n").lt(11), Select="COUNT")
+    assert response["Count"] == 10 and "Items" not in response
 
 
-def test_scan_whole_and_in_segments(client, tables):
+def test_full_and_segmented_scan(client, tables):
     things, _ = tables
     create_table(client, "scanned")
     names = {f"item {n}" for n in range(200)}
@@ -224,8 +225,8 @@ def test_scan_whole_and_in_segments(client, tables):
         puts = [{"PutRequest": {"Item": {"id": {"S": f"item {n}"}}}} for n in range(start, start + 25)]
         assert client.batch_write_item(RequestItems={"scanned": puts})["UnprocessedItems"] == {}
     pages = client.get_paginator("scan").paginate(TableName="scanned", PaginationConfig={"PageSize": 33})
-    whole = [item["id"]["S"] for page in pages for item in page["Items"]]
-    assert sorted(whole) == sorted(names)
+    scanned = [item["id"]["S"] for page in pages for item in page["Items"]]
+    assert sorted(scanned) == sorted(names)
     parts = []
     for segment in range(4):
         for page in client.get_paginator("scan").paginate(TableName="scanned", Segment=segment, TotalSegments=4):
@@ -242,9 +243,9 @@ def test_batches_write_delete_and_read(client):
     mixed = [{"DeleteRequest": {"Key": {"id": {"S": "batch 0"}}}}, {"PutRequest": {"Item": {"id": {"S": "batch 1"}, "v": {"N": "100"}}}}]
     client.batch_write_item(RequestItems={THINGS: mixed})
     keys = [{"id": {"S": f"batch {n}"}} for n in range(25)]
-    answer = client.batch_get_item(RequestItems={THINGS: {"Keys": keys, "ConsistentRead": True}})
-    assert answer["UnprocessedKeys"] == {}
-    found = {item["id"]["S"]: item["v"]["N"] for item in answer["Responses"][THINGS]}
+    response = client.batch_get_item(RequestItems={THINGS: {"Keys": keys, "ConsistentRead": True}})
+    assert response["UnprocessedKeys"] == {}
+    found = {item["id"]["S"]: item["v"]["N"] for item in response["Responses"][THINGS]}
     assert found == {"batch 1": "100"} | {f"batch {n}": str(n) for n in range(2, 25)}
 
 
@@ -252,7 +253,7 @@ def test_batches_write_delete_and_read(client):
 
 
 @pytest.mark.parametrize(
-    ("operation", "parameters", "code", "words"),
+    ("operation", "parameters", "code", "message"),
     [
         ("get_item", {"TableName": "nowhere", "Key": {"id": {"S": "1"}}}, "ResourceNotFoundException", "Requested resource not found"),
         ("describe_table", {"TableName": "nowhere"}, "ResourceNotFoundException", "Requested resource not found: Table: nowhere not found"),
@@ -271,12 +272,12 @@ def test_batches_write_delete_and_read(client):
             "ValidationException",
             "One or more parameter values were invalid: Type mismatch for key id expected: S actual: N",
         ),
-        ("put_item", {"Item": {"id": {"S": "1"}, "v": {"S": "x" * 409_600}}}, "ValidationException", COUNTED + "Item size has exceeded the maximum allowed size"),
+        ("put_item", {"Item": {"id": {"S": "1"}, "v": {"S": "x" * 409_600}}}, "ValidationException", VALIDATION_PREFIX + "Item size has exceeded the maximum allowed size"),
         (
             "put_item",
             {"Item": {"id": {"S": "1"}, "v": {"N": "1" * 39}}},
             "ValidationException",
-            COUNTED + "Attempting to store more than 38 significant digits in a Number",
+            VALIDATION_PREFIX + "Attempting to store more than 38 significant digits in a Number",
         ),
         (
             "get_item",
@@ -288,13 +289,13 @@ def test_batches_write_delete_and_read(client):
             "put_item",
             {"Item": {"id": {"S": "1"}}, "ConditionExpression": "v ="},
             "ValidationException",
-            COUNTED + 'Invalid ConditionExpression: Syntax error; token: "<EOF>", near: "="',
+            VALIDATION_PREFIX + 'Invalid ConditionExpression: Syntax error; token: "<EOF>", near: "="',
         ),
         (
             "update_item",
             {"Key": {"id": {"S": "1"}}, "UpdateExpression": "SET v = :missing"},
             "ValidationException",
-            COUNTED + "Invalid UpdateExpression: An expression attribute value used in expression is not defined; attribute value: :missing",
+            VALIDATION_PREFIX + "Invalid UpdateExpression: An expression attribute value used in expression is not defined; attribute value: :missing",
         ),
         (
             "update_item",
@@ -304,21 +305,21 @@ def test_batches_write_delete_and_read(client):
         ),
     ],
 )
-def test_errors_have_the_service_s_types_and_words(client, operation, parameters, code, words):
-    assert refused(getattr(client, operation), **{"TableName": THINGS} | parameters) == (code, words, 400)
+def test_errors_match_dynamodb(client, operation, parameters, code, message):
+    assert error_of(getattr(client, operation), **{"TableName": THINGS} | parameters) == (code, message, 400)
 
 
-def test_a_table_that_is_there_is_not_made_again(client):
-    code, message, status = refused(create_table, client=client, name=THINGS)
+def test_rejects_duplicate_table(client):
+    code, message, status = error_of(create_table, client=client, name=THINGS)
     assert (code, message, status) == ("ResourceInUseException", f"Table already exists: {THINGS}", 400)
     with pytest.raises(client.exceptions.ResourceInUseException):
         create_table(client, THINGS)
 
 
-def test_an_update_of_the_wrong_type_changes_nothing(client):
+def test_update_with_wrong_type_changes_nothing(client):
     client.put_item(TableName=THINGS, Item={"id": {"S": "typed"}, "v": {"S": "text"}})
     update = {"TableName": THINGS, "Key": {"id": {"S": "typed"}}, "UpdateExpression": "SET v = v + :n", "ExpressionAttributeValues": {":n": {"N": "1"}}}
-    code, message, _ = refused(client.update_item, **update)
+    code, message, _ = error_of(client.update_item, **update)
     assert (code, message) == ("ValidationException", "An operand in the update expression has an incorrect data type")
     assert client.get_item(TableName=THINGS, Key={"id": {"S": "typed"}}, ConsistentRead=True)["Item"]["v"] == {"S": "text"}
 

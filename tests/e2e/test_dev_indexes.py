@@ -1,4 +1,4 @@
-"""Secondary indexes, streams and expiry of `kv-node dev` as boto3 sees them."""
+"""Secondary indexes, streams and TTL of `kv-node dev`, through boto3."""
 
 import time
 
@@ -11,8 +11,8 @@ from harness.wait import eventually
 ACTIVE_SECONDS = 20
 
 
-def until(look, seconds):
-    eventually("what the test wants to see", look, seconds)
+def wait_until(check, seconds):
+    eventually("the test's condition", check, seconds)
 
 
 def keys(hash_key, range_key=None):
@@ -20,12 +20,12 @@ def keys(hash_key, range_key=None):
     return schema + ([{"AttributeName": range_key, "KeyType": "RANGE"}] if range_key else [])
 
 
-def index(name, hash_key, range_key=None, projection="ALL", more=()):
-    kept = {"ProjectionType": projection} | ({"NonKeyAttributes": list(more)} if more else {})
-    return {"IndexName": name, "KeySchema": keys(hash_key, range_key), "Projection": kept}
+def index(name, hash_key, range_key=None, projection="ALL", included=()):
+    definition = {"ProjectionType": projection} | ({"NonKeyAttributes": list(included)} if included else {})
+    return {"IndexName": name, "KeySchema": keys(hash_key, range_key), "Projection": definition}
 
 
-def make(client, name, attributes, hash_key, range_key=None, **options):
+def create_table(client, name, attributes, hash_key, range_key=None, **options):
     client.create_table(
         TableName=name,
         AttributeDefinitions=[{"AttributeName": a, "AttributeType": "S"} for a in attributes],
@@ -36,7 +36,7 @@ def make(client, name, attributes, hash_key, range_key=None, **options):
     client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": ACTIVE_SECONDS})
 
 
-def described(client, name):
+def describe_table(client, name):
     return client.describe_table(TableName=name)["Table"]
 
 
@@ -54,7 +54,7 @@ def query(client, table, name, key, value, **options):
     )
 
 
-def found(client, table, name, key, value, column="a"):
+def query_values(client, table, name, key, value, column="a"):
     return sorted(item[column]["S"] for item in query(client, table, name, key, value)["Items"])
 
 
@@ -63,8 +63,8 @@ def client(dev):
     return dynamodb(dev().url)
 
 
-def test_local_indexes_are_read_strongly(client):
-    make(client, "locals", "abc", "a", "b", LocalSecondaryIndexes=[index("by_c", "a", "c", "KEYS_ONLY")])
+def test_local_index_supports_consistent_reads(client):
+    create_table(client, "locals", "abc", "a", "b", LocalSecondaryIndexes=[index("by_c", "a", "c", "KEYS_ONLY")])
     for b, c in [("1", "z"), ("2", "y"), ("3", "x")]:
         client.put_item(TableName="locals", Item=strings(a="k", b=b, c=c, d="more"))
     read = query(client, "locals", "by_c", "a", "k", ConsistentRead=True)
@@ -79,7 +79,7 @@ def test_local_indexes_are_read_strongly(client):
     client.delete_item(TableName="locals", Key=strings(a="k", b="2"))
     read = query(client, "locals", "by_c", "a", "k", ConsistentRead=True, Select="ALL_ATTRIBUTES")
     assert [(item["b"]["S"], item["d"]["S"]) for item in read["Items"]] == [("1", "more"), ("3", "more")]
-    # What the request alone tells is told with the index's name, what the item has a say in is not.
+    # The error names the index only if it can be detected without reading the item.
     for change, match in [
         ("SET c = :n", "Type mismatch for Index Key c Expected: S Actual: N IndexName: by_c"),
         ("SET c = if_not_exists(e, :n)", "secondary index key to unsupported type"),
@@ -90,9 +90,9 @@ def test_local_indexes_are_read_strongly(client):
             client.update_item(TableName="locals", Key=strings(a="k", b="1"), UpdateExpression=change, **values)
 
 
-def test_what_an_index_can_not_take_is_left_out_of_it(client):
-    """Also what is longer than any key of the engine: it was written before the index was there."""
-    make(client, "long", "a", "a")
+def test_backfill_skips_oversized_index_keys(client):
+    """The items predate the index. One value exceeds even the storage engine's key size limit."""
+    create_table(client, "long", "a", "a")
     for a, b in [("short", "x"), ("long", "x" * 3000), ("longest", "x" * 40_000)]:
         client.put_item(TableName="long", Item=strings(a=a, b=b))
     client.update_table(
@@ -100,12 +100,12 @@ def test_what_an_index_can_not_take_is_left_out_of_it(client):
         AttributeDefinitions=[{"AttributeName": "b", "AttributeType": "S"}],
         GlobalSecondaryIndexUpdates=[{"Create": index("by_b", "b", None, "KEYS_ONLY")}],
     )
-    until(lambda: [i["IndexStatus"] for i in described(client, "long")["GlobalSecondaryIndexes"]] == ["ACTIVE"], ACTIVE_SECONDS)
+    wait_until(lambda: [i["IndexStatus"] for i in describe_table(client, "long")["GlobalSecondaryIndexes"]] == ["ACTIVE"], ACTIVE_SECONDS)
     assert [item["a"]["S"] for item in client.scan(TableName="long", IndexName="by_b")["Items"]] == ["short"]
 
 
-def test_the_longest_keys_are_stored(client):
-    """Zeros take two bytes each in a key."""
+def test_stores_keys_of_maximum_length(client):
+    """A zero byte takes two bytes in an encoded key."""
     hashes, zeros = ["h1", "h2", "h3", "h4"], bytes(2048)
     client.create_table(
         TableName="zeros",
@@ -123,38 +123,38 @@ def test_the_longest_keys_are_stored(client):
             }
         ],
     )
-    until(lambda: described(client, "zeros")["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
+    wait_until(lambda: describe_table(client, "zeros")["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
     item = {name: {"B": zeros} for name in ["p", *hashes]} | {name: {"B": zeros[:1024]} for name in "cr"}
     client.put_item(TableName="zeros", Item=item)
-    until(lambda: client.scan(TableName="zeros", IndexName="of_zeros")["Items"] == [item], ACTIVE_SECONDS)
+    wait_until(lambda: client.scan(TableName="zeros", IndexName="of_zeros")["Items"] == [item], ACTIVE_SECONDS)
 
 
-def test_global_indexes_follow_their_table(client):
-    make(client, "globals", "ac", "a", GlobalSecondaryIndexes=[index("of_c", "c", None, "INCLUDE", ["d"])])
+def test_global_index_tracks_table_changes(client):
+    create_table(client, "globals", "ac", "a", GlobalSecondaryIndexes=[index("of_c", "c", None, "INCLUDE", ["d"])])
     for a in "123":
         client.put_item(TableName="globals", Item=strings(a=a, c="x", d="kept", e="left"))
-    until(lambda: found(client, "globals", "of_c", "c", "x") == ["1", "2", "3"], ACTIVE_SECONDS)
+    wait_until(lambda: query_values(client, "globals", "of_c", "c", "x") == ["1", "2", "3"], ACTIVE_SECONDS)
     assert set(query(client, "globals", "of_c", "c", "x")["Items"][0]) == {"a", "c", "d"}
     client.put_item(TableName="globals", Item=strings(a="1", c="y"))
     client.put_item(TableName="globals", Item=strings(a="2"))
     client.delete_item(TableName="globals", Key=strings(a="3"))
-    until(lambda: found(client, "globals", "of_c", "c", "x") == [], ACTIVE_SECONDS)
-    until(lambda: found(client, "globals", "of_c", "c", "y") == ["1"], ACTIVE_SECONDS)
+    wait_until(lambda: query_values(client, "globals", "of_c", "c", "x") == [], ACTIVE_SECONDS)
+    wait_until(lambda: query_values(client, "globals", "of_c", "c", "y") == ["1"], ACTIVE_SECONDS)
     used = client.put_item(TableName="globals", Item=strings(a="1", c="z"), ReturnConsumedCapacity="INDEXES")
     used = used["ConsumedCapacity"]
     assert used["CapacityUnits"] == 3 and used["GlobalSecondaryIndexes"] == {"of_c": {"CapacityUnits": 2.0}}
 
 
-def test_a_transaction_is_the_same_whatever_is_asked_of_its_cost(client):
-    make(client, "rides", "ag", "a", GlobalSecondaryIndexes=[index("of_g", "g")])
+def test_transaction_retry_may_change_return_consumed_capacity(client):
+    create_table(client, "rides", "ag", "a", GlobalSecondaryIndexes=[index("of_g", "g")])
     put = {"TransactItems": [{"Put": {"TableName": "rides", "Item": {"a": {"S": "1"}, "g": {"S": "x"}}}}], "ClientRequestToken": "once"}
     client.transact_write_items(**put)
     again = client.transact_write_items(**put, ReturnConsumedCapacity="TOTAL")
     assert again["ConsumedCapacity"][0]["TableName"] == "rides"
 
 
-def test_an_index_is_made_and_deleted_on_a_live_table(client):
-    make(client, "live", "a", "a")
+def test_create_and_delete_index_on_live_table(client):
+    create_table(client, "live", "a", "a")
     for i in range(300):
         client.put_item(TableName="live", Item=strings(a=f"{i:03}", c=f"c{i % 3}"))
     client.update_table(
@@ -166,44 +166,44 @@ def test_an_index_is_made_and_deleted_on_a_live_table(client):
     def status():
         return client.describe_table(TableName="live")["Table"]
 
-    described = status()["GlobalSecondaryIndexes"][0]
-    assert described["IndexStatus"] in ("CREATING", "ACTIVE")
+    description = status()["GlobalSecondaryIndexes"][0]
+    assert description["IndexStatus"] in ("CREATING", "ACTIVE")
     client.put_item(TableName="live", Item=strings(a="new", c="c0"))
-    until(lambda: status()["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE", ACTIVE_SECONDS)
-    until(lambda: status()["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
+    wait_until(lambda: status()["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE", ACTIVE_SECONDS)
+    wait_until(lambda: status()["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
     expected = sorted([f"{i:03}" for i in range(0, 300, 3)] + ["new"])
-    until(lambda: found(client, "live", "of_c", "c", "c0") == expected, ACTIVE_SECONDS)
+    wait_until(lambda: query_values(client, "live", "of_c", "c", "c0") == expected, ACTIVE_SECONDS)
     client.update_table(TableName="live", GlobalSecondaryIndexUpdates=[{"Delete": {"IndexName": "of_c"}}])
-    until(lambda: "GlobalSecondaryIndexes" not in status(), ACTIVE_SECONDS)
+    wait_until(lambda: "GlobalSecondaryIndexes" not in status(), ACTIVE_SECONDS)
     with pytest.raises(ClientError, match="does not have the specified index"):
         query(client, "live", "of_c", "c", "c0")
 
 
-def test_expired_items_vanish(dev):
+def test_ttl_deletes_expired_items(dev):
     client = dynamodb(dev("--ttl-interval", "1").url)
-    make(client, "mortal", "a", "a")
+    create_table(client, "mortal", "a", "a")
     client.update_time_to_live(TableName="mortal", TimeToLiveSpecification={"AttributeName": "at", "Enabled": True})
-    described = client.describe_time_to_live(TableName="mortal")["TimeToLiveDescription"]
-    assert described == {"TimeToLiveStatus": "ENABLED", "AttributeName": "at"}
+    description = client.describe_time_to_live(TableName="mortal")["TimeToLiveDescription"]
+    assert description == {"TimeToLiveStatus": "ENABLED", "AttributeName": "at"}
     now = int(time.time())
     for a, at in [("past", now - 60), ("future", now + 3600), ("ancient", now - 6 * 365 * 86400)]:
         client.put_item(TableName="mortal", Item={"a": {"S": a}, "at": {"N": str(at)}})
 
-    def left():
+    def remaining():
         return sorted(item["a"]["S"] for item in client.scan(TableName="mortal")["Items"])
 
-    until(lambda: left() == ["ancient", "future"], ACTIVE_SECONDS)
+    wait_until(lambda: remaining() == ["ancient", "future"], ACTIVE_SECONDS)
 
 
-def streams_of(client):
+def streams_client(client):
     return dynamodb_streams(client.meta.endpoint_url)
 
 
-def read_on(streams, iterator, count):
-    """At least `count` records from an iterator on, and the next iterator (none at the end of a shard)."""
+def read_records(streams, iterator, count):
+    """Reads at least `count` records. Returns them and the next iterator, or None at shard end."""
     records = []
 
-    def look():
+    def check():
         nonlocal iterator
         if iterator:
             page = streams.get_records(ShardIterator=iterator)
@@ -211,34 +211,34 @@ def read_on(streams, iterator, count):
             iterator = page.get("NextShardIterator")
         return len(records) >= count
 
-    until(look, ACTIVE_SECONDS)
+    wait_until(check, ACTIVE_SECONDS)
     return records, iterator
 
 
-def iterator_of(streams, arn, shard, kind="TRIM_HORIZON", **options):
-    answer = streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType=kind, **options)
-    return answer["ShardIterator"]
+def shard_iterator(streams, arn, shard, kind="TRIM_HORIZON", **options):
+    response = streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType=kind, **options)
+    return response["ShardIterator"]
 
 
-def test_a_stream_shows_each_change_once_and_in_order(client):
+def test_stream_has_each_change_once_in_order(client):
     spec = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
-    make(client, "streamed", "a", "a", StreamSpecification=spec)
+    create_table(client, "streamed", "a", "a", StreamSpecification=spec)
     table = client.describe_table(TableName="streamed")["Table"]
     assert table["StreamSpecification"] == spec
     arn = table["LatestStreamArn"]
-    streams = streams_of(client)
+    streams = streams_client(client)
     listed = streams.list_streams(TableName="streamed")["Streams"]
     assert [(s["StreamArn"], s["StreamLabel"]) for s in listed] == [(arn, table["LatestStreamLabel"])]
-    described = streams.describe_stream(StreamArn=arn)["StreamDescription"]
-    assert described["StreamStatus"] == "ENABLED" and described["KeySchema"] == keys("a")
-    (shard,) = described["Shards"]
-    latest = iterator_of(streams, arn, shard["ShardId"], "LATEST")
+    description = streams.describe_stream(StreamArn=arn)["StreamDescription"]
+    assert description["StreamStatus"] == "ENABLED" and description["KeySchema"] == keys("a")
+    (shard,) = description["Shards"]
+    latest = shard_iterator(streams, arn, shard["ShardId"], "LATEST")
     client.put_item(TableName="streamed", Item=strings(a="k", b="1"))
     client.put_item(TableName="streamed", Item=strings(a="k", b="1"))
     client.put_item(TableName="streamed", Item=strings(a="k", b="2"))
     client.delete_item(TableName="streamed", Key=strings(a="none"))
     client.delete_item(TableName="streamed", Key=strings(a="k"))
-    records, following = read_on(streams, iterator_of(streams, arn, shard["ShardId"]), 3)
+    records, next_iterator = read_records(streams, shard_iterator(streams, arn, shard["ShardId"]), 3)
     assert [r["eventName"] for r in records] == ["INSERT", "MODIFY", "REMOVE"]
     changes = [r["dynamodb"] for r in records]
     assert [c.get("OldImage", {}).get("b", {}).get("S") for c in changes] == [None, "1", "2"]
@@ -246,23 +246,23 @@ def test_a_stream_shows_each_change_once_and_in_order(client):
     assert all(c["Keys"] == strings(a="k") for c in changes)
     numbers = [int(c["SequenceNumber"]) for c in changes]
     assert numbers == sorted(set(numbers))
-    assert [r["eventID"] for r in read_on(streams, latest, 3)[0]] == [r["eventID"] for r in records]
+    assert [r["eventID"] for r in read_records(streams, latest, 3)[0]] == [r["eventID"] for r in records]
     for kind, expected in [("AT_SEQUENCE_NUMBER", 2), ("AFTER_SEQUENCE_NUMBER", 1)]:
         at = changes[1]["SequenceNumber"]
-        again, _ = read_on(streams, iterator_of(streams, arn, shard["ShardId"], kind, SequenceNumber=at), expected)
+        again, _ = read_records(streams, shard_iterator(streams, arn, shard["ShardId"], kind, SequenceNumber=at), expected)
         assert len(again) == expected
     client.update_table(TableName="streamed", StreamSpecification={"StreamEnabled": False})
-    until(lambda: "NextShardIterator" not in streams.get_records(ShardIterator=following), ACTIVE_SECONDS)
+    wait_until(lambda: "NextShardIterator" not in streams.get_records(ShardIterator=next_iterator), ACTIVE_SECONDS)
     (shard,) = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
     assert "EndingSequenceNumber" in shard["SequenceNumberRange"]
     client.put_item(TableName="streamed", Item=strings(a="later", b="1"))
     assert streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"] == [shard]
 
 
-def test_a_stream_is_read_from_a_time_on(client):
-    make(client, "timed", "a", "a", StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
+def test_stream_iterator_at_timestamp(client):
+    create_table(client, "timed", "a", "a", StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
     arn = client.describe_table(TableName="timed")["Table"]["LatestStreamArn"]
-    streams = streams_of(client)
+    streams = streams_client(client)
     (shard,) = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
     names = [str(number) for number in range(20)]
     begin = int(time.time())
@@ -270,44 +270,44 @@ def test_a_stream_is_read_from_a_time_on(client):
         client.put_item(TableName="timed", Item=strings(a=name))
     # Timestamps are sent in whole seconds.
     between = int(time.time()) + 1
-    until(lambda: time.time() > between, ACTIVE_SECONDS)
+    wait_until(lambda: time.time() > between, ACTIVE_SECONDS)
     for name in names[15:]:
         client.put_item(TableName="timed", Item=strings(a=name))
     for timestamp, expected in [(begin - 3600, names), (begin, names), (between, names[15:])]:
-        iterator = iterator_of(streams, arn, shard["ShardId"], "AT_TIMESTAMP", Timestamp=timestamp)
-        records, _ = read_on(streams, iterator, len(expected))
+        iterator = shard_iterator(streams, arn, shard["ShardId"], "AT_TIMESTAMP", Timestamp=timestamp)
+        records, _ = read_records(streams, iterator, len(expected))
         assert [r["dynamodb"]["Keys"]["a"]["S"] for r in records] == expected, timestamp
-    for wrong in [{"Timestamp": time.time() + 3600}, {}]:
+    for invalid in [{"Timestamp": time.time() + 3600}, {}]:
         with pytest.raises(ClientError, match="Timestamp"):
-            iterator_of(streams, arn, shard["ShardId"], "AT_TIMESTAMP", **wrong)
+            shard_iterator(streams, arn, shard["ShardId"], "AT_TIMESTAMP", **invalid)
 
 
-def test_the_next_stream_begins_with_its_own_first_record(client):
+def test_new_stream_starts_at_its_own_first_record(client):
     images = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
-    make(client, "again", "a", "a", StreamSpecification=images)
+    create_table(client, "again", "a", "a", StreamSpecification=images)
     for first in range(0, 5000, 25):
         puts = [{"PutRequest": {"Item": strings(a=str(number))}} for number in range(first, first + 25)]
         assert not client.batch_write_item(RequestItems={"again": puts})["UnprocessedItems"]
     client.update_table(TableName="again", StreamSpecification={"StreamEnabled": False})
     client.update_table(TableName="again", StreamSpecification={**images, "StreamViewType": "KEYS_ONLY"})
-    until(lambda: described(client, "again")["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
+    wait_until(lambda: describe_table(client, "again")["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
     client.put_item(TableName="again", Item=strings(a="new"))
-    streams, arn = streams_of(client), described(client, "again")["LatestStreamArn"]
+    streams, arn = streams_client(client), describe_table(client, "again")["LatestStreamArn"]
     (shard,) = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
-    page = streams.get_records(ShardIterator=iterator_of(streams, arn, shard["ShardId"]))
+    page = streams.get_records(ShardIterator=shard_iterator(streams, arn, shard["ShardId"]))
     assert [record["dynamodb"]["Keys"] for record in page["Records"]] == [strings(a="new")]
 
 
-def test_views_and_errors_of_streams(client):
-    streams = streams_of(client)
-    for shown, images in [("KEYS_ONLY", set()), ("NEW_IMAGE", {"NewImage"}), ("OLD_IMAGE", {"OldImage"})]:
-        name = "view_" + shown
-        make(client, name, "a", "a", StreamSpecification={"StreamEnabled": True, "StreamViewType": shown})
+def test_stream_view_types_and_errors(client):
+    streams = streams_client(client)
+    for view, images in [("KEYS_ONLY", set()), ("NEW_IMAGE", {"NewImage"}), ("OLD_IMAGE", {"OldImage"})]:
+        name = "view_" + view
+        create_table(client, name, "a", "a", StreamSpecification={"StreamEnabled": True, "StreamViewType": view})
         for b in "12":
             client.put_item(TableName=name, Item=strings(a="k", b=b))
         arn = client.describe_table(TableName=name)["Table"]["LatestStreamArn"]
         (shard,) = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
-        records, _ = read_on(streams, iterator_of(streams, arn, shard["ShardId"]), 2)
+        records, _ = read_records(streams, shard_iterator(streams, arn, shard["ShardId"]), 2)
         assert set(records[1]["dynamodb"]) & {"NewImage", "OldImage"} == images
     with pytest.raises(streams.exceptions.ResourceNotFoundException):
         streams.describe_stream(StreamArn=arn + "x")
@@ -315,16 +315,16 @@ def test_views_and_errors_of_streams(client):
         streams.get_records(ShardIterator="nonsense")
 
 
-def test_expiry_signs_its_stream_records(dev):
+def test_ttl_deletions_have_service_identity_in_stream(dev):
     client = dynamodb(dev("--ttl-interval", "1").url)
-    make(client, "both", "a", "a")
+    create_table(client, "both", "a", "a")
     client.update_table(TableName="both", StreamSpecification={"StreamEnabled": True, "StreamViewType": "OLD_IMAGE"})
-    until(lambda: client.describe_table(TableName="both")["Table"]["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
+    wait_until(lambda: client.describe_table(TableName="both")["Table"]["TableStatus"] == "ACTIVE", ACTIVE_SECONDS)
     client.update_time_to_live(TableName="both", TimeToLiveSpecification={"AttributeName": "at", "Enabled": True})
     client.put_item(TableName="both", Item={"a": {"S": "k"}, "at": {"N": str(int(time.time()) - 5)}})
-    streams = streams_of(client)
+    streams = streams_client(client)
     arn = client.describe_table(TableName="both")["Table"]["LatestStreamArn"]
     (shard,) = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
-    records, _ = read_on(streams, iterator_of(streams, arn, shard["ShardId"]), 2)
+    records, _ = read_records(streams, shard_iterator(streams, arn, shard["ShardId"]), 2)
     assert [r["eventName"] for r in records] == ["INSERT", "REMOVE"]
     assert records[1]["userIdentity"] == {"PrincipalId": "dynamodb.amazonaws.com", "Type": "Service"}

@@ -1,4 +1,4 @@
-"""`kv-node dev` as a process: how fast it starts, what it keeps, how it ends and with which words."""
+"""The `kv-node dev` process: startup time, persistence, exit statuses and error messages."""
 
 import contextlib
 import json
@@ -14,31 +14,31 @@ import uuid
 from pathlib import Path
 
 from harness.binaries import binary, clean_environment, run
-from harness.client import Bare, create_table
+from harness.client import RawClient, create_table
 from harness.dev import Dev
 
 
-def ends(*arguments, prefix=()):
-    """Runs `kv-node …`, which must end by itself with one sentence on standard error; answers (status, sentence)."""
+def run_until_exit(*arguments, prefix=()):
+    """Runs kv-node, which must exit with one sentence on stderr. Returns (status, message)."""
     status, _, err = run(*prefix, binary("kv-node"), *arguments, seconds=20)
     lines = [line for line in err.splitlines() if line.startswith("kv-node: ")]
-    assert len(lines) == 1 and lines[0].endswith("."), f"one sentence, not: {err}"
+    assert len(lines) == 1 and lines[0].endswith("."), f"expected one sentence, got: {err}"
     return status, lines[0]
 
 
-def test_it_serves_soon_after_the_start_on_an_empty_directory(tmp_path, say):
+def test_starts_quickly_on_empty_directory(tmp_path, log_result):
     seconds = []
     for n in range(3):
         node = Dev(tmp_path, data_dir=tmp_path / f"data-{n}")
         seconds.append(node.start_seconds)
         node.client().list_tables()
         assert node.stop() == 0
-    say(f"kv-node dev on an empty directory: {statistics.median(seconds) * 1000:.0f} ms to the first request (median of {len(seconds)})")
-    # The floor of 300 ms is measured by the benches; machines that run tests are busy.
+    log_result(f"kv-node dev on an empty directory: {statistics.median(seconds) * 1000:.0f} ms to the first request (median of {len(seconds)})")
+    # The bound is generous because test machines are busy. Benchmarks check the 300 ms target.
     assert min(seconds) < 1
 
 
-def test_a_restart_keeps_data_in_order_or_not(tmp_path, dev):
+def test_data_survives_clean_and_unclean_restart(tmp_path, dev):
     data = tmp_path / "data"
     node = dev(data_dir=data)
     client = node.client()
@@ -57,46 +57,46 @@ def test_a_restart_keeps_data_in_order_or_not(tmp_path, dev):
     assert client.scan(TableName="table", ConsistentRead=True)["Count"] == 100
 
 
-def test_what_is_in_memory_goes_with_the_process(dev):
+def test_in_memory_data_is_lost_on_exit(dev):
     node = dev()
     create_table(node.client(), "table")
     assert node.stop() == 0
     assert dev().client().list_tables()["TableNames"] == []
 
 
-def test_both_signals_end_it_in_order(dev):
+def test_sigterm_and_sigint_exit_cleanly(dev):
     for number in (signal.SIGTERM, signal.SIGINT):
         node = dev()
-        node.process.send(number)
+        node.process.send_signal(number)
         assert node.process.wait() == 0
 
 
-def test_a_taken_port():
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        address = f"127.0.0.1:{taken.getsockname()[1]}"
-        status, sentence = ends("dev", "--in-memory", "--listen", address)
-    assert status == 68 and address in sentence and "--listen" in sentence, (status, sentence)
+def test_port_in_use():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        status, message = run_until_exit("dev", "--in-memory", "--listen", address)
+    assert status == 68 and address in message and "--listen" in message, (status, message)
 
 
-def test_a_directory_without_permission(root):
-    # Another user must be able to run the program, wherever it was built.
-    with tempfile.TemporaryDirectory() as place:
-        os.chmod(place, 0o755)
-        program = shutil.copy(binary("kv-node"), place)
-        data = Path(place) / "data"
+def test_directory_without_permission(root):
+    # Copy the program, because the other user may have no access to the build directory.
+    with tempfile.TemporaryDirectory() as directory:
+        os.chmod(directory, 0o755)
+        program = shutil.copy(binary("kv-node"), directory)
+        data = Path(directory) / "data"
         data.mkdir(mode=0o755)
-        nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
-        status, _, err = run(*nobody, program, "dev", "--listen", "127.0.0.1:0", "--data-dir", data, seconds=20)
+        as_nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+        status, _, err = run(*as_nobody, program, "dev", "--listen", "127.0.0.1:0", "--data-dir", data, seconds=20)
     assert status == 73 and f"no permission for {data}" in err and "--data-dir" in err, (status, err)
 
 
-def test_a_directory_in_use(tmp_path, dev):
+def test_directory_in_use(tmp_path, dev):
     dev(data_dir=tmp_path / "data")
-    status, sentence = ends("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "data")
-    assert status == 69 and "in use by another process" in sentence, (status, sentence)
+    status, message = run_until_exit("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "data")
+    assert status == 69 and "in use by another process" in message, (status, message)
 
 
-def test_a_directory_of_another_cluster(tmp_path, dev):
+def test_directory_of_another_cluster(tmp_path, dev):
     dev(data_dir=tmp_path / "data").stop()
     config = tmp_path / "node.json"
     address = "127.0.0.1:0"
@@ -116,55 +116,55 @@ def test_a_directory_of_another_cluster(tmp_path, dev):
             }
         )
     )
-    status, sentence = ends("run", "--config", config)
-    assert status == 76 and "belongs to cluster" in sentence, (status, sentence)
+    status, message = run_until_exit("run", "--config", config)
+    assert status == 76 and "belongs to cluster" in message, (status, message)
 
 
-def test_a_directory_of_a_newer_version(tmp_path, dev):
+def test_directory_of_newer_version(tmp_path, dev):
     dev(data_dir=tmp_path / "data").stop()
     identity = tmp_path / "data" / "identity"
     content = bytearray(identity.read_bytes())
     content[8] = 200
     identity.write_bytes(content)
-    status, sentence = ends("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "data")
-    assert status == 76 and "raised to version 200" in sentence and "newer build" in sentence, (status, sentence)
-    assert identity.read_bytes() == bytes(content), "what a newer version wrote is left alone"
+    status, message = run_until_exit("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "data")
+    assert status == 76 and "raised to version 200" in message and "newer build" in message, (status, message)
+    assert identity.read_bytes() == bytes(content), "the newer version's identity file is unchanged"
 
 
-def test_a_data_directory_that_is_a_file(tmp_path):
+def test_data_directory_is_a_file(tmp_path):
     (tmp_path / "file").write_text("")
-    status, sentence = ends("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "file")
-    assert status != 0 and str(tmp_path / "file") in sentence, (status, sentence)
+    status, message = run_until_exit("dev", "--listen", "127.0.0.1:0", "--data-dir", tmp_path / "file")
+    assert status != 0 and str(tmp_path / "file") in message, (status, message)
 
 
-def test_a_wrong_command_line():
+def test_invalid_command_line():
     status, _, err = run(binary("kv-node"), "dev", "--no-such-flag")
     assert status == 64 and "--no-such-flag" in err
     status, _, err = run(binary("kv-node"), "dev", "--in-memory", "--request-timeout", "300")
-    assert status == 64 and "--request-timeout" in err and "1..=100" in err, "leaders allow no more"
+    assert status == 64 and "--request-timeout" in err and "1..=100" in err, "leaders do not allow longer timeouts"
     assert run(binary("kv-node"), "--help")[0] == 0
 
 
-def test_it_opens_as_many_files_as_it_may(dev):
+def test_raises_open_file_limit(dev):
     limits = Path(f"/proc/{dev(prefix=('prlimit', '--nofile=256:2048')).process.pid}/limits").read_text()
     assert re.search(r"^Max open files +2048 +2048 ", limits, re.MULTILINE), limits
 
 
-def test_more_clients_than_files_leave_some_to_the_disk(tmp_path, dev):
+def test_connection_limit_reserves_files_for_storage(tmp_path, dev):
     node = dev(data_dir=tmp_path / "data", prefix=("prlimit", "--nofile=256"))
-    assert "allows only 64 client connections" in node.process.said()
+    assert "allows only 64 client connections" in node.process.output()
     create_table(node.client(), "table")
-    client = Bare(node.url)
+    client = RawClient(node.url)
     client.put("table", "first", 1)
     host, port = node.address.split(":")
-    with contextlib.ExitStack() as crowd:
-        # The kernel's queue has room for those that wait.
+    with contextlib.ExitStack() as connections:
+        # The excess connections fit in the kernel's accept queue.
         for _ in range(150):
-            other = crowd.enter_context(socket.create_connection((host, int(port)), 5))
+            other = connections.enter_context(socket.create_connection((host, int(port)), 5))
             other.sendall(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
         tables = set(tmp_path.rglob("*.sst"))
         puts = 0
-        # Until the engine has flushed.
+        # Write until the storage engine has flushed a new file.
         while set(tmp_path.rglob("*.sst")) <= tables:
             client.put("table", f"{puts}", puts, pad={"S": "x" * 350_000})
             puts += 1
@@ -173,7 +173,7 @@ def test_more_clients_than_files_leave_some_to_the_disk(tmp_path, dev):
         assert client.get("table", "first") == 1
 
 
-def test_the_aws_cli(dev):
+def test_aws_cli(dev):
     environment = clean_environment(
         AWS_ENDPOINT_URL=dev().url, AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any", AWS_DEFAULT_REGION="us-east-1", AWS_PAGER=""
     )

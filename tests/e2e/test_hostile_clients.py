@@ -15,7 +15,7 @@ from pathlib import Path
 from botocore.exceptions import ClientError
 
 from harness.cgroup import memory_limit
-from harness.client import Bare, create_table
+from harness.client import RawClient, create_table
 
 KEY, SECRET = "AKIDEXAMPLE", "secret"
 MIB = 1 << 20
@@ -24,7 +24,7 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 def frame(kind, flags, stream, payload=b""):
-    """An HTTP/2 frame (RFC 9113, section 4.1)."""
+    """Encodes an HTTP/2 frame (RFC 9113, section 4.1)."""
     return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
 
 
@@ -59,7 +59,7 @@ def cpu_seconds(pid):
 
 
 def expensive_requests():
-    """Pairs of an operation and its parameters. Each is valid or nearly so."""
+    """Returns (operation, parameters) pairs. Each request is valid or nearly so."""
     key = {"id": {"S": "maps"}}
     copies = "SET " + ",".join(f"a{n}=v" for n in range(520))
     get = {"ProjectionExpression": ",".join(["#n"] * 1290), "ExpressionAttributeNames": {"#n": "n" * 65_000}}
@@ -87,15 +87,15 @@ def repeat(client, operation, parameters, stop):
             response.read()
 
 
-def test_a_small_node_survives_all_attacks_at_once(dev, tmp_path, root, say):
+def test_a_small_node_survives_all_attacks_at_once(dev, tmp_path, root, log_result):
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
     ports = ("--grpc-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0")
     with memory_limit(512 * MIB) as prefix, contextlib.ExitStack() as cleanup:
         node = dev("--access-key", KEY, "--secret-key", SECRET, *ports, prefix=prefix, data_dir=tmp_path / "data")
         cleanup.callback(node.kill)
-        grpc = node.process.hears("gRPC on ").split()[-1]
-        probes = node.process.hears("metrics on ").split()[-1]
+        grpc = node.process.wait_for_line("gRPC on ").split()[-1]
+        probes = node.process.wait_for_line("metrics on ").split()[-1]
 
         def connect():
             return node.client(access_key=KEY, secret_key=SECRET, seconds=60, parameter_validation=False)
@@ -135,20 +135,20 @@ def test_a_small_node_survives_all_attacks_at_once(dev, tmp_path, root, say):
         for attack in attacks:
             attack.result()
         peak = peak_memory(node.process.pid)
-        say(f"{served} writes served; peak memory {peak // MIB} MiB")
+        log_result(f"{served} writes served; peak memory {peak // MIB} MiB")
         assert peak < 448 * MIB
 
 
 def test_a_scan_stops_when_its_client_leaves(dev):
     node = dev()
-    client = Bare(node.address)
+    client = RawClient(node.address)
     create_table(node.client(), "table")
     for first in range(0, 20_000, 25):
         puts = [{"PutRequest": {"Item": {"id": {"S": str(n)}, "v": {"N": "0"}}}} for n in range(first, first + 25)]
         client.call("BatchWriteItem", RequestItems={"table": puts})
     values = [{"N": str(n)} for n in range(1, 80_000)]
     body = {"TableName": "table", "ScanFilter": {"v": {"ComparisonOperator": "IN", "AttributeValueList": values}}}
-    impatient = Bare(node.address, seconds=1)
+    impatient = RawClient(node.address, seconds=1)
     with contextlib.suppress(TimeoutError):
         raise AssertionError(f"the scan is too cheap for this test: {json.dumps(impatient.call('Scan', **body))}")
     time.sleep(1)

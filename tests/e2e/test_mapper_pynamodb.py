@@ -1,4 +1,4 @@
-"""PynamoDB, a mapper for Python: tables it makes, queries over tables and indexes, updates, versions, batches, transactions."""
+"""The PynamoDB object mapper: tables, queries, updates, versions, batches and transactions."""
 
 import datetime
 import os
@@ -114,13 +114,13 @@ def post(n, **more):
     return Post("f", f"t{n:02}", **values | more)
 
 
-def plain(item):
-    """Its values, with maps as dictionaries: attributes of maps are not compared by value."""
+def to_dict(item):
+    """Returns an item's values with maps as dictionaries, so that they compare by value."""
 
-    def of(value):
-        return value.as_dict() if isinstance(value, MapAttribute) else [of(one) for one in value] if isinstance(value, list) else value
+    def convert(value):
+        return value.as_dict() if isinstance(value, MapAttribute) else [convert(one) for one in value] if isinstance(value, list) else value
 
-    return {name: of(value) for name, value in item.attribute_values.items()}
+    return {name: convert(value) for name, value in item.attribute_values.items()}
 
 
 def threads(found):
@@ -133,12 +133,12 @@ def numbered(*numbers):
 
 @pytest.fixture(scope="module", autouse=True)
 def connection(tmp_path_factory):
-    """Both tables, and sixty posts of one forum."""
+    """Creates both tables, and sixty posts in one forum."""
     node = Dev(tmp_path_factory.mktemp("pynamodb"))
     before = dict(os.environ)
     os.environ.update(AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any")
     for model in (Post, Account):
-        # A model keeps its first connection; these tests may be begun twice in a process.
+        # A model caches its first connection, and this fixture may run twice in a process.
         model.Meta.host, model._connection = node.url, None
         model.create_table(wait=True)
     with Post.batch_write() as batch:
@@ -150,13 +150,13 @@ def connection(tmp_path_factory):
     node.kill()
 
 
-def test_a_table_is_as_its_model_says():
+def test_table_matches_model():
     assert Post.exists()
     table = Post.describe_table()
     assert table["ProvisionedThroughput"]["WriteCapacityUnits"] == 4 and table["StreamSpecification"]["StreamViewType"] == "NEW_AND_OLD_IMAGES"
     assert table["LocalSecondaryIndexes"][0]["Projection"] == {"ProjectionType": "INCLUDE", "NonKeyAttributes": ["title"]}
 
-    class Passing(Model):
+    class Temporary(Model):
         class Meta:
             table_name = "passing"
             region = REGION
@@ -165,18 +165,18 @@ def test_a_table_is_as_its_model_says():
 
         id = UnicodeAttribute(hash_key=True)
 
-    Passing.create_table(wait=True)
-    Passing.delete_table(wait=True)
-    assert not Passing.exists()
+    Temporary.create_table(wait=True)
+    Temporary.delete_table(wait=True)
+    assert not Temporary.exists()
     with pytest.raises(TableDoesNotExist):
-        Passing.describe_table()
+        Temporary.describe_table()
 
 
-def test_items_come_back_as_they_went():
+def test_items_round_trip():
     item = post(1)
     item.forum = "types"
     item.save()
-    assert plain(Post.get("types", item.thread, consistent_read=True)) == plain(item)
+    assert to_dict(Post.get("types", item.thread, consistent_read=True)) == to_dict(item)
     part = Post.get("types", item.thread, attributes_to_get=["title", "place.x", "places[1].x"])
     assert (part.title, part.place.x, part.places[0].x, part.data) == ("title 1", 1, 2, None)
     with pytest.raises(PutError, match="The conditional request failed"):
@@ -198,7 +198,7 @@ def test_items_come_back_as_they_went():
     ],
     ids=str,
 )
-def test_queries_by_every_comparison_both_ways(condition, expected):
+def test_key_conditions_in_both_directions(condition, expected):
     expected = numbered(*expected)
     assert threads(Post.query("f", condition, consistent_read=True)) == expected
     assert threads(Post.query("f", condition, scan_index_forward=False)) == expected[::-1]
@@ -218,13 +218,13 @@ def test_queries_by_every_comparison_both_ways(condition, expected):
     ],
     ids=str,
 )
-def test_filters_of_queries_and_scans(condition, expected):
+def test_query_and_scan_filters(condition, expected):
     expected = numbered(*expected)
     assert threads(Post.query("f", filter_condition=condition)) == expected
     assert sorted(threads(Post.scan((Post.forum == "f") & condition))) == expected
 
 
-def test_pages_of_a_table_and_its_indexes():
+def test_table_and_index_pagination():
     def pages(query):
         found, last = [], None
         while True:
@@ -239,7 +239,7 @@ def test_pages_of_a_table_and_its_indexes():
     assert [len(page) for page in keyed] == [25, 25, 10] and sum(keyed, []) == everything
     viewed = pages(lambda last: Post.by_views.query("f", Post.views > 9, limit=20, last_evaluated_key=last, consistent_read=True))
     assert sum(viewed, []) == everything[10:]
-    eventually("the global index has all", lambda: Post.by_kind.count("odd", Post.views >= 0) == N // 2)
+    eventually("the global index has all items", lambda: Post.by_kind.count("odd", Post.views >= 0) == N // 2)
     assert sum(pages(lambda last: Post.by_kind.query("odd", limit=7, last_evaluated_key=last)), []) == everything[1::2]
     assert sum(len(list(Post.scan(Post.forum == "f", segment=n, total_segments=3))) for n in range(3)) == N
     assert len(list(Post.query("f", rate_limit=1000))) == N
@@ -247,7 +247,7 @@ def test_pages_of_a_table_and_its_indexes():
         list(Post.by_kind.query("odd", consistent_read=True))
 
 
-def test_pages_end_at_a_mebibyte():
+def test_pages_end_at_1_mib():
     with Post.batch_write() as batch:
         for n in range(30):
             batch.save(Post("big", f"{n:02}", title="x" * 60_000))
@@ -274,19 +274,19 @@ def test_updates_of_paths_lists_and_sets():
     )
     assert (item.views, item.title, item.parts[-1], item.place.x, item.raw["a"]["new"]) == (100, "title 99", "end", 7, "n")
     assert (len(item.places), item.tags, item.blobs, item.open) == (1, {"all", "t99", "more"}, {b"\0\xff"}, None)
-    for actions, words in (
+    for actions, message in (
         ([Path("title").add(1)], "incorrect data type"),
         ([Path("nothing.here").set(1)], "document path provided in the update expression is invalid"),
         ([Post.place.x.set(1), Post.place.set(Place(x=1))], "Two document paths overlap"),
     ):
-        with pytest.raises(UpdateError, match=words):
+        with pytest.raises(UpdateError, match=message):
             item.update(actions)
     with pytest.raises(DeleteError, match="The conditional request failed"):
         item.delete(Post.views == 0)
     item.delete()
 
 
-def test_a_version_refuses_whoever_is_late():
+def test_version_attribute_rejects_stale_writes():
     account = Account(1, name="a")
     account.save()
     late = Account.get(1)
@@ -299,12 +299,12 @@ def test_a_version_refuses_whoever_is_late():
     assert (Account.get(1).version, Account.get(1).name) == (3, "b")
 
 
-def test_batches_of_more_keys_than_one_request_takes():
+def test_batch_get_spans_several_requests():
     keys = [("f", thread) for thread in numbered(*range(99))]
     assert sorted(threads(Post.batch_get(keys + [("g", f"{n}") for n in range(30)], consistent_read=True))) == numbered(*range(N))
 
 
-def test_transactions_write_all_or_nothing_and_tell_why(connection):
+def test_transactions_are_atomic_and_report_reasons(connection):
     def write(token=None):
         with TransactWrite(connection=connection, client_request_token=token) as transaction:
             transaction.save(Account(10), return_values=ALL_OLD)
@@ -316,7 +316,7 @@ def test_transactions_write_all_or_nothing_and_tell_why(connection):
     assert Account.get(11).version == 1
     with pytest.raises(TransactWriteError) as caught:
         write()
-    # It sends checks first.
+    # PynamoDB sends condition checks first.
     checked, saved, updated = caught.value.cancellation_reasons
     assert caught.value.cause_response_code == "TransactionCanceledException" and checked is None
     assert (saved.code, saved.raw_item) == ("ConditionalCheckFailed", {"id": {"N": "10"}, "version": {"N": "1"}})
@@ -326,7 +326,7 @@ def test_transactions_write_all_or_nothing_and_tell_why(connection):
         transaction.condition_check(Account, 10, condition=Account.id.exists())
     assert caught.value.cause_response_code == "ValidationException"
     with TransactGet(connection=connection) as transaction:
-        there, missing = transaction.get(Account, 10), transaction.get(Account, 12)
-    assert there.get().version == 1
+        existing, missing = transaction.get(Account, 10), transaction.get(Account, 12)
+    assert existing.get().version == 1
     with pytest.raises(Account.DoesNotExist):
         missing.get()

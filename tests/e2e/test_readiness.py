@@ -1,5 +1,8 @@
-"""What a node says of itself at /healthz and /readyz, by which Kubernetes restarts it and sends it requests: it is ready once it has joined and knows where
-things are, whatever becomes of the others; told to end it hands its leaders over, is unready, and serves on for a while."""
+"""The /healthz and /readyz probes, by which Kubernetes restarts a node and routes requests to it.
+
+A node is ready once it has joined and knows the routes, regardless of the other nodes. On SIGTERM,
+it transfers its leaderships, becomes unready, and keeps serving for the drain period.
+"""
 
 import contextlib
 import http.client
@@ -22,86 +25,87 @@ TABLE = "rides"
 DRAIN_SECONDS = 4
 
 
-def asked(rides, name, path):
-    """(status, text) of the node's port for metrics and health; (None, why) if nobody listens."""
+def probe(rides, name, path):
+    """Returns (HTTP status, body) from the node's metrics port, or (None, the connection error)."""
     url = f"http://{rides.config(name)['listen']['metrics']}{path}"
     try:
-        with urllib.request.urlopen(url, timeout=5) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as refused:
-        return refused.code, refused.read().decode()
+        with urllib.request.urlopen(url, timeout=5) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as http_error:
+        return http_error.code, http_error.read().decode()
     except OSError as error:
         return None, str(error)
 
 
 def leaders(rides, name):
-    return int(re.search(r"^ringkv_partition_leaders (\d+)$", asked(rides, name, "/metrics")[1], re.M).group(1))
+    return int(re.search(r"^ringkv_partition_leaders (\d+)$", probe(rides, name, "/metrics")[1], re.M).group(1))
 
 
 def put(client, key):
     client.put_item(TableName=TABLE, Item={"id": {"S": key}})
 
 
-def test_a_lost_quorum_makes_no_node_unready(cluster):
+def test_node_stays_ready_without_quorum(cluster):
     rides = cluster()
     rides.start()
     rides.kill_operator()
     for name in ("rides-2", "rides-3"):
         rides.kill_node(name)
-    # Long enough for leases to lapse and for the others to be missed.
+    # Long enough for leases to expire and for the other nodes to be detected as down.
     end = time.monotonic() + 15
     while time.monotonic() < end:
-        assert asked(rides, "rides-1", "/readyz")[0] == 200, "what is asked of it waits, and is not sent elsewhere in vain"
-        assert asked(rides, "rides-1", "/healthz")[0] == 200, "another start would not bring the others back"
+        assert probe(rides, "rides-1", "/readyz")[0] == 200, "other nodes could not serve its requests either"
+        assert probe(rides, "rides-1", "/healthz")[0] == 200, "a restart would not restore the quorum"
         time.sleep(0.5)
 
 
-def test_a_start_that_the_cluster_does_not_know_yet_is_alive_and_not_ready(cluster):
+def test_unregistered_node_is_live_but_not_ready(cluster):
     rides = cluster()
     rides.start()
     rides.kill_all()
-    # Its start is to be registered with the metadata, which have no quorum while the others' ports are taken.
+    # The node must register its start with the metadata group, which has no quorum while the ports
+    # of the other nodes are in use.
     with contextlib.ExitStack() as taken:
         for name in ("rides-2", "rides-3"):
             host, port = rides.config(name)["listen"]["dynamo"].rsplit(":", 1)
             taken.enter_context(socket.create_server((host, int(port))))
         rides.start(wait=False)
-        eventually("it to listen", lambda: asked(rides, "rides-1", "/healthz")[0] == 200, 30, every=0.1)
+        eventually("rides-1 is live", lambda: probe(rides, "rides-1", "/healthz")[0] == 200, 30, every=0.1)
         for _ in range(10):
-            assert asked(rides, "rides-1", "/readyz")[0] == 503
+            assert probe(rides, "rides-1", "/readyz")[0] == 503
             time.sleep(0.3)
         assert not any(map(rides.is_running, ("rides-2", "rides-3")))
-    eventually("it to be ready", lambda: asked(rides, "rides-1", "/readyz")[0] == 200, 60, every=0.1)
+    eventually("rides-1 is ready", lambda: probe(rides, "rides-1", "/readyz")[0] == 200, 60, every=0.1)
 
 
-def test_a_node_that_is_told_to_end_hands_over_is_unready_and_serves_on(cluster, say):
+def test_terminating_node_transfers_leaders_and_drains(cluster, log_result):
     rides = cluster()
     rides.write(f"spec:\n  nodes: 3\n  drainSeconds: {DRAIN_SECONDS}\n")
     rides.start()
     create_table(rides.client(), TABLE)
-    name = rides.most_leading()
+    name = rides.node_with_most_leaders()
     other = next(one for one in rides.names if one != name)
     clients = {one: rides.client(one) for one in (name, other)}
     for one, client in clients.items():
         put(client, f"before-{one}")
-    assert asked(rides, name, "/readyz")[0] == 200
+    assert probe(rides, name, "/readyz")[0] == 200
     rides.kill_operator()
     begin = time.monotonic()
-    pid = rides.send(name, signal.SIGTERM)
+    pid = rides.send_signal(name, signal.SIGTERM)
 
-    eventually("it to be unready", lambda: asked(rides, name, "/readyz")[0] == 503, 2, every=0.05)
-    eventually("its leaders to be handed over", lambda: leaders(rides, name) == 0, 3, every=0.1)
-    assert asked(rides, name, "/healthz")[0] == 200, "it must not be restarted for it"
+    eventually("the node is unready", lambda: probe(rides, name, "/readyz")[0] == 503, 2, every=0.05)
+    eventually("the node has transferred its leaderships", lambda: leaders(rides, name) == 0, 3, every=0.1)
+    assert probe(rides, name, "/healthz")[0] == 200, "a draining node must stay live"
     connection = http.client.HTTPConnection(rides.config(name)["listen"]["dynamo"], timeout=5)
     connection.request("GET", "/")
-    answer = connection.getresponse()
-    assert answer.status == 200 and answer.getheader("connection") == "close", answer.getheaders()
+    response = connection.getresponse()
+    assert response.status == 200 and response.getheader("connection") == "close", response.getheaders()
     connection.close()
     for one, client in clients.items():
         put(client, f"meanwhile-{one}")
-    assert time.monotonic() - begin < DRAIN_SECONDS, "all of that while it serves on"
-    eventually("its end", lambda: not is_alive(pid), DRAIN_SECONDS + 20, every=0.05)
-    took = time.monotonic() - begin
-    say(f"ended after {took:.1f} s")
-    assert took >= DRAIN_SECONDS
+    assert time.monotonic() - begin < DRAIN_SECONDS, "these checks must finish within the drain period"
+    eventually("the node exits", lambda: not is_alive(pid), DRAIN_SECONDS + 20, every=0.05)
+    elapsed = time.monotonic() - begin
+    log_result(f"exited after {elapsed:.1f} s")
+    assert elapsed >= DRAIN_SECONDS
     put(clients[other], "afterwards")

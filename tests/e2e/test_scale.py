@@ -1,4 +1,4 @@
-"""Three nodes become five and three again under a load that is checked, without a failed request (issue of scaling, "Real processes")."""
+"""Scaling, replacement and rebalancing of a local cluster under a checked load."""
 
 import random
 import time
@@ -16,63 +16,63 @@ MOVE_SECONDS = 120
 
 
 def settle(rides, nodes):
-    """Waits until the cluster has so many nodes that are up, and nothing more to do."""
+    """Waits until exactly `nodes` nodes are up and no change is in progress."""
 
-    def look():
+    def check():
         status = rides.condition("Progressing")[0]
         up = [node for node in rides.status().get("nodes", []) if node["state"] == "Up"]
         return len(up) == nodes and status == "False" and rides.condition("Ready")[0] == "True"
 
-    eventually(f"{nodes} nodes", look, MOVE_SECONDS, every=0.5)
+    eventually(f"{nodes} nodes", check, MOVE_SECONDS, every=0.5)
 
 
 def failed_requests(load):
-    """What a client saw fail, of requests that only meet planned changes."""
-    return {what: load.counts[what] for what in ("unknown", "refused", "failed reads") if load.counts[what]}
+    """Returns the counts of failed requests. A planned change must not cause any."""
+    return {outcome: load.counts[outcome] for outcome in ("unknown", "refused", "failed reads") if load.counts[outcome]}
 
 
 @pytest.mark.part("test")
-def test_three_nodes_become_five_and_three_again_without_a_failed_request(cluster, say):
+def test_scale_out_and_in_without_failed_requests(cluster, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
-    # Clients know the first three, which stay: those that leave are the newest.
+    # Clients use the first three nodes, which stay because scale-in removes the newest ones.
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     for nodes in (5, 3):
         rides.write(f"spec:\n  nodes: {nodes}\n")
         settle(rides, nodes)
-        load.waits_for_acks(100)
+        load.wait_for_acks(100)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def test_a_growth_that_is_called_off_half_way_leaves_three_nodes_and_no_failed_request(cluster, say):
+def test_cancelled_scale_out_without_failed_requests(cluster, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     rides.write("spec:\n  nodes: 6\n")
     eventually("a fourth node", lambda: len(rides.status().get("nodes", [])) > 3, MOVE_SECONDS, every=0.1)
-    load.waits_for_acks(50)
+    load.wait_for_acks(50)
     rides.write("spec:\n  nodes: 3\n")
     settle(rides, 3)
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def test_a_node_that_is_gone_is_replaced_by_another_id_with_its_data(cluster, say):
+def test_replaced_node_gets_new_id_and_keeps_data(cluster, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(200)
+    load.wait_for_acks(200)
     status, _, err = rides.run("replace", "rides-2")
     assert status == 0, err
 
@@ -80,20 +80,20 @@ def test_a_node_that_is_gone_is_replaced_by_another_id_with_its_data(cluster, sa
         up = {node["id"] for node in rides.status().get("nodes", []) if node["state"] == "Up"}
         return len(up) == 3 and 2 not in up and rides.condition("Progressing")[0] == "False"
 
-    eventually("another node in the place of rides-2", replaced, MOVE_SECONDS, every=0.5)
+    eventually("a replacement for rides-2", replaced, MOVE_SECONDS, every=0.5)
     load.urls = [node["endpoint"] for node in rides.status()["nodes"] if node["state"] == "Up"]
-    load.waits_for_acks(200)
+    load.wait_for_acks(200)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
 
 
-def test_nodes_restart_one_by_one_and_every_partition_goes_on(cluster, say):
+def test_rolling_restart_keeps_partitions_available(cluster, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     before = rides.pids()
     status, _, err = rides.run("restart")
     assert status == 0, err
@@ -103,28 +103,28 @@ def test_nodes_restart_one_by_one_and_every_partition_goes_on(cluster, say):
         return all(now.get(name) not in (None, pid) for name, pid in before.items()) and rides.condition("Progressing")[0] == "False"
 
     eventually("three new processes", rolled, MOVE_SECONDS, every=0.2)
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
     assert load.longest_gap < 3, load.report()
 
 
 def groups(*rows):
-    """The lines of `spec.nodeGroups`, of (name, count, weight)."""
+    """Renders `spec.nodeGroups` from (name, count, weight) rows."""
     listed = "".join(f"  - {{name: {name}, count: {count}, weight: {weight}}}\n" for name, count, weight in rows)
     return "  nodeGroups:\n" + listed
 
 
-def test_a_weight_that_changes_moves_data_without_a_failed_request(cluster, say):
+def test_weight_change_moves_data_without_failed_requests(cluster, log_result):
     rides = cluster()
     nodes = "spec:\n  nodes: 4\n  replicationFactor: 1\n"
     rides.write(nodes + groups(("small", 2, 1), ("large", 2, 1)))
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
 
     def shares(weight):
         small = sum(sorted(node["share"] for node in rides.status()["nodes"])[:2])
@@ -134,33 +134,33 @@ def test_a_weight_that_changes_moves_data_without_a_failed_request(cluster, say)
     for weight in (3, 1):
         rides.write(nodes + groups(("small", 2, 1), ("large", 2, weight)))
         eventually(f"shares of weight {weight}", lambda weight=weight: shares(weight), MOVE_SECONDS, every=0.5)
-        load.waits_for_acks(50)
+        load.wait_for_acks(50)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def test_copies_become_more_and_fewer_without_a_failed_request(cluster, say):
+def test_replication_factor_change_without_failed_requests(cluster, log_result):
     rides = cluster(nodes=1)
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
-    for nodes, copies in ((3, 3), (5, 5), (5, 3)):
-        rides.write(f"spec:\n  nodes: {nodes}\n  replicationFactor: {copies}\n")
-        eventually(f"{copies} copies", lambda copies=copies: sum(node["partitions"] for node in rides.status()["nodes"]) == 4 * copies, MOVE_SECONDS, every=0.5)
+    load.wait_for_acks(100)
+    for nodes, replicas in ((3, 3), (5, 5), (5, 3)):
+        rides.write(f"spec:\n  nodes: {nodes}\n  replicationFactor: {replicas}\n")
+        eventually(f"{replicas} replicas per partition", lambda replicas=replicas: sum(node["partitions"] for node in rides.status()["nodes"]) == 4 * replicas, MOVE_SECONDS, every=0.5)
         settle(rides, nodes)
-        load.waits_for_acks(50)
+        load.wait_for_acks(50)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def test_each_node_dies_once_while_data_moves(cluster, say):
+def test_each_node_is_killed_during_rebalancing(cluster, log_result):
     rides = cluster()
-    # Slow enough for moves to be under way at each death.
+    # Slow enough that replicas are still moving when each node is killed.
     limit = "  rebalance:\n    bytesPerSecond: 300000\n"
     rides.write(f"spec:\n  nodes: 3\n{limit}")
     rides.start()
@@ -169,29 +169,29 @@ def test_each_node_dies_once_while_data_moves(cluster, say):
     for n in range(40):
         client.put_item(TableName=TABLE, Item={"id": {"S": f"k{n}"}, "v": {"B": random.Random(n).randbytes(100_000)}})
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     rides.write(f"spec:\n  nodes: 5\n{limit}")
-    eventually("data that move", lambda: (rides.status().get("plan") or {}).get("bytesDone", 0) > 0, MOVE_SECONDS, every=0.1)
+    eventually("rebalancing has started", lambda: (rides.status().get("plan") or {}).get("bytesDone", 0) > 0, MOVE_SECONDS, every=0.1)
     moving = 0
     for name in (f"rides-{id}" for id in range(1, 6)):
         moving += rides.condition("Progressing")[0] == "True"
-        assert rides.kill_node(name), f"{name} ran"
-        load.waits_for_acks(30)
+        assert rides.kill_node(name), f"{name} was not running"
+        load.wait_for_acks(30)
         eventually(f"{name} is back", lambda name=name: rides.is_running(name), 60)
-        # It catches up first: two of three that are behind are nobody's fault but the killer's.
-        rides.ready()
+        # Let the node catch up. Otherwise the test itself would leave two of three replicas behind.
+        rides.wait_ready()
     settle(rides, 5)
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     load.stop()
     load.verify()
     assert len(client.scan(TableName=TABLE, ProjectionExpression="id", ConsistentRead=True)["Items"]) > 0
     for n in range(40):
         assert client.get_item(TableName=TABLE, Key={"id": {"S": f"k{n}"}}, ConsistentRead=True)["Item"]["v"]["B"] == random.Random(n).randbytes(100_000)
-    say(f"{moving} of 5 died while data moved; {load.report()}")
-    assert moving >= 2, "the moves were over too soon"
+    log_result(f"{moving} of 5 nodes killed during rebalancing; {load.report()}")
+    assert moving >= 2, "rebalancing finished too soon"
 
 
-def test_moves_keep_to_their_limit_and_tell_their_bytes(cluster, say):
+def test_rebalancing_respects_bandwidth_limit_and_reports_progress(cluster, log_result):
     rides = cluster()
     limit = 200_000
     rides.write(f"spec:\n  nodes: 3\n  rebalance:\n    bytesPerSecond: {limit}\n")
@@ -213,8 +213,8 @@ def test_moves_keep_to_their_limit_and_tell_their_bytes(cluster, say):
     most = max(done for _, done in seen)
     first = next(at for at, done in seen if done)
     last = next(at for at, done in seen if done == most)
-    say(f"{most} bytes in {last - first:.1f} s at {limit} a node and second")
-    # Three nodes send, each may have a second's bytes saved up, and what is told is rounded and a second late.
+    log_result(f"{most} bytes in {last - first:.1f} s with a limit of {limit} per node per second")
+    # Three nodes send, each with a burst of one second. The status is rounded and a second late.
     assert most > 1_000_000, seen
     assert most <= 3 * limit * (last - first + 3) * 1.2, seen
     assert len(client.scan(TableName=TABLE, ProjectionExpression="id", ConsistentRead=True)["Items"]) > 0

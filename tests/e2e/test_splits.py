@@ -1,4 +1,4 @@
-"""Partitions split under a load that is checked, and nobody sees a request fail: neither writers nor readers of pages and streams."""
+"""Partition splits under a checked load fail no write, paginated read or stream read."""
 
 import json
 import random
@@ -16,16 +16,16 @@ SPLITS = 100
 
 
 def failed_requests(load):
-    return {what: load.counts[what] for what in ("unknown", "refused", "failed reads") if load.counts[what]}
+    return {outcome: load.counts[outcome] for outcome in ("unknown", "refused", "failed reads") if load.counts[outcome]}
 
 
 def split(rides, table, key=None):
-    """Splits at a key, or where a sample says; answers the partition and its right part."""
-    words = ["split", table] + (["--at", json.dumps(key)] if key else [])
+    """Splits at `key`, or at a sampled key. Returns the IDs of the parent and its right half."""
+    arguments = ["split", table] + (["--at", json.dumps(key)] if key else [])
 
     def attempt():
-        status, out, err = rides.run(*words)
-        # The same partition may be at it still, or have no key to be cut at.
+        status, out, err = rides.run(*arguments)
+        # The partition may still be splitting, or may have no key to split at yet.
         return out.split() if status == 0 else None
 
     out = eventually(f"a split of {table} at {key}", attempt, 30, every=0.1)
@@ -43,14 +43,14 @@ def scan(client, table, **options):
 
 
 @pytest.mark.part("test")
-def test_a_hundred_splits_under_load_fail_no_request(cluster, say):
+def test_hundred_splits_under_load_without_failed_requests(cluster, log_result):
     rides = cluster()
     rides.start()
     client = rides.client()
     create_table(client, TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
-    # A partition can't be cut at its own border, so each key is used once.
+    load.wait_for_acks(100)
+    # A partition cannot be split at its own boundary, so each key is used once.
     keys = sorted({register.name + end for register in load.registers for end in ("", "!", "+", "~")})
     random.Random(7).shuffle(keys)
     made = set()
@@ -58,12 +58,12 @@ def test_a_hundred_splits_under_load_fail_no_request(cluster, say):
         parent, child = split(rides, TABLE, {"id": {"S": key}})
         assert parent != child
         made.add(child)
-        load.waits_for_acks(5)
-    load.waits_for_acks(200)
+        load.wait_for_acks(5)
+    load.wait_for_acks(200)
     load.stop()
     load.verify()
     assert len(made) == SPLITS
-    say(f"{SPLITS} splits: {load.report()}")
+    log_result(f"{SPLITS} splits: {load.report()}")
     assert not failed_requests(load), load.report()
     assert load.longest_gap < 2, load.report()
 
@@ -75,7 +75,7 @@ def test_a_hundred_splits_under_load_fail_no_request(cluster, say):
         assert {item["id"]["S"] for item in scan(rides.client(name), TABLE)} == whole
 
 
-def test_an_item_collection_is_cut_and_read_as_one(cluster):
+def test_query_spans_a_split_item_collection(cluster):
     rides = cluster()
     rides.start()
     client = rides.client()
@@ -99,7 +99,7 @@ def test_an_item_collection_is_cut_and_read_as_one(cluster):
                 assert found == sorted(range(60), reverse=not forward)
 
 
-def test_streams_name_the_parents_of_shards_and_lose_no_change(cluster):
+def test_stream_shards_name_parents_and_lose_no_change(cluster):
     rides = cluster()
     rides.start()
     client, streams = rides.client(), dynamodb_streams(rides.urls()[0])
@@ -143,7 +143,7 @@ def test_streams_name_the_parents_of_shards_and_lose_no_change(cluster):
     assert sorted(seen) == sorted(wanted)
 
 
-def test_a_partition_that_grows_too_large_is_split_by_itself(cluster, say):
+def test_oversized_partition_splits_automatically(cluster, log_result):
     rides = cluster()
     rides.write("spec:\n  nodes: 3\n  partitions:\n    maxBytes: 1Mi\n")
     rides.start()
@@ -156,24 +156,24 @@ def test_a_partition_that_grows_too_large_is_split_by_itself(cluster, say):
     before = partitions()
     for n in range(320):
         client.put_item(TableName=TABLE, Item={"id": {"S": f"k{n}"}, "v": {"B": random.Random(n).randbytes(40_000)}})
-    # Sizes are what files have: the engine writes them within a minute.
+    # Partition sizes come from the engine's files, which it flushes within a minute.
     eventually("more partitions", lambda: partitions() >= before + 3, 150, every=1)
     assert len(scan(client, TABLE, ProjectionExpression="id")) == 320
-    say(f"{before} replicas of partitions became {partitions()}")
+    log_result(f"{before} replicas of partitions became {partitions()}")
 
 
-def test_nonsense_is_refused(cluster):
+def test_rejects_invalid_split_commands(cluster):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
-    for words in (
+    for arguments in (
         ["split", "other"],
         ["split", TABLE, "--at", "x"],
         ["split", TABLE, "--at", '{"id":{"N":"1"}}'],
         ["split", TABLE, "--partition", "999"],
         ["split", TABLE],
     ):
-        status, _, err = rides.run(*words)
-        assert status != 0 and err.strip(), words
-        if "--at" in words:
+        status, _, err = rides.run(*arguments)
+        assert status != 0 and err.strip(), arguments
+        if "--at" in arguments:
             assert status == 64 and "its key attributes are id (S)" in err, (status, err)

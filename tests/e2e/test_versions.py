@@ -1,7 +1,8 @@
-"""A roll to a build of the next version, back to this one before its formats are used, and no way back afterwards.
+"""Rolling upgrades to the next version. Rollback works only until the cluster version is raised.
 
-`kv-node-next` (`scripts/build next`) writes a field more in a record of the metadata, in the commands of their log and in the nodes' reports once
-the cluster is raised, and counts where it meets them."""
+Once the version is raised, `kv-node-next` (`scripts/build next`) adds a field to a metadata record,
+to metadata log commands and to node reports. It counts how often it reads each.
+"""
 
 import re
 import signal
@@ -26,7 +27,7 @@ def spec(soak):
 
 
 def roll(rides, program):
-    """Has an operator that starts nodes by this program restart them all, one by one."""
+    """Restarts the operator with `program` as the node binary, and runs a rolling restart."""
     rides.kill_operator()
     rides.node_binary = program
     rides.start()
@@ -42,104 +43,104 @@ def roll(rides, program):
     eventually("three new processes", rolled, ROLL_SECONDS, every=0.2)
 
 
-def counted(rides, name):
-    """What a node of the next version has met of what that version adds: (commands, records, reports)."""
+def next_version_counts(rides, name):
+    """Returns how many (commands, records, reports) with the new field a node has read."""
     address = rides.config(name)["listen"]["metrics"]
-    with urllib.request.urlopen(f"http://{address}/metrics", timeout=5) as answer:
-        text = answer.read().decode()
-    return tuple(int(re.search(rf"next_{what}_total (\d+)", text).group(1)) for what in ("commands", "records", "reports"))
+    with urllib.request.urlopen(f"http://{address}/metrics", timeout=5) as response:
+        text = response.read().decode()
+    return tuple(int(re.search(rf"next_{kind}_total (\d+)", text).group(1)) for kind in ("commands", "records", "reports"))
 
 
-def all_counted(rides):
-    return [sum(one) for one in zip(*(counted(rides, name) for name in rides.names), strict=True)]
+def total_next_version_counts(rides):
+    return [sum(one) for one in zip(*(next_version_counts(rides, name) for name in rides.names), strict=True)]
 
 
 @pytest.mark.part("test")
-def test_a_version_goes_back_until_it_is_raised_and_never_afterwards(cluster, say):
+def test_rollback_works_only_before_version_is_raised(cluster, log_result):
     rides = cluster()
     rides.write(spec("1h"))
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
 
     roll(rides, binary("kv-node-next"))
-    rides.waits_for("Progressing", "True", "Upgrading")
+    rides.wait_for_condition("Progressing", "True", "Upgrading")
     status = rides.status()
     assert (status["clusterVersion"], status["upgrade"]["version"]) == (1, 2), status
-    # Its nodes change the metadata, report and write, and none of it is new yet.
+    # The upgraded nodes change metadata, send reports and write, all still in the old formats.
     create_table(rides.client(), "while-it-soaks")
-    load.waits_for_acks(100)
-    assert all_counted(rides) == [0, 0, 0]
+    load.wait_for_acks(100)
+    assert total_next_version_counts(rides) == [0, 0, 0]
 
     roll(rides, None)
-    rides.waits_for("Progressing", "False", "UpToDate")
+    rides.wait_for_condition("Progressing", "False", "UpToDate")
     assert rides.status()["clusterVersion"] == 1 and "upgrade" not in rides.status()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
 
     roll(rides, binary("kv-node-next"))
     rides.write(spec("2s"))
     eventually("version 2", lambda: rides.status().get("clusterVersion") == 2, 60, every=0.2)
     create_table(rides.client(), "once-raised")
-    met = eventually("a new command, record and report", lambda: all(found := all_counted(rides)) and found, 30, every=0.5)
-    say(f"met after the raise: {met[0]} commands, {met[1]} records, {met[2]} reports of the next version")
-    load.waits_for_acks(100)
-    rides.waits_for("Progressing", "False", "UpToDate")
+    counts = eventually("a new command, record and report", lambda: all(found := total_next_version_counts(rides)) and found, 30, every=0.5)
+    log_result(f"read after the version was raised: {counts[0]} commands, {counts[1]} records, {counts[2]} reports of the next version")
+    load.wait_for_acks(100)
+    rides.wait_for_condition("Progressing", "False", "UpToDate")
 
-    refused_afterwards(rides, load)
+    assert_old_build_exits(rides, load)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def refused_afterwards(rides, load):
-    """The build of before does not start on a node's directory; the others go on, and the newer one brings the node back."""
+def assert_old_build_exits(rides, load):
+    """Asserts that the old build rejects a node's directory, and that the new one still starts."""
     rides.kill_operator()
-    pid = rides.send("rides-2", signal.SIGTERM)
-    eventually("the node ends", lambda: not is_alive(pid), 60)
+    pid = rides.send_signal("rides-2", signal.SIGTERM)
+    eventually("the node exits", lambda: not is_alive(pid), 60)
     identity = rides.node_dir("rides-2") / "data" / "identity"
     before = identity.read_bytes()
     status, _, err = run(binary("kv-node"), "run", "--config", rides.node_dir("rides-2") / "node.json", env=clean_environment(**rides.env))
-    said = [line for line in err.splitlines() if line.startswith("kv-node: ")]
-    assert status == 76 and len(said) == 1, (status, err)
-    assert "was raised to version 2" in said[0] and "run the newer build again" in said[0], said
-    assert identity.read_bytes() == before, "it touched the directory"
-    load.waits_for_acks(100)
+    output = [line for line in err.splitlines() if line.startswith("kv-node: ")]
+    assert status == 76 and len(output) == 1, (status, err)
+    assert "was raised to version 2" in output[0] and "run the newer build again" in output[0], output
+    assert identity.read_bytes() == before, "the old build modified the directory"
+    load.wait_for_acks(100)
     rides.start()
     eventually("rides-2 is back", lambda: rides.is_running("rides-2"), 60)
-    rides.ready()
-    # The record is read from the disk.
-    eventually("its record", lambda: counted(rides, "rides-2")[1] > 0, 30, every=0.5)
-    load.waits_for_acks(100)
+    rides.wait_ready()
+    # The node reads the new record from its disk.
+    eventually("rides-2 reads the new record", lambda: next_version_counts(rides, "rides-2")[1] > 0, 30, every=0.5)
+    load.wait_for_acks(100)
 
 
-def test_an_operator_that_rolls_a_raised_cluster_back_breaks_one_node_at_most(cluster):
+def test_rollback_of_raised_cluster_breaks_at_most_one_node(cluster):
     rides = cluster(node_binary=binary("kv-node-next"))
     rides.write(spec("1s"))
     rides.start()
     create_table(rides.client(), TABLE)
     eventually("version 2", lambda: rides.status().get("clusterVersion") == 2, 60, every=0.2)
-    rides.waits_for("Progressing", "False", "UpToDate")
+    rides.wait_for_condition("Progressing", "False", "UpToDate")
     rides.kill_operator()
     rides.node_binary = None
     rides.start()
     before = rides.pids()
     status, _, err = rides.run("restart")
     assert status == 0, err
-    rides.operator.hears("exit status: 76", ROLL_SECONDS)
-    # In the moment of its end a node is just down.
-    why = lambda: rides.waits_for("Degraded", "True", "NodesDown")
-    eventually(lambda: f"the node's last words, not {why()!r}", lambda: all(words in why() for words in ("exit status: 76", "raised to version 2")), 30)
+    rides.operator.wait_for_line("exit status: 76", ROLL_SECONDS)
+    # Right after the node exits, the condition says only that it is down.
+    degraded_message = lambda: rides.wait_for_condition("Degraded", "True", "NodesDown")
+    eventually(lambda: f"the node's exit message, not {degraded_message()!r}", lambda: all(text in degraded_message() for text in ("exit status: 76", "raised to version 2")), 30)
     load = Load(rides.urls(), TABLE, workers=2, think=0.01).start()
-    load.waits_for_acks(100)
-    whole = [name for name, pid in before.items() if rides.pid(name) == pid and rides.is_running(name)]
-    assert len(whole) == 2, whole
+    load.wait_for_acks(100)
+    untouched = [name for name, pid in before.items() if rides.pid(name) == pid and rides.is_running(name)]
+    assert len(untouched) == 2, untouched
     rides.kill_operator()
     rides.node_binary = binary("kv-node-next")
     rides.start()
-    rides.waits_for("Progressing", "False", "UpToDate", seconds=ROLL_SECONDS)
-    rides.ready()
+    rides.wait_for_condition("Progressing", "False", "UpToDate", seconds=ROLL_SECONDS)
+    rides.wait_ready()
     load.stop()
     load.verify()
     assert all(rides.is_running(name) for name in rides.names)

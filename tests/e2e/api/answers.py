@@ -1,110 +1,119 @@
-"""Answers of two servers, made comparable: what nobody promises is left out, all else stays."""
+"""Normalizes the responses of two servers for comparison by removing unspecified details."""
 
 import itertools
 import json
 import re
 
-from api.local import told
-from harness.client import Refused
+from api.local import normalized_error
+from harness.client import ApiError
 
-#: No walk of the tests has more.
+#: No paginated read in the tests has more pages than this.
 PAGES_MAX = 60
-#: Reasons that DynamoDB Local has other words for than the service.
+#: Maps cancellation reasons that DynamoDB Local words differently to those of DynamoDB.
 REASONS = {
     ("ConditionalCheckFailed", "The conditional request failed."): ("ConditionalCheckFailed", "The conditional request failed"),
     ("ValidationError", "Duplicate primary key exists in table"): ("DuplicateItem", "Duplicate primary key exists in table"),
 }
 
 
-def text(value):
+def to_json(value):
     return json.dumps(value, sort_keys=True)
 
 
-def plain(value):
-    """Without the order of sets, which has no meaning."""
+def sort_sets(value):
+    """Returns the value with all sets sorted, because their order has no meaning."""
     if isinstance(value, dict):
-        return {key: sorted(member) if key in ("SS", "NS", "BS") else plain(member) for key, member in value.items()}
-    return [plain(member) for member in value] if isinstance(value, list) else value
+        return {key: sorted(member) if key in ("SS", "NS", "BS") else sort_sets(member) for key, member in value.items()}
+    return [sort_sets(member) for member in value] if isinstance(value, list) else value
 
 
-def reworded(reason):
+def normalized_reason(reason):
     code, message = REASONS.get((reason["Code"], reason.get("Message")), (reason["Code"], reason.get("Message")))
     return reason | {"Code": code} | ({"Message": message} if message else {})
 
 
-def answer(server, operation, parameters):
-    """["ok", what was answered], or [exception, message, and what else the refusal tells: items, reasons]."""
+def normalized_response(server, operation, parameters):
+    """Returns ["ok", response], or [exception, message, item or cancellation reasons]."""
     try:
-        got = server.call(operation, **parameters)
-    except Refused as refused:
-        name, message = told(refused)
-        # Names that an index lacks are a set, too.
+        response = server.call(operation, **parameters)
+    except ApiError as error:
+        name, message = normalized_error(error)
+        # The attribute names that an index does not project are also listed in no particular order.
         message = re.sub(r"(?<= )\[([\w, ]+)\]$", lambda names: f"[{', '.join(sorted(names[1].split(', ')))}]", message)
-        more = {name: value for name, value in refused.answer.items() if name in ("Item", "CancellationReasons")}
-        if "CancellationReasons" in more:
-            more["CancellationReasons"] = [reworded(reason) for reason in more["CancellationReasons"]]
-            message = message.partition("[")[0] + str([reason["Code"] for reason in more["CancellationReasons"]])
-        return [name, message, plain(more)]
-    # Local alone tells of capacity that nobody asked for.
+        details = {name: value for name, value in error.body.items() if name in ("Item", "CancellationReasons")}
+        if "CancellationReasons" in details:
+            details["CancellationReasons"] = [normalized_reason(reason) for reason in details["CancellationReasons"]]
+            message = message.partition("[")[0] + str([reason["Code"] for reason in details["CancellationReasons"]])
+        return [name, message, sort_sets(details)]
+    # DynamoDB Local returns consumed capacity even if it was not requested.
     if "ReturnConsumedCapacity" not in parameters:
-        got.pop("ConsumedCapacity", None)
+        response.pop("ConsumedCapacity", None)
     if operation == "TransactGetItems":
-        # Local shows an item of which nothing was asked for as an empty one; the service, as its reference says of `ItemResponse`, not at all.
-        got["Responses"] = [{} if one.get("Item") == {} else one for one in got["Responses"]]
+        # If the projection matches no attribute, DynamoDB Local returns an empty item. DynamoDB
+        # returns no item (API reference, `ItemResponse`).
+        response["Responses"] = [{} if one.get("Item") == {} else one for one in response["Responses"]]
     if operation == "BatchGetItem":
-        # In the order in which they are found.
-        got["Responses"] = {table: sorted(items, key=text) for table, items in got["Responses"].items()}
-    return ["ok", plain(got)]
+        # The order of the items is unspecified.
+        response["Responses"] = {table: sorted(items, key=to_json) for table, items in response["Responses"].items()}
+    return ["ok", sort_sets(response)]
 
 
 def pages(server, operation, parameters):
-    """The answers of a read, page by page to its end."""
+    """Returns the response for every page of a read."""
     name, start = ("NextToken", "NextToken") if operation == "ExecuteStatement" else ("LastEvaluatedKey", "ExclusiveStartKey")
-    found = []
-    while len(found) < PAGES_MAX:
-        found.append(answer(server, operation, parameters))
-        following = found[-1][1].get(name) if found[-1][0] == "ok" else None
-        if following is None:
-            return found
-        parameters = parameters | {start: following}
+    responses = []
+    while len(responses) < PAGES_MAX:
+        responses.append(normalized_response(server, operation, parameters))
+        token = responses[-1][1].get(name) if responses[-1][0] == "ok" else None
+        if token is None:
+            return responses
+        parameters = parameters | {start: token}
         if name == "NextToken":
-            # Each server has its own, and Local no key beside it.
-            found[-1][1] |= {"NextToken": "its own", "LastEvaluatedKey": None}
-    raise AssertionError(f"{operation} {text(parameters)} has no end")
+            # Tokens are specific to each server, and DynamoDB Local returns no key with them.
+            responses[-1][1] |= {"NextToken": "its own", "LastEvaluatedKey": None}
+    raise AssertionError(f"{operation} {to_json(parameters)} returned too many pages")
 
 
-def gathered(found, within):
-    """The pages of a read that is ordered by the attribute `within` alone, or not at all (None): how many items each page looked at, how
-    many were found, and the items, sorted where nothing orders them.
+def merge_pages(responses, order_by):
+    """Merges the pages of a read that is ordered only by the attribute `order_by`, or unordered
+    (None).
 
-    Where a page ends among those differs from server to server, and so does its last key.
+    Returns each page's scanned count, the total count, and the items, with ties sorted. Page
+    boundaries and last keys are dropped, because they differ between servers within a tie.
     """
-    items = [item for _, page in found for item in page.get("Items", [])]
-    groups = itertools.groupby(items, lambda item: item.get(within))
-    looked = [page.get("ScannedCount") for _, page in found]
-    return [looked, sum(page.get("Count", 0) for _, page in found), [sorted(group, key=text) for _, group in groups]]
+    items = [item for _, page in responses for item in page.get("Items", [])]
+    groups = itertools.groupby(items, lambda item: item.get(order_by))
+    scanned = [page.get("ScannedCount") for _, page in responses]
+    return [scanned, sum(page.get("Count", 0) for _, page in responses), [sorted(group, key=to_json) for _, group in groups]]
 
 
-def whole(server, operation, parameters, within):
-    """All that a server answers to a request; `within` is the attribute that orders the items of a read, None if nothing does, `...` if all
-    of their order is promised."""
+def full_response(server, operation, parameters, order_by):
+    """Returns a server's normalized response to a request, including all pages of a read.
+
+    `order_by` is the attribute that orders the items. It is None if they are unordered, and `...`
+    if their order is fully specified.
+    """
     if operation not in ("Query", "Scan", "ExecuteStatement"):
-        return answer(server, operation, parameters)
-    found = pages(server, operation, parameters)
-    if found[-1][0] != "ok":
-        return found[-1]
-    return found if within is ... else gathered(found, within)
+        return normalized_response(server, operation, parameters)
+    responses = pages(server, operation, parameters)
+    if responses[-1][0] != "ok":
+        return responses[-1]
+    return responses if order_by is ... else merge_pages(responses, order_by)
 
 
-def is_told_of_an_item(ours, local):
-    """Whether a transaction is cancelled for what DynamoDB Local refuses the whole request for, in the same words: what an update finds wrong
-    with the stored item is the reason of that item (API reference, TransactWriteItems, "Validation Error" among the cancellation reasons)."""
+def is_same_error_as_cancellation(ours, local):
+    """Returns whether ringkv cancels a transaction with the message of DynamoDB Local's error.
+
+    If an update is invalid for the stored item, DynamoDB Local rejects the whole request. DynamoDB
+    reports a cancellation reason for that item (API reference, TransactWriteItems, "Validation
+    Error").
+    """
     reasons = ours[2].get("CancellationReasons", []) if ours[0] == "TransactionCanceledException" else []
     return local[0] == "ValidationException" and {"Code": "ValidationError", "Message": local[1]} in reasons
 
 
-def empty(server, table):
-    """Takes all items out of a table, in one request: there are few."""
+def empty_table(server, table):
+    """Deletes all items of a table. They must fit in one batch."""
     keys = [key["AttributeName"] for key in table["KeySchema"]]
     items = server.call("Scan", TableName=table["TableName"])["Items"]
     requests = [{"DeleteRequest": {"Key": {name: item[name] for name in keys}}} for item in items]

@@ -1,4 +1,4 @@
-"""Requests that are sent to both servers, one after the other: legacy parameters, each operator with each type, and mistakes in pairs."""
+"""Fixed requests for both servers: legacy parameters, all operators and types, and error pairs."""
 
 KEY = {"p": {"S": "a"}, "r": {"N": "1"}}
 TABLE = {
@@ -29,7 +29,7 @@ def n(text):
     return {"N": text}
 
 
-def test(operator, *values):
+def comparison(operator, *values):
     return {"ComparisonOperator": operator, "AttributeValueList": list(values)}
 
 
@@ -38,13 +38,13 @@ def arity(operator):
 
 
 def expected():
-    """`Expected` of PutItem, which leaves the item as it is if it succeeds."""
+    """Yields values of `Expected` for a PutItem that leaves the item unchanged."""
     for operator in OPERATORS:
         for value in VALUES if arity(operator) else VALUES[:1]:
             for attribute in ("s", "missing", "n", "ss", "l"):
-                yield {attribute: test(operator, *[value] * arity(operator))}
-        yield {"s": test(operator)}
-        yield {"s": test(operator, s("a"), s("a"), s("a"))}
+                yield {attribute: comparison(operator, *[value] * arity(operator))}
+        yield {"s": comparison(operator)}
+        yield {"s": comparison(operator, s("a"), s("a"), s("a"))}
         yield {"s": {"ComparisonOperator": operator}}
         yield {"s": {"ComparisonOperator": operator, "Value": s("xyz")}}
     yield {}
@@ -59,17 +59,17 @@ def expected():
     yield {"s": {"Value": s("q")}}
     yield {"s": {"Value": s("q"), "AttributeValueList": [s("x")]}}
     yield {"s": {"AttributeValueList": [s("x")]}}
-    yield {"s": test("IN", s("a"), n("1"))}
-    yield {"s": test("IN", s("a"), s("a"), s("xyz"))}
-    yield {"s": test("BETWEEN", s("a"), n("1"))}
-    yield {"s": test("BETWEEN", s("b"), s("a"))}
-    yield {"s": test("EQ", {})}
+    yield {"s": comparison("IN", s("a"), n("1"))}
+    yield {"s": comparison("IN", s("a"), s("a"), s("xyz"))}
+    yield {"s": comparison("BETWEEN", s("a"), n("1"))}
+    yield {"s": comparison("BETWEEN", s("b"), s("a"))}
+    yield {"s": comparison("EQ", {})}
     yield {"s": {"Value": {}}}
     yield {"": {"Value": s("a")}}
 
 
 def updates():
-    """`AttributeUpdates` of an item that is put anew each time."""
+    """Yields values of `AttributeUpdates`. The item is reset before each update."""
     values = [*VALUES, {"NS": ["1"]}, {"BS": ["YQ=="]}, {"L": [s("z")]}, {"SS": ["a", "b"]}]
     for attribute in ("s", "n", "ss", "l", "new"):
         for action in ("PUT", "ADD", "DELETE"):
@@ -84,35 +84,35 @@ def updates():
 
 
 def queries():
-    hash_key = test("EQ", s("a"))
+    hash_key = comparison("EQ", s("a"))
     yield {"KeyConditions": {}}
     for conditions in (
         {"p": hash_key},
-        {"p": test("EQ", n("1"))},
-        {"p": test("GT", s("1"))},
-        {"p": test("EQ", {"SS": ["a"]})},
-        {"p": test("EQ", s(""))},
-        {"p": test("EQ")},
-        {"p": hash_key, "r": test("EQ", n("1")), "z": test("EQ", n("1"))},
-        {"p": hash_key, "r": test("BETWEEN", n("2"), n("1"))},
-        {"p": hash_key, "r": test("BETWEEN", n("0"), n("1"))},
+        {"p": comparison("EQ", n("1"))},
+        {"p": comparison("GT", s("1"))},
+        {"p": comparison("EQ", {"SS": ["a"]})},
+        {"p": comparison("EQ", s(""))},
+        {"p": comparison("EQ")},
+        {"p": hash_key, "r": comparison("EQ", n("1")), "z": comparison("EQ", n("1"))},
+        {"p": hash_key, "r": comparison("BETWEEN", n("2"), n("1"))},
+        {"p": hash_key, "r": comparison("BETWEEN", n("0"), n("1"))},
     ):
         yield {"KeyConditions": conditions}
     for operator in ("EQ", "LE", "LT", "GE", "GT", "CONTAINS", "NOT_CONTAINS", "BEGINS_WITH", "IN"):
-        yield {"KeyConditions": {"p": hash_key, "r": test(operator, n("1"))}}
-        yield {"KeyConditions": {"p": hash_key, "r": test(operator)}}
+        yield {"KeyConditions": {"p": hash_key, "r": comparison(operator, n("1"))}}
+        yield {"KeyConditions": {"p": hash_key, "r": comparison(operator)}}
     base = {"KeyConditions": {"p": hash_key}}
     for rest in (
         {"QueryFilter": {}},
-        {"QueryFilter": {"n": test("EQ", n("5"))}},
-        {"QueryFilter": {"n": test("EQ", n("6"))}},
-        {"QueryFilter": {"r": test("EQ", n("5"))}},
-        {"QueryFilter": {"p": test("EQ", s("5"))}},
-        {"QueryFilter": {"n": test("EQ", n("5")), "s": test("EQ", s("g"))}, "ConditionalOperator": "OR"},
-        {"QueryFilter": {"n": test("EQ", n("5")), "s": test("EQ", s("g"))}, "ConditionalOperator": "AND"},
+        {"QueryFilter": {"n": comparison("EQ", n("5"))}},
+        {"QueryFilter": {"n": comparison("EQ", n("6"))}},
+        {"QueryFilter": {"r": comparison("EQ", n("5"))}},
+        {"QueryFilter": {"p": comparison("EQ", s("5"))}},
+        {"QueryFilter": {"n": comparison("EQ", n("5")), "s": comparison("EQ", s("g"))}, "ConditionalOperator": "OR"},
+        {"QueryFilter": {"n": comparison("EQ", n("5")), "s": comparison("EQ", s("g"))}, "ConditionalOperator": "AND"},
         {"ConditionalOperator": "OR"},
-        {"QueryFilter": {"n": test("EQ", n("5"))}, "ConditionalOperator": "OR"},
-        {"QueryFilter": {"n": test("EQ")}},
+        {"QueryFilter": {"n": comparison("EQ", n("5"))}, "ConditionalOperator": "OR"},
+        {"QueryFilter": {"n": comparison("EQ")}},
         {"FilterExpression": "n = :n", "ExpressionAttributeValues": {":n": n("5")}},
         {"KeyConditionExpression": "p = :n"},
         {"AttributesToGet": ["n"]},
@@ -120,27 +120,27 @@ def queries():
         {"Select": "SPECIFIC_ATTRIBUTES"},
     ):
         yield base | rest
-    yield {"QueryFilter": {"n": test("EQ", n("1"))}}
-    yield {"QueryFilter": {"n": test("EQ", n("1"))}, "KeyConditionExpression": "p = :p", "ExpressionAttributeValues": {":p": s("a")}}
+    yield {"QueryFilter": {"n": comparison("EQ", n("1"))}}
+    yield {"QueryFilter": {"n": comparison("EQ", n("1"))}, "KeyConditionExpression": "p = :p", "ExpressionAttributeValues": {":p": s("a")}}
 
 
 def scans():
     for rest in (
         {"ScanFilter": {}},
-        {"ScanFilter": {"n": test("EQ", n("5"))}},
-        {"ScanFilter": {"n": test("EQ", n("5")), "q": test("EQ", n("5"))}, "ConditionalOperator": "OR"},
-        {"ScanFilter": {"n": test("IN", n("5"), s("a"))}},
-        {"ScanFilter": {"n": test("EQ", n("5"))}, "ConditionalOperator": "OR"},
+        {"ScanFilter": {"n": comparison("EQ", n("5"))}},
+        {"ScanFilter": {"n": comparison("EQ", n("5")), "q": comparison("EQ", n("5"))}, "ConditionalOperator": "OR"},
+        {"ScanFilter": {"n": comparison("IN", n("5"), s("a"))}},
+        {"ScanFilter": {"n": comparison("EQ", n("5"))}, "ConditionalOperator": "OR"},
         {"ConditionalOperator": "OR"},
-        {"ScanFilter": {"n": test("EQ", n("5"))}, "FilterExpression": "a = b"},
-        {"ScanFilter": {"n": test("LT", {"SS": ["a"]})}},
-        {"ScanFilter": {"n": test("EQ", n("5"))}, "AttributesToGet": ["n"]},
+        {"ScanFilter": {"n": comparison("EQ", n("5"))}, "FilterExpression": "a = b"},
+        {"ScanFilter": {"n": comparison("LT", {"SS": ["a"]})}},
+        {"ScanFilter": {"n": comparison("EQ", n("5"))}, "AttributesToGet": ["n"]},
     ):
         yield rest
 
 
 def cases():
-    """Operation and parameters, in order; the item is as `ITEM` says before each."""
+    """Yields (operation, parameters) in order. The item is reset to `ITEM` before each request."""
     for one in expected():
         yield "PutItem", {"Item": ITEM, "Expected": one}
     two = {"s": {"Value": s("xyz")}, "n": {"Value": n("1")}}

@@ -1,4 +1,6 @@
-"""Writes node/src/dynamo/input/generated.rs: the inputs of operations that have no hand-made table, after botocore's service model.
+"""Generates node/src/dynamo/input/generated.rs from botocore's service model.
+
+The file describes the inputs of the operations that have no handwritten table. To update it, run:
 
     python tests/e2e/api/inputs.py > node/src/dynamo/input/generated.rs && cargo fmt
 """
@@ -10,28 +12,30 @@ import re
 
 import botocore
 
-#: Operations whose members stand in hand-made tables, in the order in which the service reports their violations.
-BY_HAND = set(
+#: Operations with handwritten tables, which list members in the order of DynamoDB's violations.
+HANDWRITTEN = set(
     "GetItem PutItem UpdateItem DeleteItem Query Scan BatchGetItem BatchWriteItem DescribeTable ListTables DeleteTable "
     "DescribeTimeToLive UpdateTimeToLive DescribeContinuousBackups ListTagsOfResource DescribeLimits DescribeEndpoints "
     "TransactGetItems TransactWriteItems ExecuteStatement BatchExecuteStatement ExecuteTransaction".split()
 )
-#: Where the service is known to be stricter than the model, or to have other words: rules by structure and member, or by list.
+#: Overrides for where DynamoDB is stricter than the model or uses other messages. The keys of
+#: `RULES` are (structure, member), or (list, "") for the elements of a list.
 KEY_SCHEMA = "&[{}Rule::MinLength(1), Rule::MaxLength({})]"
 ARN = "&[Rule::NotNull, Rule::MaxLength(1024)]"
 NAMED = '&[{}Rule::NameLength("{}"), Rule::Pattern]'
 RULES = {
     ("CreateTableInput", "AttributeDefinitions"): "&[Rule::NotNull]",
-    # A name that is no table's yet is told of as others are; one that is missing, as by the operations below (paritysuite/dynamodb-conformance,
-    # `error-messages/createTable` and `validation-ordering/createTable`, October 2026).
+    # An invalid name of a new table is reported like other violations. A missing name is reported
+    # as by the operations below (paritysuite/dynamodb-conformance, `error-messages/createTable` and
+    # `validation-ordering/createTable`, October 2026).
     ("CreateTableInput", "TableName"): "&[Rule::Required, Rule::Pattern, Rule::MinLength(3), Rule::MaxLength(255)]",
     ("CreateTableInput", "KeySchema"): KEY_SCHEMA.format("Rule::NotNull, ", 2),
     ("LocalSecondaryIndex", "KeySchema"): KEY_SCHEMA.format("Rule::NotNull, ", 2),
-    # A global index's key has up to four attributes a part.
+    # A global index's partition key and sort key each have up to four attributes.
     ("GlobalSecondaryIndex", "KeySchema"): KEY_SCHEMA.format("Rule::NotNull, ", 8),
     ("CreateGlobalSecondaryIndexAction", "KeySchema"): KEY_SCHEMA.format("Rule::NotNull, ", 8),
     ("UpdateTableInput", "TableName"): "&[Rule::Required, Rule::TableNameLength, Rule::Pattern]",
-    # As tried out on the service in October 2026 (ack-api-quirks, DDB-TABLE-457).
+    # Observed on DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-457).
     ("SSESpecification", "KMSMasterKeyId"): "&[Rule::MinLength(1)]",
     ("CreateReplicationGroupMemberAction", "RegionName"): "&[]",
     ("ExportTableToPointInTimeInput", "TableArn"): ARN,
@@ -45,7 +49,7 @@ RULES = {
         (f"{operation}Input", "TargetTableName"): NAMED.format("Rule::NotNull, ", "TableName")
         for operation in ("RestoreTableFromBackup", "RestoreTableToPointInTime")
     },
-    # Told of in words of their own, by the operations.
+    # The operations validate these members themselves, with their own messages.
     ("CreateTableInput", "TableClass"): "&[]",
     ("UpdateTableInput", "TableClass"): "&[]",
     ("Tag", "Key"): "&[]",
@@ -53,8 +57,9 @@ RULES = {
     ("TagKeyList", ""): "&[]",
     ("ImportTableInput", "ClientToken"): r'&[Rule::NotNull, Rule::Matches(r"^[^\$]+$", patterns::no_dollar)]',
 }
-#: Members in the order in which the service reports their violations, as dynalite's tests recorded it (global before local indexes:
-#: paritysuite/dynamodb-conformance, `validation-ordering/createTable`); others follow in the model's order.
+#: Members in the order in which DynamoDB reports their violations, as recorded by dynalite's tests.
+#: Global indexes precede local ones (paritysuite/dynamodb-conformance,
+#: `validation-ordering/createTable`). Other members follow in the model's order.
 ORDER = {
     "CreateTableInput": "AttributeDefinitions TableName BillingMode ProvisionedThroughput KeySchema GlobalSecondaryIndexes LocalSecondaryIndexes",
     "UpdateTableInput": "TableName BillingMode ProvisionedThroughput GlobalSecondaryIndexUpdates",
@@ -65,7 +70,7 @@ ORDER = {
     "GlobalSecondaryIndex": "Projection IndexName ProvisionedThroughput KeySchema",
     "CreateGlobalSecondaryIndexAction": "Projection IndexName ProvisionedThroughput KeySchema",
 }
-#: Values of enums in the order of the service's messages, likewise.
+#: Enum values in the order of DynamoDB's error messages, from the same sources.
 ENUMS = {
     "ScalarAttributeType": "B N S",
     "ProjectionType": "ALL INCLUDE KEYS_ONLY",
@@ -74,7 +79,7 @@ ENUMS = {
     "ContributorInsightsMode": "THROTTLED_KEYS ACCESSED_AND_THROTTLED_KEYS",
     "InputCompressionType": "ZSTD NONE GZIP",
 }
-#: The pattern of names, and the functions of `patterns.rs` that stand for the others.
+#: The pattern for names, and the function in `patterns.rs` that implements each other pattern.
 NAME = "[a-zA-Z0-9_.-]+"
 PATTERNS = {
     r"\p{Print}+": "printable",
@@ -162,19 +167,19 @@ class Writer:
         first = ORDER.get(name, "").split()
         order = sorted(shape.get("members", {}), key=lambda member: first.index(member) if member in first else len(first))
         for member in order:
-            of = shape["members"][member]
-            rules = RULES.get((name, member)) or self.rules(of["shape"], member in shape.get("required", []))
-            members.append(f'Member::new("{member}", {self.shape(of["shape"])}, {rules})')
+            definition = shape["members"][member]
+            rules = RULES.get((name, member)) or self.rules(definition["shape"], member in shape.get("required", []))
+            members.append(f'Member::new("{member}", {self.shape(definition["shape"])}, {rules})')
         self.lines.append(f'pub static {constant(name)}: Structure = Structure::new("{name}", &[{", ".join(members)}]);')
 
 
 def generated():
-    """The file's text, before formatting."""
+    """Returns the unformatted contents of the file."""
     service = model()
     writer = Writer(service["shapes"])
     arms = []
     for name, operation in sorted(service["operations"].items()):
-        if name in BY_HAND:
+        if name in HANDWRITTEN:
             continue
         shape = operation["input"]["shape"]
         writer.structure(shape)

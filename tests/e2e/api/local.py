@@ -1,4 +1,4 @@
-"""DynamoDB Local, started for a test: a live reference. It is fetched into the cache and never shipped."""
+"""Runs DynamoDB Local as a reference. It is downloaded to the cache and never distributed."""
 
 import re
 import shutil
@@ -8,59 +8,60 @@ from contextlib import closing
 from http.client import HTTPException
 
 from harness.binaries import REPOSITORY
-from harness.client import Bare
+from harness.client import RawClient
 from harness.process import Process
 from harness.wait import eventually
 
 
-def folder():
-    """Where its jars are; fetched by Maven the first time."""
-    done = subprocess.run([REPOSITORY / "scripts" / "rivals", "dynamodb-local"], capture_output=True, text=True, timeout=600, check=False)
-    assert done.returncode == 0, f"DynamoDB Local can't be had: {done.stderr}"
-    return done.stdout.strip()
+def jar_directory():
+    """Returns the directory of its JAR files, which Maven downloads on first use."""
+    result = subprocess.run([REPOSITORY / "scripts" / "rivals", "dynamodb-local"], capture_output=True, text=True, timeout=600, check=False)
+    assert result.returncode == 0, f"cannot download DynamoDB Local: {result.stderr}"
+    return result.stdout.strip()
 
 
 def free_port():
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return taken.getsockname()[1]
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return listener.getsockname()[1]
 
 
-def answers(address):
-    """That its port takes a connection is not enough: the next one was seen to be refused."""
-    with closing(Bare(address)) as probe:
+def is_serving(address):
+    """Sends a request, because the port has refused connections right after accepting one."""
+    with closing(RawClient(address)) as probe:
         try:
             return "TableNames" in probe.call("ListTables")
         except (OSError, HTTPException):
             return False
 
 
-def told(refused):
-    """[exception, message] of a refusal, comparable with one by DynamoDB Local.
+def normalized_error(error):
+    """Returns [exception, message] of an error, in a form that is comparable with DynamoDB Local.
 
-    Since June 2026 the service checks what PutItem, UpdateItem and DeleteItem are sent in a newer layer, Query's values too
-    (paritysuite/dynamodb-conformance, `error-messages/valueLayers`), and DynamoDB Local, of before, has the same mistakes in the older words:
-    without the count, with the placeholder of a value around them, and with what is null beside values without an expression. That is taken
-    off here, of both; that it is there, node/tests/dynamo/errors.rs tests.
+    Since June 2026, DynamoDB validates PutItem, UpdateItem, DeleteItem and the values of Query in a
+    newer layer (paritysuite/dynamodb-conformance, `error-messages/valueLayers`). DynamoDB Local
+    still uses the older messages, which lack the error count, name the placeholder of an invalid
+    value, and list the null parameters when values have no expression. This function removes those
+    parts from the messages of both servers. node/tests/dynamo/errors.rs tests the exact messages.
     """
-    message = refused.message
+    message = error.message
     if "to satisfy constraint: " not in message:
         message = message.removeprefix("1 validation error detected: ")
     message = re.sub(r"^ExpressionAttributeValues contains invalid value: (.*) for key :\w+$", r"\1", message, flags=re.DOTALL)
     message = re.sub(r"^(ExpressionAttributeValues can only be specified when using expressions): .* null$", r"\1", message)
-    return [refused.name, message]
+    return [error.name, message]
 
 
 class Local:
-    """A server in memory; serves when the constructor returns."""
+    """An in-memory DynamoDB Local. The constructor returns when it is serving."""
 
     def __init__(self, tmp_path):
         java = shutil.which("java")
-        assert java, "Java 17 is missing: it runs DynamoDB Local"
-        jars, port = folder(), free_port()
+        assert java, "DynamoDB Local needs Java 17, which is missing"
+        jars, port = jar_directory(), free_port()
         main = "com.amazonaws.services.dynamodbv2.local.main.ServerRunner"
         command = (java, f"-Djava.library.path={jars}", "-cp", f"{jars}/*", main, "-inMemory", "-port", str(port))
         self.process = Process(command, tmp_path / "dynamodb-local.log", cwd=tmp_path)
-        self.process.hears("CorsParams")
+        self.process.wait_for_line("CorsParams")
         self.address = f"127.0.0.1:{port}"
-        eventually("DynamoDB Local answers", lambda: answers(self.address))
+        eventually("DynamoDB Local is serving", lambda: is_serving(self.address))

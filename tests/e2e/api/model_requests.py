@@ -1,27 +1,29 @@
-"""Requests made from botocore's service model: for every operation a valid one, and for every member, however deep, ones that break
-each of its constraints, alone, and ones at the bounds.
+"""Generates requests from botocore's service model.
 
-`cases(operation)` yields `Case`s. `expected` is what the service's rule says of the request: the exception and its message, or None where
-the model alone does not tell (the request is valid as far as the model goes).
+Each operation gets a valid request. Each member, at any depth, gets requests at its bounds, and
+requests that violate one constraint each. `Case.expected` is the exception and message that
+DynamoDB's rules predict, or None if the request is valid according to the model.
 """
 
 import copy
 import dataclasses
 import re
 
-from api.inputs import BY_HAND, model
+from api.inputs import HANDWRITTEN, model
 
-#: The inside of values belongs to the data model, which has tests of its own.
+#: Attribute values are not expanded, because the data model has its own tests.
 OPAQUE = "AttributeValue"
 VALUE = {"S": "a"}
-#: Longer texts and lists are not sent at their bound: the bound is then one of the request.
+#: Larger bounds of strings and lists are not tested, because the request size limit applies then.
 LENGTH_SENT_MAX = 70_000
-#: Shapes of names of tables. The service checks them by rules that the model does not tell: `names_of_tables`.
+#: The shapes of table names. DynamoDB's rules for them are not in the model (`table_name_cases`).
 TABLES = ("TableArn", "TableName")
 NAME = "[a-zA-Z0-9_.-]+"
-#: Operations that tell of a table's name in words of their own, before all else (recorded from the service in dynalite's tests).
-FIRST = "CreateTable DescribeTable DeleteTable UpdateTable DescribeTimeToLive UpdateTimeToLive DescribeContinuousBackups".split()
-#: Members that the model calls optional and that the service wants all the same, unless other members take their place.
+#: Operations that check the table name first, with their own messages (recorded from DynamoDB in
+#: dynalite's tests).
+CHECKS_TABLE_NAME_FIRST = "CreateTable DescribeTable DeleteTable UpdateTable DescribeTimeToLive UpdateTimeToLive DescribeContinuousBackups".split()
+#: `NEEDED` lists members that are optional in the model, but that DynamoDB requires unless others
+#: replace them.
 ARN = "arn:aws:dynamodb:us-east-1:000000000000:table/nowhere"
 NEEDED = {
     "CreateTableInput": {
@@ -35,8 +37,8 @@ NEEDED = {
     "UpdateGlobalTableInput": {"ReplicaUpdates": [{"Create": {"RegionName": "us-east-1"}}]},
     "UpdateKinesisStreamingDestinationInput": {"UpdateKinesisStreamingConfiguration": {"ApproximateCreationDateTimePrecision": "MICROSECOND"}},
 }
-#: Operations whose body a deserializer of its own reads before the constraints are checked (paritysuite/dynamodb-conformance,
-#: `error-messages/searchVectors`, October 2026).
+#: Operations with their own deserializer, which runs before the constraints are checked
+#: (paritysuite/dynamodb-conformance, `error-messages/searchVectors`, October 2026).
 DESERIALIZED = {"SearchVectors"}
 NUMBERS = {"integer": 2**31 - 1, "long": 2**63 - 1}
 
@@ -44,7 +46,7 @@ NUMBERS = {"integer": 2**31 - 1, "long": 2**63 - 1}
 @dataclasses.dataclass
 class Case:
     operation: str
-    #: What is done to which member: `Tags.0.Key longer than 128`.
+    #: The member and its modification, such as `Tags.0.Key longer than 128`.
     name: str
     parameters: dict
     expected: list | None
@@ -52,18 +54,18 @@ class Case:
 
 class Shapes:
     def __init__(self, service="dynamodb"):
-        told = model(service)
-        self.operations, self.shapes = told["operations"], told["shapes"]
+        service_model = model(service)
+        self.operations, self.shapes = service_model["operations"], service_model["shapes"]
 
     def input(self, operation):
         return self.operations[operation]["input"]["shape"]
 
     def base(self, name):
-        """The minimal input of an operation, with what it needs beyond the model."""
+        """Returns the minimal value of an input shape, plus its members in `NEEDED`."""
         return self.minimal(name) | NEEDED.get(name, {})
 
-    def minimal(self, name, above=()):
-        """The smallest value of a shape that breaks none of its constraints."""
+    def minimal(self, name, ancestors=()):
+        """Returns the smallest value that satisfies all constraints of a shape."""
         shape = self.shapes[name]
         kind = shape["type"]
         if name == OPAQUE:
@@ -72,13 +74,13 @@ class Shapes:
             return "nowhere"
         if kind == "structure":
             required = [member for member in shape["members"] if member in shape.get("required", ())]
-            return {member: self.minimal(shape["members"][member]["shape"], (*above, name)) for member in required}
+            return {member: self.minimal(shape["members"][member]["shape"], (*ancestors, name)) for member in required}
         if kind == "list":
-            return [self.minimal(shape["member"]["shape"], above) for _ in range(shape.get("min", 0) or 1)]
+            return [self.minimal(shape["member"]["shape"], ancestors) for _ in range(shape.get("min", 0) or 1)]
         if kind == "map":
-            return {self.minimal(shape["key"]["shape"]): self.minimal(shape["value"]["shape"], above)}
+            return {self.minimal(shape["key"]["shape"]): self.minimal(shape["value"]["shape"], ancestors)}
         if kind == "string":
-            return text(shape, max(shape.get("min", 1), 1))
+            return valid_string(shape, max(shape.get("min", 1), 1))
         if kind == "boolean":
             return True
         if kind == "blob":
@@ -87,59 +89,65 @@ class Shapes:
             return 1_700_000_000
         return max(shape.get("min", 1), 1)
 
-    def members(self, name, path=(), above=()):
-        """(path, shape's name, whether it is required) of all that is in a shape; the path has names, `0` for elements and `*` for values."""
+    def members(self, name, path=(), ancestors=()):
+        """Yields (path, shape name, whether it is required) for every nested member of a shape.
+
+        A path consists of member names, `0` for list elements and `*` for map values.
+        """
         shape = self.shapes[name]
-        if name == OPAQUE or name in above:
+        if name == OPAQUE or name in ancestors:
             return
         if shape["type"] == "structure":
-            for member, of in shape["members"].items():
-                yield (*path, member), of["shape"], member in shape.get("required", ())
-                yield from self.members(of["shape"], (*path, member), (*above, name))
+            for member, definition in shape["members"].items():
+                yield (*path, member), definition["shape"], member in shape.get("required", ())
+                yield from self.members(definition["shape"], (*path, member), (*ancestors, name))
         elif shape["type"] == "list":
             yield (*path, 0), shape["member"]["shape"], False
-            yield from self.members(shape["member"]["shape"], (*path, 0), (*above, name))
+            yield from self.members(shape["member"]["shape"], (*path, 0), (*ancestors, name))
         elif shape["type"] == "map":
             yield (*path, "*"), shape["value"]["shape"], False
-            yield from self.members(shape["value"]["shape"], (*path, "*"), (*above, name))
+            yield from self.members(shape["value"]["shape"], (*path, "*"), (*ancestors, name))
 
     def show(self, value, name):
-        """A value of a shape as the service's messages show it: structures by name, as Java prints them."""
+        """Formats a value as in DynamoDB's messages, which print structures as Java does."""
         shape = self.shapes[name]
         if shape["type"] == "list":
             return "[" + ", ".join(self.show(one, shape["member"]["shape"]) for one in value) + "]"
         if shape["type"] == "structure":
-            members = [(member, of["shape"]) for member, of in shape["members"].items() if member in value]
-            return f"{name}({', '.join(f'{place([member])}={self.show(value[member], of)}' for member, of in members)})"
+            members = [(member, definition["shape"]) for member, definition in shape["members"].items() if member in value]
+            return f"{name}({', '.join(f'{member_name([member])}={self.show(value[member], definition)}' for member, definition in members)})"
         return show(value)
 
-    def around(self, root, path, value):
-        """The minimal input with `value` at `path`, and the path with keys of maps as they are; `...` leaves the member out."""
-        whole = copy.deepcopy(self.base(root))
-        place, name, way = whole, root, []
-        for step, following in zip(path, (*path[1:], None), strict=True):
+    def request_with(self, root, path, value):
+        """Returns the minimal input with `value` at `path`, and the path with actual map keys.
+
+        The value `...` omits the member.
+        """
+        request = copy.deepcopy(self.base(root))
+        parent, name, location = request, root, []
+        for step, next_step in zip(path, (*path[1:], None), strict=True):
             shape = self.shapes[name]
             if shape["type"] == "structure":
                 key, name = step, shape["members"][step]["shape"]
             elif shape["type"] == "list":
                 key, name = 0, shape["member"]["shape"]
             else:
-                key, name = next(iter(place)), shape["value"]["shape"]
-            way.append(KEY + key if shape["type"] == "map" else key)
-            if following is None:
+                key, name = next(iter(parent)), shape["value"]["shape"]
+            location.append(KEY + key if shape["type"] == "map" else key)
+            if next_step is None:
                 if value is ...:
-                    place.pop(key, None)
+                    parent.pop(key, None)
                 else:
-                    place[key] = value
+                    parent[key] = value
             else:
-                if isinstance(place, dict) and key not in place:
-                    place[key] = self.minimal(name)
-                place = place[key]
-        return whole, way
+                if isinstance(parent, dict) and key not in parent:
+                    parent[key] = self.minimal(name)
+                parent = parent[key]
+        return request, location
 
 
-def text(shape, length):
-    """A text of a length that fits the shape's enum and pattern."""
+def valid_string(shape, length):
+    """Returns a string that satisfies the shape's enum and pattern, of `length` if possible."""
     if "enum" in shape:
         return shape["enum"][0]
     if length == 0:
@@ -156,13 +164,13 @@ def text(shape, length):
     return "a" * max(length, 2 if "[a-z0-9A-Z]+[" in pattern or "{0,126}" in pattern else length)
 
 
-def fits(shape, value):
+def matches_pattern(shape, value):
     pattern = shape.get("pattern")
-    return not pattern or re.fullmatch(pattern_of(pattern), value) is not None
+    return not pattern or re.fullmatch(python_pattern(pattern), value) is not None
 
 
 def show(value):
-    """A value as the service's messages show it."""
+    """Formats a value as in DynamoDB's error messages."""
     if value is None:
         return "null"
     if isinstance(value, bool):
@@ -174,14 +182,14 @@ def show(value):
     return str(value)
 
 
-#: Marks keys of maps on the way to a member.
+#: The prefix that marks a map key in a member's location.
 KEY = "\0"
 
 
-def place(way):
-    """`keySchema.1.member.attributeName`"""
+def member_name(location):
+    """Formats a location as DynamoDB does, such as `keySchema.1.member.attributeName`."""
     out = []
-    for key in way:
+    for key in location:
         if isinstance(key, int):
             out.append(f"{key + 1}.member")
         elif key.startswith(KEY):
@@ -191,13 +199,13 @@ def place(way):
     return ".".join(out)
 
 
-def violation(way, value, constraint, shown=None):
+def violation(location, value, constraint, shown=None):
     shown = "null" if value is None else f"'{shown or show(value)}'"
-    message = f"1 validation error detected: Value {shown} at '{place(way)}' failed to satisfy constraint: {constraint}"
+    message = f"1 validation error detected: Value {shown} at '{member_name(location)}' failed to satisfy constraint: {constraint}"
     return ["ValidationException", message]
 
 
-WRONG = {
+WRONG_TYPES = {
     "string": [(1, "NUMBER_VALUE cannot be converted to String"), (True, "TRUE_VALUE cannot be converted to String")],
     "integer": [("a", "STRING_VALUE cannot be converted to Integer"), (False, "FALSE_VALUE cannot be converted to Integer")],
     "long": [("a", "STRING_VALUE cannot be converted to Long"), (False, "FALSE_VALUE cannot be converted to Long")],
@@ -214,7 +222,7 @@ STRUCTURES = ("string", "integer", "long", "boolean", "double", "blob")
 
 def wrong_types(shape, element):
     kind = shape["type"]
-    for value, message in WRONG[kind]:
+    for value, message in WRONG_TYPES[kind]:
         if element and kind == "structure":
             message = "Unexpected value type in payload"
         elif element and kind in ("list", "map") and not isinstance(value, dict):
@@ -225,7 +233,7 @@ def wrong_types(shape, element):
 
 
 def bounds(shape):
-    """(value, constraint or None, words) at each bound of a shape, below and above it."""
+    """Yields (value, violated constraint or None, label) at and beyond each bound of a shape."""
     low, high = shape.get("min"), shape.get("max")
     kind = shape["type"]
     if kind in NUMBERS:
@@ -238,26 +246,28 @@ def bounds(shape):
                 yield high + 1, f"Member must have value less than or equal to {high}", f"above {high}"
     elif kind == "string" and "enum" not in shape:
         if low is not None and low > 0:
-            if fits(shape, text(shape, low)[:low]):
-                yield text(shape, low)[:low], None, f"of length {low}"
-            # An empty text breaks a pattern too, and then there are two violations.
-            short = text(shape, low - 1)[: low - 1] if low > 1 else ""
-            if fits(shape, short):
+            if matches_pattern(shape, valid_string(shape, low)[:low]):
+                yield valid_string(shape, low)[:low], None, f"of length {low}"
+            # An empty string may also violate the pattern, which would make two violations.
+            short = valid_string(shape, low - 1)[: low - 1] if low > 1 else ""
+            if matches_pattern(shape, short):
                 yield short, f"Member must have length greater than or equal to {low}", f"shorter than {low}"
         if high is not None and high <= LENGTH_SENT_MAX:
-            if fits(shape, text(shape, high)[:high]):
-                yield text(shape, high)[:high], None, f"of length {high}"
-            if fits(shape, text(shape, high + 1)) and len(text(shape, high + 1)) > high:
-                yield text(shape, high + 1), f"Member must have length less than or equal to {high}", f"longer than {high}"
+            if matches_pattern(shape, valid_string(shape, high)[:high]):
+                yield valid_string(shape, high)[:high], None, f"of length {high}"
+            if matches_pattern(shape, valid_string(shape, high + 1)) and len(valid_string(shape, high + 1)) > high:
+                yield valid_string(shape, high + 1), f"Member must have length less than or equal to {high}", f"longer than {high}"
 
 
-def names_of_tables(operation, at, required):
-    """(parameters, expected, words) of names of tables that are missing, too short, too long or of other characters."""
-    first = operation in FIRST
+def table_name_cases(operation, request_with, required):
+    """Yields (parameters, expected error, label) for missing, short, long and malformed table
+    names.
+    """
+    first = operation in CHECKS_TABLE_NAME_FIRST
     if required:
-        whole, way = at(...)
+        request, location = request_with(...)
         missing = ["ValidationException", "The parameter 'TableName' is required but was not present in the request"]
-        yield whole, missing if first else violation(way, None, "Member must not be null"), "missing"
+        yield request, missing if first else violation(location, None, "Member must not be null"), "missing"
     for value, constraint in (
         ("aa", "Member must have length greater than or equal to 3"),
         ("a" * 256, "Member must have length less than or equal to 255"),
@@ -265,9 +275,9 @@ def names_of_tables(operation, at, required):
         ("aaa", None),
         ("a" * 255, None),
     ):
-        whole, way = at(value)
-        expected = constraint and violation(way, value, constraint)
-        yield whole, expected, f"is {value[:4]} of length {len(value)}"
+        request, location = request_with(value)
+        expected = constraint and violation(location, value, constraint)
+        yield request, expected, f"is {value[:4]} of length {len(value)}"
 
 
 def cases(shapes, operation):
@@ -280,56 +290,56 @@ def cases(shapes, operation):
     for path, shape_name, required in shapes.members(root):
         shape = shapes.shapes[shape_name]
         element = not isinstance(path[-1], str) or path[-1] == "*"
-        told = ".".join(str(step) for step in path)
+        member_path = ".".join(str(step) for step in path)
 
-        def at(value, path=path):
-            return shapes.around(root, path, value)
+        def request_with(value, path=path):
+            return shapes.request_with(root, path, value)
 
-        if path[-1] == "TableName" and operation in BY_HAND | set(FIRST):
-            for whole, expected, words in names_of_tables(operation, at, required):
-                yield case(f"{told} {words}", whole, expected)
+        if path[-1] == "TableName" and operation in HANDWRITTEN | set(CHECKS_TABLE_NAME_FIRST):
+            for request, expected, label in table_name_cases(operation, request_with, required):
+                yield case(f"{member_path} {label}", request, expected)
             for value, message in wrong_types(shape, element):
-                yield case(f"{told} is {value!r}", at(value)[0], ["SerializationException", message])
+                yield case(f"{member_path} is {value!r}", request_with(value)[0], ["SerializationException", message])
             continue
         if required:
-            whole, way = at(...)
-            expected = violation(way, None, "Member must not be null")
+            request, location = request_with(...)
+            expected = violation(location, None, "Member must not be null")
             if operation in DESERIALIZED and len(path) == 1:
                 expected = ["ValidationException", f"missing field `{path[-1]}` at line 1 column N"]
-            yield case(f"{told} missing", whole, expected)
+            yield case(f"{member_path} missing", request, expected)
         if shape_name == OPAQUE:
             continue
         for value, message in wrong_types(shape, element):
-            yield case(f"{told} is {value!r}", at(value)[0], ["SerializationException", message])
-        for value, constraint, words in bounds(shape):
-            whole, way = at(value)
-            yield case(f"{told} {words}", whole, constraint and violation(way, value, constraint))
+            yield case(f"{member_path} is {value!r}", request_with(value)[0], ["SerializationException", message])
+        for value, constraint, label in bounds(shape):
+            request, location = request_with(value)
+            yield case(f"{member_path} {label}", request, constraint and violation(location, value, constraint))
         if "enum" in shape:
-            whole, way = at("XX")
-            yield case(f"{told} not of the enum", whole, violation(way, "XX", f"Member must satisfy enum value set: [{', '.join(shape['enum'])}]"))
+            request, location = request_with("XX")
+            yield case(f"{member_path} not of the enum", request, violation(location, "XX", f"Member must satisfy enum value set: [{', '.join(shape['enum'])}]"))
             for one in shape["enum"][1:]:
-                yield case(f"{told} is {one}", at(one)[0])
+                yield case(f"{member_path} is {one}", request_with(one)[0])
         pattern = shape.get("pattern")
-        if pattern and not re.fullmatch(pattern_of(pattern), "$$$$"):
+        if pattern and not re.fullmatch(python_pattern(pattern), "$$$$"):
             bad = "$" * min(max(shape.get("min", 4), 4), shape.get("max", 4))
-            whole, way = at(bad)
-            yield case(f"{told} not of the pattern", whole, violation(way, bad, f"Member must satisfy regular expression pattern: {pattern}"))
+            request, location = request_with(bad)
+            yield case(f"{member_path} not of the pattern", request, violation(location, bad, f"Member must satisfy regular expression pattern: {pattern}"))
         if shape["type"] in ("list", "map"):
             if shape.get("min"):
-                whole, way = at([] if shape["type"] == "list" else {})
+                request, location = request_with([] if shape["type"] == "list" else {})
                 empty = [] if shape["type"] == "list" else {}
-                yield case(f"{told} empty", whole, violation(way, empty, f"Member must have length greater than or equal to {shape['min']}"))
+                yield case(f"{member_path} empty", request, violation(location, empty, f"Member must have length greater than or equal to {shape['min']}"))
             if shape["type"] == "list" and shape.get("max", LENGTH_SENT_MAX) <= 1000:
                 one = shapes.minimal(shape["member"]["shape"])
                 for length in (shape["max"], shape["max"] + 1):
                     value = [one] * length
-                    whole, way = at(value)
-                    above = length > shape["max"]
+                    request, location = request_with(value)
+                    too_long = length > shape["max"]
                     constraint = f"Member must have length less than or equal to {shape['max']}"
-                    expected = violation(way, value, constraint, shapes.show(value, shape_name)) if above else None
-                    yield case(f"{told} of {length} elements", whole, expected)
+                    expected = violation(location, value, constraint, shapes.show(value, shape_name)) if too_long else None
+                    yield case(f"{member_path} of {length} elements", request, expected)
 
 
-def pattern_of(pattern):
-    """Java's pattern as Python has it."""
+def python_pattern(pattern):
+    """Translates a Java regular expression to Python's syntax."""
     return pattern.replace("\\p{Print}", "[\\x20-\\x7e]").replace("\\uD800\\uDC00-\\uDBFF\\uDFFF", "\\U00010000-\\U0010FFFF")

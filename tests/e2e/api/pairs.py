@@ -1,6 +1,7 @@
-"""Requests with one mistake, and with each two mistakes that can meet in one request: which of them does the answer tell of?
+"""Requests with one error or with two, to test which error a response reports.
 
-A mistake is a change of a valid request. `MISTAKES` has them by operation, `ORDER` says which goes before which.
+Each error is a change to a valid request. `ERRORS` lists them by operation, and `ORDER` gives their
+precedence.
 """
 
 import copy
@@ -8,7 +9,7 @@ import itertools
 
 KEY = {"p": {"S": "a"}, "r": {"N": "1"}}
 CHECKED = {"ConditionExpression": "n <> :v", "ExpressionAttributeValues": {":v": {"N": "1"}}}
-#: Each with an expression and placeholders, so that mistakes in those meet nothing that is missing.
+#: Each request has an expression and placeholders, so that the errors in those always apply.
 VALID = {
     "PutItem": {"Item": KEY | {"n": {"N": "5"}}} | CHECKED,
     "GetItem": {"Key": KEY, "ProjectionExpression": "#v", "ExpressionAttributeNames": {"#v": "n"}},
@@ -19,8 +20,8 @@ VALID = {
 }
 
 
-def put(**members):
-    """Sets members of the request; `...` takes one away."""
+def set_members(**members):
+    """Returns a change that sets members of the request. The value `...` removes a member."""
 
     def change(parameters):
         for name, value in members.items():
@@ -33,8 +34,8 @@ def put(**members):
     return change
 
 
-def within(name, **members):
-    """Changes members of a member that is a map."""
+def set_entries(name, **members):
+    """Returns a change that sets entries of the map `name`. The value `...` removes an entry."""
 
     def change(parameters):
         inner = parameters.setdefault(name, {})
@@ -49,14 +50,14 @@ def within(name, **members):
 
 
 def values(**more):
-    return within("ExpressionAttributeValues", **{f":{name}": value for name, value in more.items()})
+    return set_entries("ExpressionAttributeValues", **{f":{name}": value for name, value in more.items()})
 
 
 def names(**more):
-    return within("ExpressionAttributeNames", **{f"#{name}": value for name, value in more.items()})
+    return set_entries("ExpressionAttributeNames", **{f"#{name}": value for name, value in more.items()})
 
 
-def both(*changes):
+def combine(*changes):
     def change(parameters):
         for one in changes:
             one(parameters)
@@ -65,7 +66,7 @@ def both(*changes):
     return change
 
 
-TABLE = {"no such table": put(TableName="nowhere")}
+TABLE = {"no such table": set_members(TableName="nowhere")}
 PLACEHOLDERS = {
     "an unused value": values(unused={"N": "1"}),
     "an unused name": names(unused="x"),
@@ -73,18 +74,18 @@ PLACEHOLDERS = {
     "a value with a bad number": values(bad={"N": "x"}),
     "a value with an empty set": values(bad={"SS": []}),
     "a value of no type": values(bad={}),
-    "a name of a bad form": within("ExpressionAttributeNames", bad="x"),
-    "a value of a bad form": within("ExpressionAttributeValues", bad={"N": "1"}),
+    "a name of a bad form": set_entries("ExpressionAttributeNames", bad="x"),
+    "a value of a bad form": set_entries("ExpressionAttributeValues", bad={"N": "1"}),
 }
 
 
 def expression(name, undefined="n <> :v AND x = :nosuch", syntax="x =", reserved="data = :v"):
     return {
-        f"{name} empty": put(**{name: ""}),
-        f"{name} too long": put(**{name: "a = :v OR " * 500 + "a = :v"}),
-        f"{name} of bad syntax": put(**{name: syntax}),
-        f"{name} with a reserved word": put(**{name: reserved}),
-        f"{name} undefined": put(**{name: undefined}),
+        f"{name} empty": set_members(**{name: ""}),
+        f"{name} too long": set_members(**{name: "a = :v OR " * 500 + "a = :v"}),
+        f"{name} of bad syntax": set_members(**{name: syntax}),
+        f"{name} with a reserved word": set_members(**{name: reserved}),
+        f"{name} undefined": set_members(**{name: undefined}),
     }
 
 
@@ -92,50 +93,50 @@ CONDITION = expression("ConditionExpression")
 FILTER = expression("FilterExpression")
 PROJECTION = expression("ProjectionExpression", "#v, #nosuch", "a,", "data")
 EXPECTED = {
-    "Expected": put(Expected={"x": {"Exists": False}}),
-    "ConditionalOperator": put(ConditionalOperator="AND"),
+    "Expected": set_members(Expected={"x": {"Exists": False}}),
+    "ConditionalOperator": set_members(ConditionalOperator="AND"),
 }
 KEYS = {
-    "a key without its range": within("Key", r=...),
-    "a key of another type": within("Key", r={"S": "x"}),
-    "a key with more": within("Key", z={"N": "1"}),
-    "a key that is empty": within("Key", p={"S": ""}),
-    "a key with a bad number": within("Key", r={"N": "x"}),
-    "a key too long": within("Key", p={"S": "x" * 2049}),
+    "a key without its range": set_entries("Key", r=...),
+    "a key of another type": set_entries("Key", r={"S": "x"}),
+    "a key with more": set_entries("Key", z={"N": "1"}),
+    "a key that is empty": set_entries("Key", p={"S": ""}),
+    "a key with a bad number": set_entries("Key", r={"N": "x"}),
+    "a key too long": set_entries("Key", p={"S": "x" * 2049}),
 }
 SHAPE = {
-    "ReturnConsumedCapacity of no kind": put(ReturnConsumedCapacity="X"),
+    "ReturnConsumedCapacity of no kind": set_members(ReturnConsumedCapacity="X"),
 }
 PAGES = {
-    "a limit of 0": put(Limit=0),
-    "Select of specific attributes": put(Select="SPECIFIC_ATTRIBUTES"),
-    # With an index it is none.
-    "Select of projected attributes": put(Select="ALL_PROJECTED_ATTRIBUTES", IndexName=...),
-    "AttributesToGet": put(AttributesToGet=["x"]),
-    "no such index": put(IndexName="nosuch"),
-    "a start that is no key": put(ExclusiveStartKey={"p": {"S": "a"}}),
-    "a start of another type": put(ExclusiveStartKey={"p": {"N": "1"}, "r": {"N": "1"}}),
-    "ConditionalOperator": put(ConditionalOperator="AND"),
+    "a limit of 0": set_members(Limit=0),
+    "Select of specific attributes": set_members(Select="SPECIFIC_ATTRIBUTES"),
+    # This is an error only without an index.
+    "Select of projected attributes": set_members(Select="ALL_PROJECTED_ATTRIBUTES", IndexName=...),
+    "AttributesToGet": set_members(AttributesToGet=["x"]),
+    "no such index": set_members(IndexName="nosuch"),
+    "a start that is no key": set_members(ExclusiveStartKey={"p": {"S": "a"}}),
+    "a start of another type": set_members(ExclusiveStartKey={"p": {"N": "1"}, "r": {"N": "1"}}),
+    "ConditionalOperator": set_members(ConditionalOperator="AND"),
 }
 
-MISTAKES = {
+ERRORS = {
     "PutItem": TABLE
     | PLACEHOLDERS
     | CONDITION
     | EXPECTED
     | SHAPE
     | {
-        "an item without a range": within("Item", r=...),
-        "an item with a key of another type": within("Item", r={"S": "x"}),
-        "an item with an empty key": within("Item", p={"S": ""}),
-        "an item with a bad number": within("Item", bad={"N": "x"}),
-        "an item with an empty set": within("Item", bad={"SS": []}),
-        "an item with a set of duplicates": within("Item", bad={"NS": ["1", "1"]}),
-        "an item too large": within("Item", large={"S": "x" * 410_000}),
-        "an item with a value of two types": within("Item", bad={"S": "a", "N": "1"}),
-        "ReturnValues of an update": put(ReturnValues="ALL_NEW"),
+        "an item without a range": set_entries("Item", r=...),
+        "an item with a key of another type": set_entries("Item", r={"S": "x"}),
+        "an item with an empty key": set_entries("Item", p={"S": ""}),
+        "an item with a bad number": set_entries("Item", bad={"N": "x"}),
+        "an item with an empty set": set_entries("Item", bad={"SS": []}),
+        "an item with a set of duplicates": set_entries("Item", bad={"NS": ["1", "1"]}),
+        "an item too large": set_entries("Item", large={"S": "x" * 410_000}),
+        "an item with a value of two types": set_entries("Item", bad={"S": "a", "N": "1"}),
+        "ReturnValues of an update": set_members(ReturnValues="ALL_NEW"),
     },
-    "GetItem": TABLE | KEYS | PROJECTION | SHAPE | {"AttributesToGet": put(AttributesToGet=["x"])}
+    "GetItem": TABLE | KEYS | PROJECTION | SHAPE | {"AttributesToGet": set_members(AttributesToGet=["x"])}
     | {"an unused name": names(unused="x"), "an empty name": names(empty="")},
     "UpdateItem": TABLE
     | KEYS
@@ -145,12 +146,12 @@ MISTAKES = {
     | SHAPE
     | expression("UpdateExpression", "SET b = :v, a = :nosuch", "SET a", "SET data = :v")
     | {
-        "an update of a key": put(UpdateExpression="SET r = :v"),
-        "an update with clashing paths": put(UpdateExpression="SET a = :v, a.b = :v"),
+        "an update of a key": set_members(UpdateExpression="SET r = :v"),
+        "an update with clashing paths": set_members(UpdateExpression="SET a = :v, a.b = :v"),
         "an update that is too large": values(v={"S": "x" * 410_000}),
-        "AttributeUpdates": put(AttributeUpdates={"x": {"Value": {"N": "1"}}}),
+        "AttributeUpdates": set_members(AttributeUpdates={"x": {"Value": {"N": "1"}}}),
     },
-    "DeleteItem": TABLE | KEYS | PLACEHOLDERS | CONDITION | EXPECTED | SHAPE | {"ReturnValues of an update": put(ReturnValues="ALL_NEW")},
+    "DeleteItem": TABLE | KEYS | PLACEHOLDERS | CONDITION | EXPECTED | SHAPE | {"ReturnValues of an update": set_members(ReturnValues="ALL_NEW")},
     "Query": TABLE
     | PLACEHOLDERS
     | FILTER
@@ -159,14 +160,14 @@ MISTAKES = {
     | PAGES
     | expression("KeyConditionExpression", "p = :v AND r = :nosuch", "p =", "data = :v")
     | {
-        "a key condition without the hash": put(KeyConditionExpression="r = :v"),
+        "a key condition without the hash": set_members(KeyConditionExpression="r = :v"),
         "a key condition of another type": values(v={"N": "1"}),
-        "a key condition of no key": put(KeyConditionExpression="p = :v AND x = :v"),
-        "a key condition with OR": put(KeyConditionExpression="p = :v OR r = :v"),
+        "a key condition of no key": set_members(KeyConditionExpression="p = :v AND x = :v"),
+        "a key condition with OR": set_members(KeyConditionExpression="p = :v OR r = :v"),
         "a key condition of an empty key": values(v={"S": ""}),
-        "KeyConditions": put(KeyConditions={"p": {"ComparisonOperator": "EQ", "AttributeValueList": [{"S": "a"}]}}),
-        "QueryFilter": put(QueryFilter={"x": {"ComparisonOperator": "NULL"}}),
-        "a filter of a key": both(put(FilterExpression="r = :r"), values(r={"N": "1"})),
+        "KeyConditions": set_members(KeyConditions={"p": {"ComparisonOperator": "EQ", "AttributeValueList": [{"S": "a"}]}}),
+        "QueryFilter": set_members(QueryFilter={"x": {"ComparisonOperator": "NULL"}}),
+        "a filter of a key": combine(set_members(FilterExpression="r = :r"), values(r={"N": "1"})),
     },
     "Scan": TABLE
     | PLACEHOLDERS
@@ -175,11 +176,11 @@ MISTAKES = {
     | SHAPE
     | PAGES
     | {
-        "a segment alone": put(Segment=0),
-        "segments alone": put(TotalSegments=2),
-        "a segment too high": put(Segment=2, TotalSegments=2),
-        "ScanFilter": put(ScanFilter={"x": {"ComparisonOperator": "NULL"}}),
-        "a negative segment": put(Segment=-1),
+        "a segment alone": set_members(Segment=0),
+        "segments alone": set_members(TotalSegments=2),
+        "a segment too high": set_members(Segment=2, TotalSegments=2),
+        "ScanFilter": set_members(ScanFilter={"x": {"ComparisonOperator": "NULL"}}),
+        "a negative segment": set_members(Segment=-1),
     },
 }
 
@@ -187,11 +188,11 @@ MISTAKES = {
 EXPRESSION = "empty, too long, of bad syntax, with a reserved word, undefined".split(", ")
 
 
-def each(name):
-    return [f"{name} {mistake}" for mistake in EXPRESSION]
+def expression_errors(name):
+    return [f"{name} {error}" for error in EXPRESSION]
 
 
-#: What the placeholders of a request may do wrong, in order.
+#: The errors in placeholders, in order of precedence.
 MAPS = [
     ["a name of a bad form"],
     ["an empty name"],
@@ -202,9 +203,10 @@ UNUSED = [["an unused name"], ["an unused value"]]
 KEYS_ORDER = [["a key without its range", "a key of another type", "a key with more"], ["a key that is empty", "a key too long"]]
 CAPACITY = ["ReturnConsumedCapacity of no kind"]
 
-#: Of two mistakes the answer tells of the one that stands in the earlier line; those of one line have no order of their own. The order is
-#: that of the service: the shape of the request; parameters that exclude each other; values; what goes with the kind of the operation; the
-#: placeholders; the expressions; placeholders that none of them uses; and only then what needs the table: its key schema, its indexes.
+#: The validation stages of each operation. Of two errors, the one in the earlier stage is reported.
+#: The order within a stage is unspecified. DynamoDB checks the shape of the request, mutually
+#: exclusive parameters, values, rules specific to the operation, placeholders, expressions, unused
+#: placeholders, and finally what depends on the table's key schema and indexes.
 ORDER = {
     "PutItem": [
         CAPACITY,
@@ -213,7 +215,7 @@ ORDER = {
         ["ReturnValues of an update"],
         ["an item too large"],
         *MAPS,
-        each("ConditionExpression"),
+        expression_errors("ConditionExpression"),
         *UNUSED,
         ["no such table"],
         ["an item without a range", "an item with a key of another type"],
@@ -224,7 +226,7 @@ ORDER = {
         ["AttributesToGet"],
         ["a key with a bad number"],
         ["an empty name"],
-        each("ProjectionExpression"),
+        expression_errors("ProjectionExpression"),
         ["an unused name"],
         ["no such table"],
         *KEYS_ORDER,
@@ -234,8 +236,8 @@ ORDER = {
         ["Expected", "ConditionalOperator", "AttributeUpdates"],
         ["a key with a bad number"],
         *MAPS,
-        [*each("UpdateExpression"), "an update with clashing paths"],
-        each("ConditionExpression"),
+        [*expression_errors("UpdateExpression"), "an update with clashing paths"],
+        expression_errors("ConditionExpression"),
         *UNUSED,
         ["no such table"],
         *KEYS_ORDER,
@@ -248,7 +250,7 @@ ORDER = {
         ["a key with a bad number"],
         ["ReturnValues of an update"],
         *MAPS,
-        each("ConditionExpression"),
+        expression_errors("ConditionExpression"),
         *UNUSED,
         ["no such table"],
         *KEYS_ORDER,
@@ -257,9 +259,9 @@ ORDER = {
         [*CAPACITY, "a limit of 0"],
         ["AttributesToGet", "ConditionalOperator", "KeyConditions", "QueryFilter"],
         *MAPS,
-        each("KeyConditionExpression"),
-        each("FilterExpression"),
-        each("ProjectionExpression"),
+        expression_errors("KeyConditionExpression"),
+        expression_errors("FilterExpression"),
+        expression_errors("ProjectionExpression"),
         *UNUSED,
         ["a key condition with OR"],
         ["Select of specific attributes", "Select of projected attributes"],
@@ -277,8 +279,8 @@ ORDER = {
         ["AttributesToGet", "ConditionalOperator", "ScanFilter"],
         ["a segment alone", "segments alone", "a segment too high"],
         *MAPS,
-        each("FilterExpression"),
-        each("ProjectionExpression"),
+        expression_errors("FilterExpression"),
+        expression_errors("ProjectionExpression"),
         *UNUSED,
         ["Select of specific attributes", "Select of projected attributes"],
         ["no such table"],
@@ -288,35 +290,38 @@ ORDER = {
 }
 
 
-def stage(operation, mistake):
-    """The line of `ORDER` that a mistake stands in."""
-    return next(number for number, line in enumerate(ORDER[operation]) if mistake in line)
+def stage(operation, error):
+    """Returns the index of an error's stage in `ORDER`."""
+    return next(number for number, errors_of_stage in enumerate(ORDER[operation]) if error in errors_of_stage)
 
 
 def singles():
-    """(operation, mistake, parameters) of each mistake alone."""
-    for operation, mistakes in MISTAKES.items():
-        for name, change in mistakes.items():
-            yield operation, name, changed(operation, change)
+    """Yields (operation, error, parameters) for each single error."""
+    for operation, errors in ERRORS.items():
+        for name, change in errors.items():
+            yield operation, name, apply_changes(operation, change)
 
 
 def pairs():
-    """(operation, the mistake that is told of, the other one, parameters) of each two mistakes of different lines that can meet."""
-    for operation, mistakes in MISTAKES.items():
-        for (name, change), (other, another) in itertools.permutations(mistakes.items(), 2):
-            if stage(operation, name) < stage(operation, other) and not touches(change.members, another.members):
-                yield operation, name, other, changed(operation, change, another)
+    """Yields (operation, reported error, other error, parameters) for each pair of errors.
+
+    The errors of a pair are in different stages and change different members.
+    """
+    for operation, errors in ERRORS.items():
+        for (name, change), (other, another) in itertools.permutations(errors.items(), 2):
+            if stage(operation, name) < stage(operation, other) and not overlaps(change.members, another.members):
+                yield operation, name, other, apply_changes(operation, change, another)
 
 
-def changed(operation, *changes):
+def apply_changes(operation, *changes):
     parameters = {"TableName": "cases"} | copy.deepcopy(VALID[operation])
     for change in changes:
         change(parameters)
     return parameters
 
 
-def touches(one, two):
-    """Whether two changes meet in a member."""
+def overlaps(one, two):
+    """Returns whether two changes modify the same member."""
 
     def outer(member):
         return member if isinstance(member, str) else member[0]

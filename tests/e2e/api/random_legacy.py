@@ -1,9 +1,12 @@
-"""Random requests in the terms that came before expressions: `Expected`, `AttributeUpdates`, `KeyConditions`, filters and `AttributesToGet`."""
+"""Random requests with legacy parameters.
+
+These are `Expected`, `AttributeUpdates`, `KeyConditions`, the filters and `AttributesToGet`.
+"""
 
 from api.cases import TABLE
 from api.random_requests import ATTRIBUTES, HASHES, Requests
 
-#: How many values each operator takes, and of which types.
+#: The number of values that each operator takes, and their allowed types (None means any).
 OPERATORS = {
     "EQ": (1, None),
     "NE": (1, None),
@@ -19,45 +22,45 @@ OPERATORS = {
     "NULL": (0, None),
     "NOT_NULL": (0, None),
 }
-#: Of keys, whose type is a number.
+#: The operators for the sort key, which is a number.
 RANGES = ["EQ", "LT", "LE", "GT", "GE", "BETWEEN"]
 
 
 class Legacy(Requests):
-    """One mistake at a time, in one condition of several: of two, nobody promises which is told of."""
+    """At most one condition is invalid, because it is unspecified which of two is reported."""
 
-    def compared(self, is_wrong=False):
-        """An operator with its values; with too many or too few, or of a wrong type, if that is wanted."""
+    def comparison(self, is_invalid=False):
+        """Returns an operator and its values. If `is_invalid`, their count or type may be wrong."""
         operator = self.random.choice(list(OPERATORS))
         count, kinds = OPERATORS[operator]
         if operator == "BETWEEN":
             return {"ComparisonOperator": operator, "AttributeValueList": [{"N": "1"}, {"N": self.random.choice("159")}]}
-        if is_wrong and self.chance(50):
+        if is_invalid and self.chance(50):
             count += 1 if operator != "IN" else -2
-        elif is_wrong:
+        elif is_invalid:
             kinds = None
         values = [self.value(kinds=tuple(kinds)) if kinds else self.value() for _ in range(count)]
         return {"ComparisonOperator": operator} | ({"AttributeValueList": values} if values or self.chance(20) else {})
 
-    def several(self, one):
-        """Conditions on some attributes, and how they are joined."""
+    def conditions(self, make_condition):
+        """Returns conditions on up to three attributes, and the parameter that joins them."""
         names = self.random.sample(ATTRIBUTES, self.random.choice([1, 1, 2, 3]))
-        wrong = self.random.choice(names) if self.chance(10) else None
+        invalid = self.random.choice(names) if self.chance(10) else None
         joined = {"ConditionalOperator": self.random.choice(["AND", "OR"])} if len(names) > 1 and self.chance(70) else {}
-        return {name: one(name == wrong) for name in names}, joined
+        return {name: make_condition(name == invalid) for name in names}, joined
 
-    def expected(self, is_wrong):
+    def expected(self, is_invalid):
         kind = self.random.randrange(5)
         if kind == 0:
-            return {"Exists": False} | ({"Value": self.value()} if is_wrong else {})
+            return {"Exists": False} | ({"Value": self.value()} if is_invalid else {})
         if kind == 1:
             return {"Value": self.value()} | ({"Exists": True} if self.chance(50) else {})
-        if kind == 2 and is_wrong:
+        if kind == 2 and is_invalid:
             return {"Exists": True}
-        return self.compared(is_wrong)
+        return self.comparison(is_invalid)
 
     def updates(self, may_be_wrong):
-        """One that the item can forbid, beside others that it can't; or one that can't be right for any."""
+        """Returns `AttributeUpdates` of which at most one is invalid, for this item or for any."""
         first, second, third = self.random.sample(ATTRIBUTES, 3)
         changes = {first: {"Value": self.value()} | ({"Action": "PUT"} if self.chance(50) else {})}
         if self.chance(40):
@@ -80,19 +83,19 @@ class Legacy(Requests):
             bounds["r"] = {"ComparisonOperator": operator, "AttributeValueList": [{"N": str(value)} for value in values]}
         return bounds
 
-    def one(self):
+    def next_request(self):
         operation = self.random.choice("PutItem PutItem PutItem UpdateItem UpdateItem UpdateItem DeleteItem GetItem Query Query Scan Scan".split())
         parameters = {"TableName": TABLE["TableName"]}
-        self.within = None if operation == "Scan" else ...
+        self.order_by = None if operation == "Scan" else ...
         if operation == "PutItem":
             parameters |= {"Item": self.item(), "ReturnValues": "ALL_OLD"}
         elif operation in ("UpdateItem", "DeleteItem", "GetItem"):
             parameters["Key"] = self.key()
         if operation in ("PutItem", "UpdateItem", "DeleteItem") and self.chance(50):
-            parameters["Expected"], joined = self.several(self.expected)
+            parameters["Expected"], joined = self.conditions(self.expected)
             parameters |= joined
         if operation == "UpdateItem":
-            # DynamoDB Local looks at the item first.
+            # DynamoDB Local evaluates the condition before it validates the updates.
             updates = self.updates(may_be_wrong="Expected" not in parameters)
             parameters |= {"AttributeUpdates": updates, "ReturnValues": self.random.choice("ALL_OLD ALL_NEW UPDATED_OLD UPDATED_NEW".split())}
         if operation in ("GetItem", "Query", "Scan"):
@@ -102,6 +105,6 @@ class Legacy(Requests):
         if operation == "Query":
             parameters |= {"KeyConditions": self.bounds(), "ScanIndexForward": self.chance(50)}
         if operation in ("Query", "Scan") and self.chance(60):
-            parameters["QueryFilter" if operation == "Query" else "ScanFilter"], joined = self.several(self.compared)
+            parameters["QueryFilter" if operation == "Query" else "ScanFilter"], joined = self.conditions(self.comparison)
             parameters |= joined
         return operation, parameters

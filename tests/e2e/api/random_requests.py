@@ -1,8 +1,9 @@
-"""Random requests on items, valid and nearly so, from a seed: the same seed makes the same requests.
+"""Random item requests that are valid or nearly so. The same seed produces the same requests.
 
-Left out is where DynamoDB Local is known not to be the service, or where two mistakes meet whose order nobody promises: keys that don't
-fit the schema, numbers that are not in their shortest form, updates of a new item that set nothing, paths that overlap, `ADD` beside
-`DELETE`, and bounds of `BETWEEN` that are binary.
+The generator avoids cases in which DynamoDB Local is known to differ from DynamoDB, or in which the
+order of two errors is unspecified: keys that do not match the schema, numbers that are not in their
+shortest form, updates of a new item that set nothing, overlapping paths, `ADD` together with
+`DELETE`, and binary bounds of `BETWEEN`.
 """
 
 import random
@@ -16,17 +17,17 @@ COMPARISONS = ["=", "<>", "<", "<=", ">", ">="]
 
 
 class Requests:
-    """Yields (operation, parameters) on its tables."""
+    """Generates requests for `TABLES`. `next_request` returns (operation, parameters)."""
 
     TABLES = [TABLE]
 
     def __init__(self, seed):
         self.random = random.Random(seed)
         self.names, self.values = {}, {}
-        #: What conditions look at.
+        #: The paths that conditions may use.
         self.paths = PATHS
-        #: What orders the items of the last read, as `api.answers.whole` wants it.
-        self.within = ...
+        #: How the items of the last read are ordered. See `api.answers.full_response`.
+        self.order_by = ...
 
     def chance(self, percent):
         return self.random.randrange(100) < percent
@@ -38,7 +39,7 @@ class Requests:
         return self.random.choice(["0", "-1", "2", "3.5", "100", "-0.001", "12345678901234567890", str(self.random.randrange(10))])
 
     def value(self, depth=0, kinds=("S", "N", "BOOL", "NULL", "SS", "NS", "B", "L", "M")):
-        """Any of the ten types but the set of binaries."""
+        """Returns a value of any type except a binary set."""
         kind = self.random.choice(kinds[: 9 if depth < 2 else 7])
         if kind == "S":
             return {"S": self.random.choice(["", "x", "xyz", "abc", "é"])}
@@ -59,7 +60,7 @@ class Requests:
         return {"M": {name: self.value(depth + 1) for name in self.random.sample(["x", "y", "z"], self.random.randrange(3))}}
 
     def value_of(self, _attribute):
-        """What an attribute is compared with or set to."""
+        """Returns a value to assign to an attribute or to compare it with."""
         return self.value()
 
     def item(self):
@@ -86,8 +87,8 @@ class Requests:
     def literal(self, attribute=None):
         return self.placeholder(self.value_of(attribute))
 
-    def fitting_literal(self, *kinds):
-        """Mostly of a type that an operator takes."""
+    def typed_literal(self, *kinds):
+        """Returns a literal that usually has one of the types `kinds`."""
         return self.placeholder(self.value(kinds=kinds)) if self.chance(80) else self.literal()
 
     def bound(self):
@@ -95,7 +96,7 @@ class Requests:
 
     def operand(self, *kinds):
         if self.chance(60):
-            return self.fitting_literal(*kinds) if kinds else self.literal()
+            return self.typed_literal(*kinds) if kinds else self.literal()
         return f"size({self.path()})" if self.chance(20) else self.path()
 
     def condition(self, depth=0):
@@ -106,7 +107,7 @@ class Requests:
         if kind == 3:
             return f"{self.random.choice(['attribute_exists', 'attribute_not_exists'])}({self.path()})"
         if kind == 4:
-            return f"{self.random.choice(['begins_with', 'contains'])}({self.path()}, {self.fitting_literal('S')})"
+            return f"{self.random.choice(['begins_with', 'contains'])}({self.path()}, {self.typed_literal('S')})"
         if kind == 5:
             return f"{self.path()} IN ({self.operand()}, {self.operand()})"
         if kind == 6:
@@ -120,33 +121,34 @@ class Requests:
         self.names[f"#{name}"] = name
         return f"#{name}"
 
-    def changed(self):
-        """Attributes for an update."""
+    def attributes_to_update(self):
+        """Returns five distinct attributes for an update."""
         return self.random.sample(ATTRIBUTES, 5)
 
     def update(self):
-        """Attributes are each named once on the left, and one is always set, for a new item too."""
-        first, second, third, fourth, fifth = self.changed()
+        """Returns an update expression with distinct targets. It always sets an attribute."""
+        first, second, third, fourth, fifth = self.attributes_to_update()
         clauses = [f"SET {self.attribute(first)} = {self.literal(first)}"]
         if self.chance(30):
             clauses.append(f"REMOVE {self.attribute(third)}")
-        # One that the item can forbid, since of two nobody promises which is told of.
+        # Add at most one action that can be invalid for the stored item, because it is unspecified
+        # which of two errors is reported.
         if self.chance(60):
             clauses[0] += f", {self.assignment(self.attribute(second))}"
         elif self.chance(50):
-            clauses.append(f"ADD {self.attribute(fourth)} {self.fitting_literal('N', 'NS', 'SS')}")
+            clauses.append(f"ADD {self.attribute(fourth)} {self.typed_literal('N', 'NS', 'SS')}")
         elif self.chance(50):
-            clauses.append(f"DELETE {self.attribute(fifth)} {self.fitting_literal('NS', 'SS')}")
+            clauses.append(f"DELETE {self.attribute(fifth)} {self.typed_literal('NS', 'SS')}")
         return " ".join(clauses)
 
     def assignment(self, path):
         kind = self.random.randrange(4)
         if kind == 0:
-            return f"{path} = {path} {self.random.choice('+-')} {self.fitting_literal('N')}"
+            return f"{path} = {path} {self.random.choice('+-')} {self.typed_literal('N')}"
         if kind == 1:
             return f"{path} = if_not_exists({self.path()}, {self.literal()})"
         if kind == 2:
-            return f"{path} = list_append({path}, {self.fitting_literal('L')})"
+            return f"{path} = list_append({path}, {self.typed_literal('L')})"
         return f"{path} = {self.path()}"
 
     def placeholders(self, parameters):
@@ -157,10 +159,10 @@ class Requests:
         self.names, self.values = {}, {}
         return parameters
 
-    def one(self):
+    def next_request(self):
         operation = self.random.choice("PutItem PutItem UpdateItem UpdateItem UpdateItem DeleteItem GetItem Query Query Scan".split())
         parameters = {"TableName": TABLE["TableName"]}
-        self.within = None if operation == "Scan" else ...
+        self.order_by = None if operation == "Scan" else ...
         if operation == "PutItem":
             parameters["Item"] = self.item()
         elif operation in ("UpdateItem", "DeleteItem", "GetItem"):
@@ -177,7 +179,8 @@ class Requests:
         if operation in ("GetItem", "Query", "Scan"):
             parameters["ConsistentRead"] = True
             if self.chance(30):
-                # Paths that overlap are told of in an order that nobody promises.
+                # Use distinct names, because overlapping paths are reported in an unspecified
+                # order.
                 names = self.random.sample(ATTRIBUTES, 2)
                 self.names |= {f"#{name}": name for name in names}
                 parameters["ProjectionExpression"] = ", ".join(f"#{name}" for name in names)
@@ -188,7 +191,8 @@ class Requests:
                 self.values[":r"] = {"N": str(self.random.randrange(4))}
                 condition += f" AND r {self.random.choice(['=', '<', '<=', '>', '>='])} :r"
             else:
-                # With a bound Local tells of no last key where the limit and the bound meet; the service always does at a limit.
+                # Set a limit only without a sort key condition. If the limit is reached at the end
+                # of the key range, DynamoDB returns a last key, but DynamoDB Local does not.
                 parameters |= {"Limit": self.random.randrange(1, 4)} if self.chance(50) else {}
             parameters["KeyConditionExpression"] = condition
             parameters["ScanIndexForward"] = self.chance(50)

@@ -1,4 +1,4 @@
-"""Random transactions, batches and writes of one item, on tables whose streams show each another part of what changed."""
+"""Random transactions, batches and single writes, on one table for each stream view type."""
 
 from api.limits import table
 from api.random_requests import HASHES, Requests
@@ -19,11 +19,11 @@ class Transactions(Requests):
         super().__init__(seed)
         self.seed, self.tokens = seed, []
 
-    def one(self):
+    def next_request(self):
         operation = self.random.choice(OPERATIONS.split())
-        self.within = None
+        self.order_by = None
         if operation == "one":
-            return self.alone()
+            return self.single_write()
         if operation == "Scan":
             return operation, {"TableName": self.random.choice(NAMES)}
         if operation == "BatchGetItem":
@@ -31,24 +31,24 @@ class Transactions(Requests):
         if operation == "BatchWriteItem":
             return operation, {"RequestItems": self.batch()}
         if operation == "TransactGetItems":
-            return operation, {"TransactItems": [{"Get": self.get(*place)} for place in self.places(5)]}
+            return operation, {"TransactItems": [{"Get": self.get(*target)} for target in self.targets(5)]}
         return operation, self.transaction()
 
-    def places(self, most):
-        """Tables and keys; now and then one of them twice."""
-        every = [(name, {"p": {"S": first}, "r": {"N": str(second)}}) for name in NAMES for first in HASHES for second in range(4)]
-        chosen = self.random.sample(every, self.random.randrange(1, most + 1))
+    def targets(self, max_count):
+        """Returns up to `max_count` (table, key) pairs, occasionally with a duplicate added."""
+        candidates = [(name, {"p": {"S": first}, "r": {"N": str(second)}}) for name in NAMES for first in HASHES for second in range(4)]
+        chosen = self.random.sample(candidates, self.random.randrange(1, max_count + 1))
         return [*chosen, chosen[0]] if self.chance(4) else chosen
 
     def get(self, name, key):
         part = {"TableName": name, "Key": key}
         if self.chance(30):
-            # With the key, since Local shows an item of which nothing was asked for as an empty one.
+            # Project the key too, because DynamoDB Local returns an empty item if nothing matches.
             part["ProjectionExpression"] = ", ".join(self.attribute(name) for name in ["p", *self.random.sample("n s l m flag".split(), 2)])
         return self.placeholders(part)
 
     def write(self, kind, name, key):
-        """A write as a transaction has it; a put has the whole item."""
+        """Returns the parameters of one write in a transaction."""
         part = {"TableName": name}
         if kind == "Put":
             part["Item"] = self.item() | key
@@ -62,20 +62,20 @@ class Transactions(Requests):
                 part["ReturnValuesOnConditionCheckFailure"] = "ALL_OLD"
         return self.placeholders(part)
 
-    def alone(self):
+    def single_write(self):
         kind = self.random.choice(["Put", "Update", "Delete"])
-        return f"{kind}Item", self.write(kind, *self.places(1)[0])
+        return f"{kind}Item", self.write(kind, *self.targets(1)[0])
 
     def batch(self):
         requests = {}
-        for name, key in self.places(6):
+        for name, key in self.targets(6):
             request = {"DeleteRequest": {"Key": key}} if self.chance(40) else {"PutRequest": {"Item": self.item() | key}}
             requests.setdefault(name, []).append(request)
         return requests
 
     def reads(self):
         requests = {}
-        for name, key in self.places(6):
+        for name, key in self.targets(6):
             requests.setdefault(name, {"Keys": []})["Keys"].append(key)
         for request in requests.values():
             if self.chance(30):
@@ -84,15 +84,15 @@ class Transactions(Requests):
         return requests
 
     def transaction(self):
-        """Now and then one of before with its token, or another under that token."""
+        """Returns a transaction. Occasionally it repeats an earlier one, or reuses its token."""
         if self.tokens and self.chance(10):
             return self.random.choice(self.tokens)
-        places = self.places(5)
-        if places[0] in places[1:]:
-            # It is the only mistake then.
-            return {"TransactItems": [{"Delete": {"TableName": name, "Key": key}} for name, key in places]}
-        kinds = [self.random.choice(KINDS) for _ in places]
-        parameters = {"TransactItems": [{kind: self.write(kind, *place)} for kind, place in zip(kinds, places, strict=True)]}
+        targets = self.targets(5)
+        if targets[0] in targets[1:]:
+            # The duplicate key must be the only error.
+            return {"TransactItems": [{"Delete": {"TableName": name, "Key": key}} for name, key in targets]}
+        kinds = [self.random.choice(KINDS) for _ in targets]
+        parameters = {"TransactItems": [{kind: self.write(kind, *target)} for kind, target in zip(kinds, targets, strict=True)]}
         if self.tokens and self.chance(5):
             return parameters | {"ClientRequestToken": self.random.choice(self.tokens)["ClientRequestToken"]}
         if self.chance(30):

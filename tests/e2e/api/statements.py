@@ -1,4 +1,7 @@
-"""PartiQL statements that both servers answer alike; each runs against the same items. Order counts where a partition key fixes it."""
+"""PartiQL statements for which both servers must return the same response.
+
+Each statement runs against `ITEMS`. The order of items is compared only within a partition key.
+"""
 
 import json
 
@@ -99,7 +102,7 @@ ITEMS = json.loads(
 """
 )
 
-#: One a line.
+#: One statement per line.
 STATEMENTS = """
 SELECT * FROM "cases" WHERE p = 'a'
 SELECT n FROM "cases" WHERE p = 'a' AND r BETWEEN 1 AND 2

@@ -1,30 +1,30 @@
-"""What a table's stream tells of each item, read page by page."""
+"""Reads the records of a table's stream page by page, and groups them by item."""
 
-from api.answers import plain, text
-from harness.client import Bare
+from api.answers import sort_sets, to_json
+from harness.client import RawClient
 
-#: What only a server's own names and clock decide.
-OWN = ("eventID", "awsRegion")
-OWN_OF_RECORD = ("ApproximateCreationDateTime", "SequenceNumber")
+#: Fields that depend on the server's identifiers or clock, and are therefore not compared.
+SERVER_FIELDS = ("eventID", "awsRegion")
+SERVER_RECORD_FIELDS = ("ApproximateCreationDateTime", "SequenceNumber")
 
 
 class Stream:
-    """Reads on behind the last record that it has seen, as programs do that keep its number."""
+    """Resumes after the last record that it has seen, like a consumer with a checkpoint."""
 
     def __init__(self, server, table):
-        self.client = Bare(server.address, service="dynamodbstreams")
+        self.client = RawClient(server.address, service="dynamodbstreams")
         self.arn = server.call("DescribeTable", TableName=table)["Table"]["LatestStreamArn"]
         shards = self.client.call("DescribeStream", StreamArn=self.arn)["StreamDescription"]["Shards"]
         self.seen = {shard["ShardId"]: None for shard in shards}
         self.client.close()
 
     def read(self, limit):
-        """New records by item, in their order."""
+        """Returns the new records by item key, in stream order."""
         found = {}
         for shard in self.seen:
             for record in self.records(shard, limit):
-                found.setdefault(text(record["dynamodb"]["Keys"]), []).append(comparable(record))
-        # Until the next time the server would end an idle connection.
+                found.setdefault(to_json(record["dynamodb"]["Keys"]), []).append(comparable(record))
+        # Otherwise the server might close the idle connection before the next read.
         self.client.close()
         return found
 
@@ -34,18 +34,18 @@ class Stream:
         return self.client.call("GetShardIterator", StreamArn=self.arn, ShardId=shard, **kind)["ShardIterator"]
 
     def records(self, shard, limit):
-        iterator, asked, is_end = self.iterator(shard), {"Limit": limit}, False
+        iterator, options, is_end = self.iterator(shard), {"Limit": limit}, False
         while not is_end:
-            page = self.client.call("GetRecords", ShardIterator=iterator, **asked)
+            page = self.client.call("GetRecords", ShardIterator=iterator, **options)
             iterator = page["NextShardIterator"]
             for record in page["Records"]:
                 self.seen[shard] = record["dynamodb"]["SequenceNumber"]
                 yield record
-            # A page with a limit may be empty before the end: only one without is the last.
-            is_end = not page["Records"] and not asked
-            asked = {"Limit": limit} if page["Records"] else {}
+            # With a limit, a page may be empty before the end. Confirm with an unlimited request.
+            is_end = not page["Records"] and not options
+            options = {"Limit": limit} if page["Records"] else {}
 
 
 def comparable(record):
-    told = {name: value for name, value in record["dynamodb"].items() if name not in OWN_OF_RECORD}
-    return plain({name: value for name, value in record.items() if name not in OWN} | {"dynamodb": told})
+    change = {name: value for name, value in record["dynamodb"].items() if name not in SERVER_RECORD_FIELDS}
+    return sort_sets({name: value for name, value in record.items() if name not in SERVER_FIELDS} | {"dynamodb": change})

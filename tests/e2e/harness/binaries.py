@@ -1,4 +1,4 @@
-"""Where the programs under test are: the folder RINGKV_BIN, which scripts/e2e sets."""
+"""Finds and runs the programs under test. They are in RINGKV_BIN, which scripts/e2e sets."""
 
 import os
 import subprocess
@@ -16,20 +16,20 @@ def binary(name):
 
 
 def clean_environment(**extra):
-    """The caller's environment without anything that would change how programs or clients behave."""
+    """Returns the environment without the variables that configure ringkv or AWS clients."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "RINGKV_", "RUST_LOG"))}
     return kept | extra
 
 
 def run(*arguments, seconds=60, **options):
-    """Runs a program to its end and answers (status, stdout, stderr)."""
+    """Runs a program to completion and returns (exit status, stdout, stderr)."""
     options.setdefault("env", clean_environment())
-    done = subprocess.run([str(a) for a in arguments], capture_output=True, text=True, timeout=seconds, check=False, **options)
-    return done.returncode, done.stdout, done.stderr
+    result = subprocess.run([str(a) for a in arguments], capture_output=True, text=True, timeout=seconds, check=False, **options)
+    return result.returncode, result.stdout, result.stderr
 
 
 def system(*arguments, **options):
-    """Runs a tool of the system that must succeed, and answers what it printed."""
+    """Runs a system tool, asserts that it succeeds, and returns its stdout."""
     status, out, err = run(*arguments, **options)
-    assert status == 0, f"{' '.join(map(str, arguments))} ended with {status}: {err or out}"
+    assert status == 0, f"{' '.join(map(str, arguments))} exited with {status}: {err or out}"
     return out

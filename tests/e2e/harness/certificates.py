@@ -1,12 +1,12 @@
-"""What a node shows and accepts on the port of its peers, seen by TLS itself."""
+"""Uses TLS handshakes to check which certificates a node serves and accepts on its peer port."""
 
 import hashlib
 import socket
 import ssl
 
-#: The name in every node's certificate.
+#: The server name in every node's certificate.
 SERVER_NAME = "ringkv-node"
-#: What an HTTP/2 client says first, and its empty SETTINGS.
+#: The HTTP/2 client connection preface, followed by an empty SETTINGS frame.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 SECONDS = 5
 
@@ -16,13 +16,13 @@ def fingerprint(der):
 
 
 def fingerprints(pem):
-    """Of each certificate of a PEM text."""
+    """Returns the fingerprint of each certificate in a PEM bundle."""
     end = "-----END CERTIFICATE-----"
     return [fingerprint(ssl.PEM_cert_to_DER_cert(part.strip() + end)) for part in pem.split(end)[:-1]]
 
 
-def shown(address):
-    """The fingerprint of the certificate that a node shows."""
+def served_fingerprint(address):
+    """Returns the fingerprint of the certificate that the node at `address` serves."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     with _connect(address, context) as stream:
@@ -30,14 +30,14 @@ def shown(address):
 
 
 def accepts(address, cert, key):
-    """Whether a node lets in who has the certificate in these files."""
+    """Returns whether a node accepts the client certificate in the files `cert` and `key`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(cert, key)
     try:
         with _connect(address, context) as stream:
             stream.sendall(PREFACE)
-            # In TLS 1.3 a client hears only after its handshake that it is refused.
+            # In TLS 1.3, a client learns of a rejection only after its handshake has completed.
             return bool(stream.recv(1))
     except ssl.SSLError:
         return False

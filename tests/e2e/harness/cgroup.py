@@ -1,4 +1,4 @@
-"""A cgroup with a memory limit, as Kubernetes gives to a container. Needs root."""
+"""A cgroup with a memory limit, like that of a Kubernetes container. Needs root."""
 
 import contextlib
 import uuid
@@ -11,7 +11,7 @@ ROOT = Path("/sys/fs/cgroup")
 
 @contextlib.contextmanager
 def memory_limit(limit_bytes):
-    """Yields a command prefix that runs a program under the limit. Stop the program before leaving."""
+    """Yields a command prefix that applies the limit. Stop the program inside the block."""
     name = f"ringkv-test-{uuid.uuid4().hex}"
     if (ROOT / "memory").is_dir():
         group, limit = ROOT / "memory" / name, "memory.limit_in_bytes"

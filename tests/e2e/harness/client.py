@@ -1,4 +1,4 @@
-"""Clients: boto3 as anyone uses it, and a bare HTTP client for load, where boto3 would be the bottleneck."""
+"""DynamoDB clients: boto3, and a raw HTTP client for loads where boto3 would be too slow."""
 
 import http.client
 import json
@@ -8,8 +8,8 @@ import boto3
 from botocore.config import Config
 
 REGION = "us-east-1"
-#: Without configured keys a node checks the form of a signature, not the signature.
-SIGNED = (
+#: A node without configured access keys checks only the format of the signature.
+AUTHORIZATION = (
     "AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/dynamodb/aws4_request, SignedHeaders=host;x-amz-date;x-amz-target, Signature=" + "0" * 64
 )
 
@@ -20,7 +20,7 @@ def _options(url, access_key="any", secret_key="any", region=REGION, retries=0, 
 
 
 def dynamodb(url, **options):
-    """The client of boto3; no retries unless asked for, so that a test sees every answer."""
+    """Returns a boto3 client. By default it does not retry, so that a test sees every response."""
     return boto3.session.Session().client("dynamodb", **_options(url, **options))
 
 
@@ -33,32 +33,39 @@ def resource(url, **options):
 
 
 def create_table(client, name, sort_key=None):
-    """A table with hash key `id` (a string) and maybe a numeric sort key; Active when this returns."""
+    """Creates a table and waits until it is active.
+
+    The partition key is the string `id`. `sort_key` names an optional numeric sort key.
+    """
     attributes = [{"AttributeName": "id", "AttributeType": "S"}]
     keys = [{"AttributeName": "id", "KeyType": "HASH"}]
     if sort_key:
         attributes.append({"AttributeName": sort_key, "AttributeType": "N"})
         keys.append({"AttributeName": sort_key, "KeyType": "RANGE"})
-    answer = client.create_table(TableName=name, AttributeDefinitions=attributes, KeySchema=keys, BillingMode="PAY_PER_REQUEST")
+    response = client.create_table(TableName=name, AttributeDefinitions=attributes, KeySchema=keys, BillingMode="PAY_PER_REQUEST")
     client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
-    return answer["TableDescription"]
+    return response["TableDescription"]
 
 
-class Refused(Exception):
-    """An error that the service answered: its type, status and message, and the whole answer."""
+class ApiError(Exception):
+    """An error response, with its HTTP status, exception name, message and parsed body."""
 
-    def __init__(self, status, name, message, answer=None):
+    def __init__(self, status, name, message, body=None):
         super().__init__(f"{status} {name}: {message}")
-        self.status, self.name, self.message, self.answer = status, name, message, answer or {}
+        self.status, self.name, self.message, self.body = status, name, message, body or {}
 
     @property
     def outcome_is_known(self):
-        """Whether the request certainly had no effect: refused (4xx), or not proposed (503)."""
+        """Whether the request certainly had no effect: rejected (4xx) or not proposed (503)."""
         return self.status < 500 or self.status == 503
 
 
-class Bare:
-    """One keep-alive connection to one node. Raises `Refused`, or OSError/HTTPException if the connection breaks."""
+class RawClient:
+    """One keep-alive connection to one node.
+
+    Requests raise `ApiError` for an error response, and `OSError` or `HTTPException` if the
+    connection fails.
+    """
 
     def __init__(self, address, seconds=12, service="dynamodb"):
         host, port = address.removeprefix("http://").rsplit(":", 1)
@@ -71,7 +78,7 @@ class Bare:
             "Content-Type": "application/x-amz-json-1.0",
             "X-Amz-Target": self.target + operation,
             "X-Amz-Date": "20260101T000000Z",
-            "Authorization": SIGNED,
+            "Authorization": AUTHORIZATION,
         }
         try:
             if self.connection.sock is None:
@@ -86,21 +93,21 @@ class Bare:
         if response.status == 200:
             return json.loads(body or "{}")
         try:
-            answer = json.loads(body)
+            error_body = json.loads(body)
         except ValueError:
-            answer = {}
-        name = answer.get("__type", "").rpartition("#")[2]
-        raise Refused(response.status, name, answer.get("message", answer.get("Message", "")), answer)
+            error_body = {}
+        name = error_body.get("__type", "").rpartition("#")[2]
+        raise ApiError(response.status, name, error_body.get("message", error_body.get("Message", "")), error_body)
 
-    def was_told_to_go(self):
-        """Whether the node said with its last answer that it takes no further request on this connection."""
+    def closed_by_server(self):
+        """Returns whether the node closed the connection with its last response."""
         return self.connection.sock is None
 
     def put(self, table, key, value, **parameters):
         return self.call("PutItem", TableName=table, Item={"id": {"S": key}, "v": {"N": str(value)}, **parameters})
 
     def get(self, table, key):
-        """The value of a key by a strong read; None if there is no item."""
+        """Returns a key's value from a strongly consistent read, or None if there is no item."""
         item = self.call("GetItem", TableName=table, Key={"id": {"S": key}}, ConsistentRead=True).get("Item")
         return None if item is None else int(item["v"]["N"])
 

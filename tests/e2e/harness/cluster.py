@@ -1,4 +1,4 @@
-"""`kv-operator local`: a cluster in a directory, the operator as a child process, its nodes as processes of their own."""
+"""A local cluster that `kv-operator local` runs in a directory, with one process per node."""
 
 import json
 import os
@@ -8,16 +8,18 @@ import time
 from .binaries import binary, run
 from .client import dynamodb
 from .disk import Disk
-from .process import STARTED, Process, is_alive, is_running, running, send, tail
+from .process import STARTED, Process, find_pids, is_alive, is_running, send_signal, tail
 from .wait import eventually
 
 NAME = "rides"
 
 
 class Cluster:
-    """A cluster named rides below `root`. Closing it ends the operator and every node, whatever state they are in.
+    """A cluster named `rides` in the directory `root`.
 
-    `prefix` runs all commands elsewhere (a network namespace); `env` and `node_binary` reach the nodes."""
+    `close` kills the operator and all nodes, whatever their state. `prefix` is prepended to every
+    command, for example to enter a network namespace. `env` and `node_binary` apply to the nodes.
+    """
 
     def __init__(self, root, nodes=3, prefix=(), env=None, node_binary=None):
         self.root, self.prefix, self.env = root, tuple(prefix), env or {}
@@ -30,23 +32,23 @@ class Cluster:
         STARTED.append(self)
 
     def write(self, spec):
-        """Saves the file at once, as editors do."""
+        """Replaces the manifest atomically, as editors do."""
         head = f"apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: {NAME}\n"
-        aside = self.file.with_suffix(".new")
-        aside.write_text(head + spec)
-        os.replace(aside, self.file)
+        temporary = self.file.with_suffix(".new")
+        temporary.write_text(head + spec)
+        os.replace(temporary, self.file)
 
-    # The operator
+    # Operator
 
     def start(self, wait=True):
-        """Starts the operator; answers the seconds until the cluster was Ready."""
-        assert self.operator is None, "one operator at a time"
+        """Starts the operator and returns the seconds until the cluster was Ready."""
+        assert self.operator is None, "an operator is already running"
         if self.log.exists():
             os.replace(self.log, self.root / f"operator-{time.monotonic_ns()}.log")
         begin = time.monotonic()
         self.operator = Process(self.command(), self.log, env=self.env, prefix=self.prefix)
         if wait:
-            self.ready()
+            self.wait_ready()
         return time.monotonic() - begin
 
     def command(self):
@@ -59,67 +61,67 @@ class Cluster:
         self.operator = None
 
     def run(self, *arguments, seconds=60):
-        """Runs `kv-operator local <arguments> --dir DIR`; answers (status, stdout, stderr)."""
+        """Runs `kv-operator local <arguments> --dir DIR` and returns (status, stdout, stderr)."""
         command, *rest = arguments
         return run(*self.prefix, binary("kv-operator"), "local", command, "--dir", self.dir, *rest, seconds=seconds)
 
     def stop(self):
-        """`kv-operator local stop`; all nodes have ended when this returns."""
+        """Runs `kv-operator local stop`, which returns when all nodes have exited."""
         status, out, err = self.run("stop")
-        assert status == 0, f"stop ended with {status}: {err or out}"
+        assert status == 0, f"stop exited with {status}: {err or out}"
         if self.operator:
-            assert self.operator.wait() == 0, self.operator.said()
+            assert self.operator.wait() == 0, self.operator.output()
             self.operator.close()
             self.operator = None
         assert not any(self.is_running(name) for name in self.names)
 
-    # What it says
+    # Status
 
     def object(self):
-        """The KvCluster with its status, as `status -o json` prints it; None while there is none."""
+        """Returns the KvCluster that `status -o json` prints, or None if there is none yet."""
         status, out, err = self.run("status", "-o", "json")
         if status == 66:
             return None
-        assert status == 0, f"status ended with {status}: {err}"
+        assert status == 0, f"status exited with {status}: {err}"
         return json.loads(out)
 
     def status(self):
         return (self.object() or {}).get("status") or {}
 
     def condition(self, kind):
-        """(status, reason, message) of a condition."""
+        """Returns (status, reason, message) of a condition, or three Nones if it is not set."""
         for condition in self.status().get("conditions", []):
             if condition["type"] == kind:
                 return condition["status"], condition["reason"], condition["message"]
         return None, None, None
 
-    def waits_for(self, kind, status, reason=None, seconds=60):
-        """Waits for a condition; answers its message."""
+    def wait_for_condition(self, kind, status, reason=None, seconds=60):
+        """Waits for a condition and returns its message."""
 
-        def look():
+        def check():
             now = self.condition(kind)
             if now[0] == status and reason in (None, now[1]):
                 return now
             if self.operator and self.operator.child.poll() is not None:
-                raise AssertionError(f"the operator ended with {self.operator.child.returncode}: {self.operator.said()}")
+                raise AssertionError(f"the operator exited with {self.operator.child.returncode}: {self.operator.output()}")
             return None
 
-        return eventually(lambda: f"{kind} {status} {reason or ''}, last {json.dumps(self.status())}", look, seconds)[2]
+        return eventually(lambda: f"{kind} {status} {reason or ''}, last {json.dumps(self.status())}", check, seconds)[2]
 
-    def ready(self, seconds=60):
-        self.waits_for("Ready", "True", seconds=seconds)
+    def wait_ready(self, seconds=60):
+        self.wait_for_condition("Ready", "True", seconds=seconds)
 
-    def most_leading(self):
-        """The node that leads most partitions, once one leads any."""
+    def node_with_most_leaders(self):
+        """Waits for a partition leader, and returns the node that leads the most partitions."""
 
-        def look():
+        def check():
             nodes = self.status().get("nodes", [])
             most = max(nodes, key=lambda node: node.get("leaders") or 0, default=None)
             return most and most.get("leaders") and most["name"]
 
-        return eventually("a node leads something", look, 60, every=0.2)
+        return eventually("a partition has a leader", check, 60, every=0.2)
 
-    # The nodes
+    # Nodes
 
     def node_dir(self, name):
         return self.dir / "nodes" / name
@@ -134,14 +136,14 @@ class Cluster:
         return [self.url(name) for name in self.names]
 
     def client(self, name=None, **options):
-        """A client of one node, made once: boto3 takes long to make one."""
+        """Returns a boto3 client for one node. Clients are cached, because creating one is slow."""
         key = (self.url(name or self.names[0]), *sorted(options.items()))
         if key not in self.clients:
             self.clients[key] = dynamodb(key[0], **options)
         return self.clients[key]
 
     def pid(self, name):
-        """The pid that the node's pid file names; None if there is none."""
+        """Returns the PID in the node's PID file, or None if there is none."""
         try:
             return json.loads((self.node_dir(name) / "pid").read_text())["pid"]
         except (OSError, ValueError, KeyError):
@@ -154,45 +156,45 @@ class Cluster:
         pid = self.pid(name)
         return pid is not None and is_running(pid, self.node_dir(name) / "node.json")
 
-    def send(self, name, number):
-        """Sends a signal to a node; answers its pid, or None if it does not run."""
+    def send_signal(self, name, signum):
+        """Sends a signal to a node and returns its PID, or None if the node is not running."""
         pid = self.pid(name)
         if not self.is_running(name):
             return None
-        send(pid, number)
+        send_signal(pid, signum)
         return pid
 
     def kill_node(self, name):
-        """SIGKILL, and waits for the end."""
-        pid = self.send(name, signal.SIGKILL)
+        """Kills a node with SIGKILL and waits for it to exit."""
+        pid = self.send_signal(name, signal.SIGKILL)
         if pid:
-            eventually(f"the end of {name}", lambda: not is_alive(pid), 20)
+            eventually(f"{name} has exited", lambda: not is_alive(pid), 20)
         return pid
 
     def kill_all(self):
-        """The operator and then every node, those that came since among them, as a machine that dies takes them."""
+        """Kills the operator and then all nodes, including added ones, like a machine crash."""
         if self.operator:
             self.kill_operator()
         names = sorted({*self.names, *(path.name for path in (self.dir / "nodes").glob(f"{NAME}-*"))})
 
-        def are_gone():
-            # One that the operator had begun to start shows its arguments a moment later.
-            pids = [pid for name in names for pid in running(self.node_dir(name) / "node.json")]
+        def all_exited():
+            # A node that the operator had just forked shows its arguments only a moment later.
+            pids = [pid for name in names for pid in find_pids(self.node_dir(name) / "node.json")]
             for pid in pids:
-                send(pid, signal.SIGKILL)
+                send_signal(pid, signal.SIGKILL)
             return not pids
 
-        eventually("the end of all nodes", are_gone, 20)
+        eventually("all nodes have exited", all_exited, 20)
 
-    # Disks of their own
+    # Disks
 
-    def give_disks(self, mebibytes, names=None):
-        """Mounts a file system of its own for each node, before the first start."""
+    def mount_disks(self, mebibytes, names=None):
+        """Mounts a separate file system for each node. Call this before the first start."""
         for name in names or self.names:
             self.disks[name] = Disk(self.node_dir(name), self.root / f"{name}.ext4", mebibytes)
 
     def cut_power(self):
-        """Nothing reaches any disk any more; then the processes go, and the disks come back as they were at the cut."""
+        """Simulates a power failure: stops disk writes, kills all processes, remounts the disks."""
         for disk in self.disks.values():
             disk.cut_power()
         self.kill_all()

@@ -1,4 +1,4 @@
-"""Small ext4 file systems on loop devices, whose plug can be pulled. Needs root."""
+"""Small ext4 file systems on loop devices that can simulate a power failure. Needs root."""
 
 import errno
 import fcntl
@@ -8,49 +8,52 @@ import struct
 from .binaries import run, system
 from .wait import eventually
 
-#: `_IOR('X', 125, u32)` of linux/fs.h, and its mode that drops even the journal.
+#: `_IOR('X', 125, u32)` from linux/fs.h, and its flag that discards the journal as well.
 FS_IOC_SHUTDOWN = (2 << 30) | (4 << 16) | (ord("X") << 8) | 125
 NO_LOG_FLUSH = 2
 
 
 class Disk:
-    """An ext4 of `mebibytes` in a sparse file, mounted at `place` until it is closed."""
+    """An ext4 file system in a sparse file, mounted at `mount_point` until it is closed."""
 
-    def __init__(self, place, image, mebibytes):
-        self.place, self.image, self.mounted = place, image, False
-        place.mkdir(parents=True, exist_ok=True)
+    def __init__(self, mount_point, image, mebibytes):
+        self.mount_point, self.image, self.mounted = mount_point, image, False
+        mount_point.mkdir(parents=True, exist_ok=True)
         with open(image, "wb") as file:
             file.truncate(mebibytes << 20)
         system("mkfs.ext4", "-q", "-F", "-m", "0", image)
         self.mount()
 
     def mount(self):
-        system("mount", "-o", "loop", self.image, self.place)
+        system("mount", "-o", "loop", self.image, self.mount_point)
         self.mounted = True
 
     def unmount(self):
-        """Waits until nobody uses it any more."""
-        eventually(f"{self.place} is free", lambda: run("umount", self.place)[0] == 0, 20)
+        """Unmounts the file system as soon as no process uses it."""
+        eventually(f"{self.mount_point} is unmounted", lambda: run("umount", self.mount_point)[0] == 0, 20)
         self.mounted = False
 
     def sync(self):
-        system("sync", "-f", self.place)
+        system("sync", "-f", self.mount_point)
 
     def cut_power(self):
-        """From now on nothing reaches the image, not even the journal: what was not synced is lost."""
-        fd = os.open(self.place, os.O_RDONLY)
+        """Stops all writes to the image, including the journal. Unsynced data is lost."""
+        fd = os.open(self.mount_point, os.O_RDONLY)
         try:
             fcntl.ioctl(fd, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         finally:
             os.close(fd)
 
     def free_bytes(self):
-        found = os.statvfs(self.place)
-        return found.f_bavail * found.f_frsize
+        stats = os.statvfs(self.mount_point)
+        return stats.f_bavail * stats.f_frsize
 
     def fill(self, leave_bytes):
-        """Allocates a file that leaves `leave_bytes` free, however others write at the same time; answers its path."""
-        path = self.place / "filler"
+        """Allocates a file that leaves `leave_bytes` free and returns its path.
+
+        Other processes may write to the disk at the same time.
+        """
+        path = self.mount_point / "filler"
         step = 64 << 20
         with open(path, "wb") as file:
             end = 0
@@ -69,7 +72,8 @@ class Disk:
 
     def close(self):
         if self.mounted:
-            # Lazily: whatever went wrong may have left files open. The loop device goes with the last of them.
-            run("umount", "-l", self.place)
+            # Unmount lazily, because a failed test may have left files open. The loop device is
+            # released when the last one is closed.
+            run("umount", "-l", self.mount_point)
             self.mounted = False
         self.image.unlink(missing_ok=True)

@@ -1,8 +1,10 @@
-"""Load with a checker that remembers every acknowledged write. No request is sent twice: what a client does not know stays open.
+"""A workload that checks every response against the writes that were acknowledged.
 
-Workers are threads, each with one connection to one node and a random choice of its own, drawn from the seed. They write and read strongly
-the keys of `models`: registers, which have one writer each, and counters, chains and plain keys, which all write. A worker whose request
-failed, or whose node said that it closes the connection, goes on with the next node. The first thing that is seen to be wrong ends the run.
+Requests are never retried, so an unknown outcome stays unknown. Each worker is a thread with one
+connection to one node, and with a random generator derived from the seed. Workers send writes and
+strongly consistent reads for the keys in `models`. Each register has one writer, whereas all
+workers write the counters, chains and plain keys. A worker moves to the next node when a request
+fails or the node closes the connection. The first violation ends the run.
 """
 
 import http.client
@@ -10,60 +12,64 @@ import random
 import threading
 import time
 
-from .client import Bare, Refused
+from .client import ApiError, RawClient
 from .models import Chain, Counter, Plain, Register
 from .wait import eventually
 
-#: Shorter than a node's own deadline: a client that gives up leaves an unknown outcome behind.
+#: The client timeout. It is shorter than a node's deadline, so a timeout leaves the outcome
+#: unknown.
 CLIENT_SECONDS = 4
 PAUSE_AFTER_ERROR = 0.02
-FAILURES = (Refused, OSError, http.client.HTTPException)
+FAILURES = (ApiError, OSError, http.client.HTTPException)
 
 
 class Load:
-    def __init__(self, urls, table, workers=8, keys_each=8, shared=2, payload_bytes=300, think=0, enter=None, seed=1, names=""):
-        """`think`: seconds between two requests of a worker. `names` sets the keys of one load apart from another's."""
+    def __init__(self, urls, table, workers=8, keys_each=8, shared=2, payload_bytes=300, think=0, enter=None, seed=1, key_prefix=""):
+        """`think` is a worker's pause between requests, in seconds.
+
+        `key_prefix` keeps the keys of two loads apart. Each worker calls `enter` when it starts.
+        """
         self.urls, self.table, self.think, self.enter, self.seed = urls, table, think, enter, seed
         self.payload = {"pad": {"S": "x" * payload_bytes}}
-        self.owned = [[Register(f"{names}key-{worker}-{n}") for n in range(keys_each)] for worker in range(workers)]
+        self.owned = [[Register(f"{key_prefix}key-{worker}-{n}") for n in range(keys_each)] for worker in range(workers)]
         self.registers = [key for keys in self.owned for key in keys]
-        self.shared = [kind(f"{names}{kind.__name__.lower()}-{n}") for kind in (Counter, Chain, Plain) for n in range(shared)]
+        self.shared = [kind(f"{key_prefix}{kind.__name__.lower()}-{n}") for kind in (Counter, Chain, Plain) for n in range(shared)]
         self.keys = self.registers + self.shared
         self.counts = dict.fromkeys(("acked", "unknown", "refused", "failed conditions", "reads", "failed reads"), 0)
         self.errors, self.violations = {}, []
         self.longest_gap, self.last_ack = 0.0, None
-        self.lock, self.stopping, self.wrong = threading.Lock(), threading.Event(), threading.Event()
+        self.lock, self.stopping, self.violated = threading.Lock(), threading.Event(), threading.Event()
         self.threads = []
 
-    # Running
+    # Control
 
     def start(self):
         self.last_ack = time.monotonic()
         self.stopping.clear()
-        self.threads = [threading.Thread(target=self._guard, args=(n,), daemon=True) for n in range(len(self.owned))]
+        self.threads = [threading.Thread(target=self._run_worker, args=(n,), daemon=True) for n in range(len(self.owned))]
         for thread in self.threads:
             thread.start()
         return self
 
-    def go_on(self, seconds):
-        """Lets the load go on for a while; fails as soon as something wrong was seen."""
-        self.wrong.wait(seconds)
+    def run_for(self, seconds):
+        """Lets the load run for `seconds`. Fails as soon as a violation is found."""
+        self.violated.wait(seconds)
         self.check()
 
-    def waits_for_acks(self, number=50, seconds=180):
-        """Waits until so many more writes were acknowledged; answers the seconds."""
+    def wait_for_acks(self, number=50, seconds=180):
+        """Waits for `number` more acknowledged writes and returns the seconds that this took."""
         begin, before = time.monotonic(), self.counts["acked"]
-        eventually(f"{number} more writes, {self.errors}", lambda: self.counts["acked"] >= before + number or self.wrong.is_set(), seconds, every=0.01)
+        eventually(f"{number} more writes, {self.errors}", lambda: self.counts["acked"] >= before + number or self.violated.is_set(), seconds, every=0.01)
         self.check()
         return time.monotonic() - begin
 
     def first_write_to_every_key(self, seconds=60):
-        """Answers after how many seconds from now every register has seen a write begin and be acknowledged."""
+        """Returns the seconds until every register has acknowledged a write that starts later."""
         since = time.monotonic()
         for key in self.registers:
             key.first_ack, key.mark = None, since
         eventually(
-            f"a write to every key, {self.errors}", lambda: self.wrong.is_set() or all(key.first_ack for key in self.registers), seconds, every=0.005
+            f"a write to every key, {self.errors}", lambda: self.violated.is_set() or all(key.first_ack for key in self.registers), seconds, every=0.005
         )
         self.check()
         return max(key.first_ack for key in self.registers) - since
@@ -78,47 +84,47 @@ class Load:
     def check(self):
         assert not self.violations, f"seed {self.seed}: " + "; ".join(self.violations[:5])
 
-    # The workers
+    # Workers
 
-    def _guard(self, number):
+    def _run_worker(self, number):
         try:
             if self.enter:
                 self.enter()
             self._work(number)
-        except BaseException as error:  # noqa: BLE001 - a worker that dies silently would be a checker that checks nothing
-            self._violated(f"worker {number} died: {error!r}")
+        except BaseException as error:  # noqa: BLE001 - a dead worker must fail the test
+            self._record_violation(f"worker {number} died: {error!r}")
 
     def _work(self, number):
-        chance = random.Random(f"{self.seed} {number}")
-        at = number
-        client = Bare(self.urls[at % len(self.urls)], CLIENT_SECONDS)
+        rng = random.Random(f"{self.seed} {number}")
+        url_index = number
+        client = RawClient(self.urls[url_index % len(self.urls)], CLIENT_SECONDS)
         while not self.stopping.is_set():
-            dice = chance.random()
-            if dice < 0.5:
-                fine = self._write(client, chance.choice(self.owned[number]), chance)
-            elif dice < 0.75 and self.shared:
-                fine = self._write(client, chance.choice(self.shared), chance)
+            draw = rng.random()
+            if draw < 0.5:
+                ok = self._write(client, rng.choice(self.owned[number]), rng)
+            elif draw < 0.75 and self.shared:
+                ok = self._write(client, rng.choice(self.shared), rng)
             else:
-                fine = self._read(client, chance.choice(self.keys))[0]
-            if not fine or client.was_told_to_go():
+                ok = self._read(client, rng.choice(self.keys))[0]
+            if not ok or client.closed_by_server():
                 client.close()
-                at += 1
-                client = Bare(self.urls[at % len(self.urls)], CLIENT_SECONDS)
-            if not fine:
+                url_index += 1
+                client = RawClient(self.urls[url_index % len(self.urls)], CLIENT_SECONDS)
+            if not ok:
                 self.stopping.wait(PAUSE_AFTER_ERROR)
             if self.think:
                 self.stopping.wait(self.think)
         client.close()
 
-    def _write(self, client, key, chance):
-        """Answers whether the client should go on with this node."""
+    def _write(self, client, key, rng):
+        """Sends one write and returns whether the worker should keep using this node."""
         if isinstance(key, Register):
             return self._write_register(client, key)
         if isinstance(key, Counter):
             return self._add(client, key)
         if isinstance(key, Chain):
             return self._replace(client, key)
-        return self._put_or_delete(client, key, delete=chance.random() < 0.2)
+        return self._put_or_delete(client, key, delete=rng.random() < 0.2)
 
     def _write_register(self, client, key):
         begin = time.monotonic()
@@ -126,8 +132,8 @@ class Load:
         condition = {"ConditionExpression": "attribute_not_exists(id) OR v < :v", "ExpressionAttributeValues": {":v": {"N": str(value)}}}
         return self._send(
             lambda: self._put(client, key, value, **condition),
-            lambda answer, now: key.acked(value, begin, now),
-            lambda: key.refused(value),
+            lambda response, now: key.acked(value, begin, now),
+            lambda: key.rejected(value),
             lambda: key.condition_failed(value),
         )
 
@@ -142,13 +148,13 @@ class Load:
         }
         return self._send(
             lambda: client.call("UpdateItem", TableName=self.table, **update),
-            lambda answer, now: key.acked(floor, int(answer["Attributes"]["v"]["N"]), begin, now),
-            key.refused,
+            lambda response, now: key.acked(floor, int(response["Attributes"]["v"]["N"]), begin, now),
+            key.rejected,
         )
 
     def _replace(self, client, key):
-        fine, old = self._read(client, key)
-        if not fine:
+        ok, old = self._read(client, key)
+        if not ok:
             return False
         begin = time.monotonic()
         value = key.begin(old)
@@ -158,8 +164,8 @@ class Load:
             condition = {"ConditionExpression": "attribute_not_exists(id)"}
         return self._send(
             lambda: self._put(client, key, value, **condition),
-            lambda answer, now: key.acked(old, value, begin, now),
-            lambda: key.refused(old, value),
+            lambda response, now: key.acked(old, value, begin, now),
+            lambda: key.rejected(old, value),
             lambda: key.condition_failed(old, value),
         )
 
@@ -172,26 +178,26 @@ class Load:
                 return client.call("DeleteItem", TableName=self.table, Key={"id": {"S": key.name}})
             return self._put(client, key, value)
 
-        return self._send(send, lambda answer, now: key.acked(value, begin, now), lambda: key.refused(value))
+        return self._send(send, lambda response, now: key.acked(value, begin, now), lambda: key.rejected(value))
 
     def _put(self, client, key, value, **parameters):
         item = {"id": {"S": key.name}, "v": {"N": str(value)}, **self.payload}
         return client.call("PutItem", TableName=self.table, Item=item, **parameters)
 
-    def _send(self, send, acked, refused, condition_failed=None):
-        """Sends a write and tells its model the outcome."""
+    def _send(self, send, acked, rejected, condition_failed=None):
+        """Sends a write and reports its outcome to the key's model."""
         try:
-            answer = send()
-        except Refused as error:
+            response = send()
+        except ApiError as error:
             if error.name == "ConditionalCheckFailedException":
                 self._count("failed conditions")
-                self._violated(condition_failed() if condition_failed else f"an unconditional write was answered {error}")
+                self._record_violation(condition_failed() if condition_failed else f"an unconditional write was answered {error}")
                 return True
             if error.outcome_is_known:
-                refused()
+                rejected()
                 self._count("refused", error)
                 if error.status == 400 and error.name != "ThrottlingException":
-                    self._violated(f"a write was refused with {error}")
+                    self._record_violation(f"a write was refused with {error}")
             else:
                 self._count("unknown", error)
             return False
@@ -199,7 +205,7 @@ class Load:
             self._count("unknown", error)
             return False
         now = time.monotonic()
-        self._violated(acked(answer, now))
+        self._record_violation(acked(response, now))
         with self.lock:
             self.counts["acked"] += 1
             self.longest_gap = max(self.longest_gap, now - self.last_ack)
@@ -207,61 +213,61 @@ class Load:
         return True
 
     def _read(self, client, key):
-        """(whether the client should go on with this node, the value or 0)."""
-        floor = key.look(time.monotonic())
+        """Returns (whether the worker should keep using this node, the value or 0)."""
+        floor = key.begin_read(time.monotonic())
         try:
             value = client.get(self.table, key.name)
         except FAILURES as error:
             self._count("failed reads", error)
             return False, 0
-        wrong = key.judge(value, floor)
-        self._violated(wrong and f"{wrong} (through {client.address})")
+        violation = key.check_read(value, floor)
+        self._record_violation(violation and f"{violation} (through {client.address})")
         self._count("reads")
-        return not wrong, value or 0
+        return not violation, value or 0
 
-    def _count(self, what, error=None):
+    def _count(self, outcome, error=None):
         with self.lock:
-            self.counts[what] += 1
+            self.counts[outcome] += 1
             if error is not None:
-                name = error.name or str(error.status) if isinstance(error, Refused) else type(error).__name__
+                name = error.name or str(error.status) if isinstance(error, ApiError) else type(error).__name__
                 self.errors[name] = self.errors.get(name, 0) + 1
 
-    def _violated(self, text):
+    def _record_violation(self, text):
         if text:
             with self.lock:
                 self.violations.append(text)
-            self.wrong.set()
+            self.violated.set()
 
-    # Afterwards
+    # Final checks
 
-    def lost(self, url=None, seconds=60):
-        """Reads every key strongly, and answers what is wrong with each that is wrong."""
-        client, wrong = Bare(url or self.urls[0], CLIENT_SECONDS), []
+    def find_violations(self, url=None, seconds=60):
+        """Reads every key with strong consistency and returns the violations."""
+        client, violations = RawClient(url or self.urls[0], CLIENT_SECONDS), []
         for key in self.keys:
-            floor, answer = key.look(time.monotonic()), []
+            floor, values = key.begin_read(time.monotonic()), []
 
-            def read(key=key, answer=answer):
+            def read(key=key, values=values):
                 try:
-                    answer.append(client.get(self.table, key.name))
+                    values.append(client.get(self.table, key.name))
                 except FAILURES:
                     return False
                 return True
 
             eventually(f"a strong read of {key.name}", read, seconds)
-            found = key.judge(answer[0], floor)
-            if found:
-                wrong.append(found)
+            violation = key.check_read(values[0], floor)
+            if violation:
+                violations.append(violation)
         client.close()
-        return wrong
+        return violations
 
     def verify(self, urls=None):
-        """Every acknowledged write is there, whichever node is asked."""
+        """Asserts that every acknowledged write can be read through each node."""
         self.check()
         for url in urls or self.urls:
-            wrong = self.lost(url)
-            assert not wrong, f"through {url}, seed {self.seed}: " + "; ".join(wrong[:5])
+            violations = self.find_violations(url)
+            assert not violations, f"through {url}, seed {self.seed}: " + "; ".join(violations[:5])
         assert self.counts["acked"] > 0, "nothing was acknowledged: the load did not run"
 
     def report(self):
-        counts = ", ".join(f"{number} {what}" for what, number in self.counts.items())
+        counts = ", ".join(f"{number} {outcome}" for outcome, number in self.counts.items())
         return f"{counts}; errors {self.errors or 'none'}; longest without an acknowledged write {self.longest_gap:.2f} s"

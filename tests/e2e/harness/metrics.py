@@ -1,4 +1,4 @@
-"""Names of metrics: those that rules and dashboards ask for, and those that there are."""
+"""The metrics that the chart's alerts and dashboards query, and those that nodes export."""
 
 import json
 import re
@@ -10,82 +10,82 @@ import yaml
 from .binaries import REPOSITORY
 
 CHART = REPOSITORY / "charts/ringkv"
-#: What Grafana fills in.
+#: A variable that Grafana substitutes.
 WINDOW = "$__rate_interval"
 
 
 def alerts():
-    """(group, rule) of every alert of the chart."""
+    """Returns (group name, rule) for every alert in the chart."""
     files = sorted((CHART / "files/rules").glob("*.yaml"))
     return [(group["name"], rule) for path in files for group in yaml.safe_load(path.read_text())["groups"] for rule in group["rules"]]
 
 
 def dashboards():
-    """The dashboards of the chart by their files' names."""
+    """Returns the chart's dashboards by file name."""
     return {path.name: json.loads(path.read_text()) for path in sorted((CHART / "files/dashboards").glob("*.json"))}
 
 
 def expressions():
-    """(where, expression) of every alert and every panel."""
+    """Returns (location, PromQL expression) for every alert and every panel."""
     found = [(rule["alert"], rule["expr"]) for _, rule in alerts()]
-    for name, board in dashboards().items():
-        for panel in board["panels"]:
+    for name, dashboard in dashboards().items():
+        for panel in dashboard["panels"]:
             found += [(f"{name}: {panel['title']}", target["expr"]) for target in panel.get("targets", [])]
     return found
 
 
-def parsed(expression):
-    """The expression's tree; a ValueError if there is none."""
+def parse_promql(expression):
+    """Returns the syntax tree of an expression. Raises `ValueError` if it is invalid."""
     return promql_parser.parse(expression.replace(WINDOW, "5m"))
 
 
-def parts(tree):
-    """What an expression is made of."""
+def children(tree):
+    """Returns the direct subexpressions of a syntax tree."""
     found = [getattr(tree, name) for name in ("lhs", "rhs", "expr", "vector_selector") if hasattr(tree, name)]
     return found + list(getattr(tree, "args", []))
 
 
-def grouped(tree):
-    """Labels that it is summed by, where it is a sum."""
+def grouping_labels(tree):
+    """Returns the labels that an aggregation groups by. The set is empty for other nodes."""
     modifier = getattr(tree, "modifier", None) if isinstance(tree, promql_parser.AggregateExpr) else None
     return set(modifier.labels) if modifier else set()
 
 
 def selectors(expression):
-    """(metric, labels that it is asked and summed by) of every metric in it."""
+    """Returns (metric, labels that it is matched or grouped by) for each selector."""
 
     def walk(tree, by):
         if isinstance(tree, promql_parser.VectorSelector):
             return [(tree.name, by | {matcher.name for matcher in tree.matchers.matchers})]
-        return [found for part in parts(tree) for found in walk(part, by | grouped(tree))]
+        return [found for child in children(tree) for found in walk(child, by | grouping_labels(tree))]
 
-    return walk(parsed(expression), set())
+    return walk(parse_promql(expression), set())
 
 
 def groupings(expression):
-    """All labels that something in it is summed by."""
+    """Returns all labels that any aggregation in the expression groups by."""
 
     def walk(tree):
-        return grouped(tree).union(*map(walk, parts(tree)))
+        return grouping_labels(tree).union(*map(walk, children(tree)))
 
-    return walk(parsed(expression))
+    return walk(parse_promql(expression))
 
 
 def family(metric):
-    """A metric's name in HELP and TYPE lines: without what the kind of metric adds."""
+    """Returns a metric's name as in its HELP and TYPE lines, without the suffix of its type."""
     return re.sub(r"_(total|bucket|sum|count)$", "", metric)
 
 
-def told(text):
-    """Families by name, with their kinds, and the labels of samples by family, of an OpenMetrics text."""
+def parse_openmetrics(text):
+    """Parses OpenMetrics text. Returns the type and the label names, each by metric family."""
     kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.M))
     labels = {}
-    for name, inside in re.findall(r"^([a-z]\w*)(?:\{(.*)\})? \S+", text, re.M):
-        labels.setdefault(family(name), set()).update(re.findall(r'(\w+)="', inside))
+    for name, label_text in re.findall(r"^([a-z]\w*)(?:\{(.*)\})? \S+", text, re.M):
+        labels.setdefault(family(name), set()).update(re.findall(r'(\w+)="', label_text))
     return kinds, labels
 
 
 def scrape(rides, name):
-    """What a node of a cluster tells."""
-    with urllib.request.urlopen(f"http://{rides.config(name)['listen']['metrics']}/metrics", timeout=10) as answer:
-        return answer.read().decode()
+    """Returns the OpenMetrics text that a node of the cluster exports."""
+    with urllib.request.urlopen(f"http://{rides.config(name)['listen']['metrics']}/metrics", timeout=10) as response:
+        return response.read().decode()

@@ -1,15 +1,19 @@
-"""What each key must look like, given what was written and what was answered: the checker's half of the load.
+"""Per-key consistency models, with which `load` checks responses.
 
-A model is told of each write when it begins and of its outcome: acknowledged, refused (it certainly did not happen), or unknown (it may
-happen at any time from its beginning on, or never). A read is judged by what was known when it began. Times are any clock's, as long as
-it is one. Models answer what is wrong as a sentence, or None; every check is of constant cost, so whole runs are checked while they run.
+A model is notified when a write begins and when its outcome is known. A write is acknowledged,
+rejected (it had no effect), or unknown (it may take effect at any later time, or never). A read is
+checked against what was known when it began: `begin_read` returns a lower bound, the floor, and
+`check_read` takes it. All times must come from the same clock. A check returns a description of the
+violation, or None. Checks take constant time, so they run during the load.
 
-- `Register`: one writer, values 1, 2, 3, …, each on the condition that the number grows.
-- `Counter`: any number of writers ADD 1 and are answered the sum.
-- `Chain`: any number of writers replace the value that they read, on the condition that it is still there.
-- `Plain`: any number of writers put and delete without conditions; every value is put once.
+- `Register`: one writer puts 1, 2, 3 and so on, each on the condition that the value increases.
+- `Counter`: any number of writers ADD 1 and receive the new sum.
+- `Chain`: any number of writers replace the value that they read, on the condition that it is
+  unchanged.
+- `Plain`: any number of writers put and delete without conditions. Each value is put once.
 
-All are necessary conditions of linearizability: what they find is wrong for certain. Whether there is more, the simulation looks for.
+The checks are necessary conditions of linearizability, so every violation is a real one. The
+simulation looks for the violations that they miss.
 """
 
 import threading
@@ -24,12 +28,12 @@ class Model:
         self.lock = threading.Lock()
         self.mark, self.first_ack = NEVER, None
 
-    def note(self, begin, now):
-        """An acknowledged write; the first one that began after the mark is remembered."""
+    def record_ack(self, begin, now):
+        """Records when the first write that began after `mark` was acknowledged."""
         if begin >= self.mark and self.first_ack is None:
             self.first_ack = now
 
-    def wrong(self, text):
+    def violation(self, text):
         return f"{self.name}: {text}"
 
 
@@ -37,7 +41,7 @@ class Register(Model):
     def __init__(self, name):
         super().__init__(name)
         self.begun = self.acked_value = 0
-        self.refusals = set()
+        self.rejections = set()
 
     def begin(self, now):
         self.begun += 1
@@ -45,26 +49,26 @@ class Register(Model):
 
     def acked(self, value, begin, now):
         self.acked_value = max(self.acked_value, value)
-        self.note(begin, now)
+        self.record_ack(begin, now)
 
-    def refused(self, value):
-        self.refusals.add(value)
+    def rejected(self, value):
+        self.rejections.add(value)
 
     def condition_failed(self, value):
-        """Nobody else writes the key, and no request may take effect twice."""
-        return self.wrong(f"{value} was refused by its condition, last acknowledged {self.acked_value}")
+        """Always a violation: the key has one writer, and no request may take effect twice."""
+        return self.violation(f"{value} was refused by its condition, last acknowledged {self.acked_value}")
 
-    def look(self, now):
+    def begin_read(self, now):
         return self.acked_value
 
-    def judge(self, value, floor):
+    def check_read(self, value, floor):
         value = value or 0
         if value < floor:
-            return self.wrong(f"read {value}, but {floor} was acknowledged before")
+            return self.violation(f"read {value}, but {floor} was acknowledged before")
         if value > self.begun:
-            return self.wrong(f"read {value}, which nobody wrote (last begun {self.begun})")
-        if value in self.refusals:
-            return self.wrong(f"read {value}, whose write was refused")
+            return self.violation(f"read {value}, which nobody wrote (last begun {self.begun})")
+        if value in self.rejections:
+            return self.violation(f"read {value}, whose write was refused")
         return None
 
 
@@ -75,7 +79,7 @@ class Counter(Model):
         self.sums = set()
 
     def begin(self, now):
-        """Answers what the sum was at least before."""
+        """Returns a lower bound of the sum before this addition."""
         with self.lock:
             self.begun += 1
             return max(self.count, self.seen)
@@ -84,105 +88,113 @@ class Counter(Model):
         with self.lock:
             self.count += 1
             self.seen = max(self.seen, total)
-            self.note(begin, now)
+            self.record_ack(begin, now)
             if total in self.sums:
-                return self.wrong(f"two ADDs were both answered {total}")
+                return self.violation(f"two ADDs were both answered {total}")
             self.sums.add(total)
             if total <= floor:
-                return self.wrong(f"an ADD was answered {total}, but the sum was {floor} before it began")
+                return self.violation(f"an ADD was answered {total}, but the sum was {floor} before it began")
             if total > self.begun:
-                return self.wrong(f"an ADD was answered {total}, but only {self.begun} were ever begun: one took effect twice")
+                return self.violation(f"an ADD was answered {total}, but only {self.begun} were ever begun: one took effect twice")
             return None
 
-    def refused(self):
+    def rejected(self):
         with self.lock:
             self.begun -= 1
 
-    def look(self, now):
+    def begin_read(self, now):
         with self.lock:
             return max(self.count, self.seen)
 
-    def judge(self, value, floor):
+    def check_read(self, value, floor):
         value = value or 0
         with self.lock:
             if value < floor:
-                return self.wrong(f"read the sum {value}, but it was {floor} before")
+                return self.violation(f"read the sum {value}, but it was {floor} before")
             if value > self.begun:
-                return self.wrong(f"read the sum {value}, but only {self.begun} ADDs were ever begun")
+                return self.violation(f"read the sum {value}, but only {self.begun} ADDs were ever begun")
             self.seen = max(self.seen, value)
             return None
 
 
 class Chain(Model):
-    """Each value has the one it replaced as its parent: what took effect is one line, and it never goes back."""
+    """Each value's parent is the value that it replaced.
+
+    The writes that took effect must form a single chain, and reads must never move back along it.
+    """
 
     def __init__(self, name):
         super().__init__(name)
         self.last = 0
         self.depth = {0: 0}
-        self.heirs, self.tried = {}, {}
-        self.refusals = set()
+        self.successors, self.attempts = {}, {}
+        self.rejections = set()
         self.deepest = 0
 
     def begin(self, old):
-        """Answers a value that nobody has written yet."""
+        """Returns a new, unique value to replace `old` with."""
         with self.lock:
             self.last += 1
             self.depth[self.last] = self.depth[old] + 1
-            self.tried[old] = self.tried.get(old, 0) + 1
+            self.attempts[old] = self.attempts.get(old, 0) + 1
             return self.last
 
     def acked(self, old, value, begin, now):
         with self.lock:
-            self.note(begin, now)
+            self.record_ack(begin, now)
             self.deepest = max(self.deepest, self.depth[value])
-            other = self.heirs.setdefault(old, value)
-            return self.wrong(f"{other} and {value} both replaced {old}: one of them is lost") if other != value else None
+            other = self.successors.setdefault(old, value)
+            return self.violation(f"{other} and {value} both replaced {old}: one of them is lost") if other != value else None
 
-    def refused(self, old, value):
+    def rejected(self, old, value):
         with self.lock:
-            self.refusals.add(value)
-            self.tried[old] -= 1
+            self.rejections.add(value)
+            self.attempts[old] -= 1
 
     def condition_failed(self, old, value):
-        """`old` was read, so it was there: only another writer's value can have replaced it."""
+        """`old` was read earlier, so the condition can fail only if another write replaced it."""
         with self.lock:
-            self.refusals.add(value)
-            self.tried[old] -= 1
-            if self.tried[old] == 0 and old not in self.heirs:
-                return self.wrong(f"{value} found {old} replaced, but nobody tried to")
+            self.rejections.add(value)
+            self.attempts[old] -= 1
+            if self.attempts[old] == 0 and old not in self.successors:
+                return self.violation(f"{value} found {old} replaced, but nobody tried to")
             return None
 
-    def look(self, now):
+    def begin_read(self, now):
         with self.lock:
             return self.deepest
 
-    def judge(self, value, floor):
+    def check_read(self, value, floor):
         value = value or 0
         with self.lock:
             if value not in self.depth:
-                return self.wrong(f"read {value}, which nobody wrote")
-            if value in self.refusals:
-                return self.wrong(f"read {value}, whose write was refused")
+                return self.violation(f"read {value}, which nobody wrote")
+            if value in self.rejections:
+                return self.violation(f"read {value}, whose write was refused")
             if self.depth[value] < floor:
-                return self.wrong(f"read {value}, the {self.depth[value]}. of its line, but the {floor}. was there before")
+                return self.violation(f"read {value}, the {self.depth[value]}. of its line, but the {floor}. was there before")
             self.deepest = max(self.deepest, self.depth[value])
             return None
 
 
 class Plain(Model):
-    """A value is stale once a write that was acknowledged before the read began had begun after the value's own write had ended."""
+    """A key with unconditional puts and deletes.
+
+    A read of a value is stale if another write began after that value's write ended, and was
+    acknowledged before the read began.
+    """
 
     DELETED = 0
 
     def __init__(self, name):
         super().__init__(name)
         self.last = 0
-        #: When the write of each value ended; deletes (and the beginning) count as one value, which the latest of them keeps fresh.
+        #: The time at which each value's write ended. The initial state and all deletes share the
+        #: value `DELETED`, which has the time of the latest delete.
         self.ended = {self.DELETED: BEFORE_ALL}
         self.open_deletes = 0
         self.newest_begin = BEFORE_ALL
-        self.refusals = set()
+        self.rejections = set()
 
     def begin(self, now, delete=False):
         with self.lock:
@@ -195,7 +207,7 @@ class Plain(Model):
 
     def acked(self, value, begin, now):
         with self.lock:
-            self.note(begin, now)
+            self.record_ack(begin, now)
             self.newest_begin = max(self.newest_begin, begin)
             if value == self.DELETED:
                 self.open_deletes -= 1
@@ -203,27 +215,27 @@ class Plain(Model):
             else:
                 self.ended[value] = now
 
-    def refused(self, value):
+    def rejected(self, value):
         with self.lock:
             if value == self.DELETED:
                 self.open_deletes -= 1
             else:
-                self.refusals.add(value)
+                self.rejections.add(value)
 
-    def look(self, now):
+    def begin_read(self, now):
         with self.lock:
             return self.newest_begin
 
-    def judge(self, value, floor):
+    def check_read(self, value, floor):
         value = value or self.DELETED
         with self.lock:
             if value not in self.ended:
-                return self.wrong(f"read {value}, which nobody wrote")
-            if value in self.refusals:
-                return self.wrong(f"read {value}, whose write was refused")
+                return self.violation(f"read {value}, which nobody wrote")
+            if value in self.rejections:
+                return self.violation(f"read {value}, whose write was refused")
             if value == self.DELETED and self.open_deletes:
                 return None
             if self.ended[value] < floor:
                 what = "no item" if value == self.DELETED else f"{value}"
-                return self.wrong(f"read {what}, but a later write was acknowledged before")
+                return self.violation(f"read {what}, but a later write was acknowledged before")
             return None

@@ -1,4 +1,4 @@
-"""A network namespace with nothing but loopback, and a firewall in it that cuts nodes off each other. Needs root."""
+"""A loopback-only network namespace with a firewall that partitions nodes. Needs root."""
 
 import ctypes
 import os
@@ -24,7 +24,7 @@ class Namespace:
         return system(*self.prefix, *command, **options)
 
     def enter(self):
-        """Moves the calling thread, and only it, into the namespace: its sockets from now on are there."""
+        """Moves the calling thread into the namespace. This affects only its new sockets."""
         fd = os.open(self.path, os.O_RDONLY)
         try:
             libc = ctypes.CDLL(None, use_errno=True)
@@ -34,7 +34,7 @@ class Namespace:
             os.close(fd)
 
     def cut(self, cluster, *pairs):
-        """Packets between the two nodes of each pair vanish, of new connections and of those that are there."""
+        """Drops all packets between the nodes of each pair, also on established connections."""
         drops = []
         for one, other in pairs:
             for client, server in ((one, other), (other, one)):
@@ -47,9 +47,9 @@ class Namespace:
         self.inside("nft", "-f", file)
 
     def dropped(self):
-        """Number of packets that vanished since the cut."""
-        words = self.inside("nft", "list", "table", "ip", "ringkv").split()
-        return sum(int(words[at + 1]) for at, word in enumerate(words) if word == "packets")
+        """Returns the number of packets dropped since `cut`."""
+        tokens = self.inside("nft", "list", "table", "ip", "ringkv").split()
+        return sum(int(tokens[index + 1]) for index, token in enumerate(tokens) if token == "packets")
 
     def heal(self):
         self.inside("nft", "delete", "table", "ip", "ringkv")

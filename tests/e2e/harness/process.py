@@ -1,4 +1,4 @@
-"""A child process whose output goes to a file. Whatever was started is in `STARTED`, so that the end of a test stops it."""
+"""Child processes that log to files. Each is listed in `STARTED` and killed after its test."""
 
 import os
 import signal
@@ -7,13 +7,13 @@ import subprocess
 from .binaries import clean_environment
 from .wait import eventually
 
-#: What has been started and not closed; newest last. Each has `close()` and `logs()`.
+#: The resources that have not been closed yet, oldest first. Each has `close()` and `logs()`.
 STARTED = []
 LOG_TAIL_BYTES = 8_000
 
 
 def tail(path):
-    """The end of a file, or None if there is none."""
+    """Returns the end of a file, or None if it cannot be read."""
     try:
         with open(path, "rb") as file:
             file.seek(max(0, os.fstat(file.fileno()).st_size - LOG_TAIL_BYTES))
@@ -23,7 +23,10 @@ def tail(path):
 
 
 def is_alive(pid):
-    """Whether a process runs: one that ended and was not waited for does not, once its last thread has let go of its ports."""
+    """Returns whether a process is alive.
+
+    A zombie counts as alive until its last thread has exited, because it still holds its ports.
+    """
     try:
         with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
             fields = file.read().rsplit(")", 1)[1].split()
@@ -33,7 +36,7 @@ def is_alive(pid):
 
 
 def is_running(pid, argument):
-    """Whether a process runs that was given `argument`: a pid alone may be someone else's by now."""
+    """Returns whether a process is alive and has `argument`, which guards against PID reuse."""
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             return is_alive(pid) and str(argument).encode() in file.read().split(b"\0")
@@ -41,22 +44,25 @@ def is_running(pid, argument):
         return False
 
 
-def running(argument):
-    """Pids of the processes that were given `argument`, for those whose pid file can't be read."""
+def find_pids(argument):
+    """Returns the PIDs of the processes that have `argument`, without relying on PID files."""
     pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
     return [pid for pid in pids if is_running(pid, argument)]
 
 
-def send(pid, number):
-    """Sends a signal; a process that has ended needs none."""
+def send_signal(pid, signum):
+    """Sends a signal, unless the process has already exited."""
     try:
-        os.kill(pid, number)
+        os.kill(pid, signum)
     except ProcessLookupError:
         pass
 
 
 class Process:
-    """A program, its output in `<log>`. `prefix` is a command that runs another one (nsenter, setpriv)."""
+    """A child process whose stdout and stderr go to the file `log`.
+
+    `prefix` is a wrapper command, such as nsenter or setpriv.
+    """
 
     def __init__(self, arguments, log, env=None, cwd=None, prefix=()):
         self.log = log
@@ -71,38 +77,38 @@ class Process:
     def pid(self):
         return self.child.pid
 
-    def said(self):
+    def output(self):
         with open(self.log, encoding="utf-8", errors="replace") as file:
             return file.read()
 
-    def hears(self, part, seconds=60):
-        """Waits for a line that contains `part`; fails at once if the process ends without it."""
+    def wait_for_line(self, text, seconds=60):
+        """Returns the first line that contains `text`. Waits for it unless the process exits."""
 
-        def look():
-            ended = self.child.poll() is not None
-            for line in self.said().splitlines():
-                if part in line:
+        def check():
+            exited = self.child.poll() is not None
+            for line in self.output().splitlines():
+                if text in line:
                     return line
-            assert not ended, f"{self.command} ended with {self.child.returncode} before it said {part!r}: {self.said()}"
+            assert not exited, f"{self.command} exited with {self.child.returncode} before it printed {text!r}: {self.output()}"
             return None
 
-        return eventually(f"{part!r} from {self.command}", look, seconds, every=0.002)
+        return eventually(f"{text!r} from {self.command}", check, seconds, every=0.002)
 
-    def send(self, number):
+    def send_signal(self, signum):
         if self.child.poll() is None:
-            self.child.send_signal(number)
+            self.child.send_signal(signum)
 
     def wait(self, seconds=30):
         return self.child.wait(seconds)
 
     def terminate(self, seconds=30):
-        """SIGTERM; answers the exit status."""
-        self.send(signal.SIGTERM)
+        """Sends SIGTERM and returns the exit status."""
+        self.send_signal(signal.SIGTERM)
         return self.wait(seconds)
 
     def kill(self):
-        """SIGKILL, and waits for the end."""
-        self.send(signal.SIGKILL)
+        """Sends SIGKILL and waits for the process to exit."""
+        self.send_signal(signal.SIGKILL)
         return self.wait()
 
     def close(self):

@@ -1,10 +1,10 @@
-"""Libraries that are loaded before the C library to change what it does, and programs that run kv-node with them."""
+"""LD_PRELOAD libraries that inject faults, and wrapper scripts that run kv-node with them."""
 
 import os
 
 from .binaries import binary, system
 
-#: Says that everything is on disk, and does nothing: a machine whose disks lie.
+#: Makes all sync calls succeed without writing anything, like a disk that ignores flushes.
 NO_SYNC = """
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -17,7 +17,7 @@ int syncfs(int fd) { (void)fd; return 0; }
 int msync(void *at, size_t bytes, int flags) { (void)at; (void)bytes; (void)flags; return 0; }
 """
 
-#: Connections leave from the address in SOURCE_ADDRESS, so that a firewall can tell nodes of one machine apart.
+#: Binds outgoing connections to $SOURCE_ADDRESS, so that a firewall can tell local nodes apart.
 SOURCE_ADDRESS = """
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -49,7 +49,7 @@ int connect(int fd, const struct sockaddr *to, socklen_t bytes) {
 }
 """
 
-#: The wall clock is CLOCK_AHEAD seconds ahead.
+#: Sets the wall clock $CLOCK_AHEAD seconds ahead.
 WRONG_CLOCK = """
 #define _GNU_SOURCE
 #include <stdlib.h>
@@ -66,17 +66,17 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 
 
 def build(folder, name, source):
-    """Compiles a library; answers its path."""
+    """Compiles a shared library and returns its path."""
     (folder / f"{name}.c").write_text(source)
     library = folder / f"{name}.so"
     system("gcc", "-shared", "-fPIC", "-O1", "-Wall", "-o", library, folder / f"{name}.c", "-ldl")
     return library
 
 
-def wrapper(folder, name, before):
-    """A program that becomes kv-node after the shell lines `before`; answers its path."""
+def wrapper(folder, name, setup):
+    """Writes a script that runs the shell lines `setup` and then kv-node. Returns its path."""
     path = folder / name
-    path.write_text(f"#!/bin/sh\n{before}\nexec {binary('kv-node')} \"$@\"\n")
+    path.write_text(f"#!/bin/sh\n{setup}\nexec {binary('kv-node')} \"$@\"\n")
     os.chmod(path, 0o755)
     return path
 
@@ -87,17 +87,20 @@ def node_without_sync(folder):
 
 
 def node_with_source_address(folder):
-    """`rides-2` connects from 127.0.1.2: the operator runs a node as `kv-node run --config DIR/nodes/<name>/node.json`."""
+    """Returns a kv-node wrapper with which node `rides-N` connects from 127.0.1.N.
+
+    The wrapper finds the name in its arguments, `run --config DIR/nodes/<name>/node.json`.
+    """
     library = build(folder, "source", SOURCE_ADDRESS)
-    before = f'name=$(basename "$(dirname "$3")")\nexport LD_PRELOAD={library} SOURCE_ADDRESS=127.0.1.${{name##*-}}'
-    return wrapper(folder, "kv-node-from", before)
+    setup = f'name=$(basename "$(dirname "$3")")\nexport LD_PRELOAD={library} SOURCE_ADDRESS=127.0.1.${{name##*-}}'
+    return wrapper(folder, "kv-node-from", setup)
 
 
 def node_with_wrong_clock(folder, name, seconds):
-    """The clock of the node `name` is so much ahead of the others'."""
+    """Returns a kv-node wrapper that sets the clock of the node `name` ahead by `seconds`."""
     library = build(folder, "clock", WRONG_CLOCK)
-    before = f'[ "$(basename "$(dirname "$3")")" != {name} ] || export LD_PRELOAD={library} CLOCK_AHEAD={seconds}'
-    return wrapper(folder, "kv-node-clock", before)
+    setup = f'[ "$(basename "$(dirname "$3")")" != {name} ] || export LD_PRELOAD={library} CLOCK_AHEAD={seconds}'
+    return wrapper(folder, "kv-node-clock", setup)
 
 
 def source_address(name):

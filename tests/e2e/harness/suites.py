@@ -1,4 +1,7 @@
-"""Tests in other languages: built once into the cache, run against an endpoint, told by name when they fail."""
+"""Builds and runs the SDK tests in other languages, and reports their failures by name.
+
+Each suite is built once and cached.
+"""
 
 import fcntl
 import hashlib
@@ -14,30 +17,33 @@ from .binaries import clean_environment
 
 CLIENTS = Path(__file__).resolve().parents[1] / "clients"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ringkv" / "clients"
-# Behind the other tests on two cores the AWS SDK for Rust has taken more than ten minutes.
+# On two cores that also run other tests, building the AWS SDK for Rust can take over ten minutes.
 BUILD_SECONDS, RUN_SECONDS = 1800, 120
 
-#: The tests sign with this key, and the node that they ask knows it by these arguments.
+#: The access key that the suites sign with, and the arguments that configure it on a node.
 KEY = {"AWS_ACCESS_KEY_ID": "AKIDEXAMPLE", "AWS_SECRET_ACCESS_KEY": "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"}
-GUARDED = ("--access-key", KEY["AWS_ACCESS_KEY_ID"], "--secret-key", KEY["AWS_SECRET_ACCESS_KEY"])
+AUTH_ARGUMENTS = ("--access-key", KEY["AWS_ACCESS_KEY_ID"], "--secret-key", KEY["AWS_SECRET_ACCESS_KEY"])
 
 
-def tool(*arguments, seconds, **options):
-    """Answers (status, everything printed)."""
-    done = subprocess.run([str(a) for a in arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", timeout=seconds, check=False, **options)
-    return done.returncode, done.stdout
+def run_tool(*arguments, seconds, **options):
+    """Runs a tool and returns (exit status, combined stdout and stderr)."""
+    result = subprocess.run([str(a) for a in arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", timeout=seconds, check=False, **options)
+    return result.returncode, result.stdout
 
 
-def make(*arguments, **options):
-    """Runs a step of a build, behind whatever else the machine does; answers what it printed."""
-    assert shutil.which(arguments[0]), f"{arguments[0]} is missing: the README says what a machine needs, scripts/setup installs the rest"
-    status, said = tool("nice", *arguments, seconds=BUILD_SECONDS, env=clean_environment(), **options)
-    assert status == 0, f"{' '.join(map(str, arguments))} ended with {status}: {said}"
-    return said
+def run_build_step(*arguments, **options):
+    """Runs a build command at low priority and returns its output."""
+    assert shutil.which(arguments[0]), f"{arguments[0]} is missing: see the requirements in the README, and scripts/setup"
+    status, output = run_tool("nice", *arguments, seconds=BUILD_SECONDS, env=clean_environment(), **options)
+    assert status == 0, f"{' '.join(map(str, arguments))} exited with {status}: {output}"
+    return output
 
 
 def cached(name, files, build):
-    """The folder that `build(folder)` fills, made once for these files; others wait meanwhile."""
+    """Returns a cache directory for the contents of `files`.
+
+    On a cache miss, `build(directory)` fills it while other processes wait.
+    """
     digest = hashlib.sha256()
     for path in sorted(files):
         content = path.read_bytes()
@@ -47,80 +53,80 @@ def cached(name, files, build):
     with open(CACHE / f"{name}.lock", "w", encoding="ascii") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not folder.exists():
-            part = folder.with_suffix(".part")
-            shutil.rmtree(part, ignore_errors=True)
-            part.mkdir()
-            build(part)
-            part.rename(folder)
+            staging = folder.with_suffix(".part")
+            shutil.rmtree(staging, ignore_errors=True)
+            staging.mkdir()
+            build(staging)
+            staging.rename(folder)
     return folder
 
 
 def environment(endpoint):
-    """Nothing of the user's own settings for AWS."""
+    """Returns the environment for a suite, without the user's AWS settings."""
     return clean_environment(DYNAMODB_ENDPOINT=endpoint, AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, **KEY)
 
 
 class Outcome:
-    """The names of the tests that passed; of each that failed what it said."""
+    """The names of the tests that passed, and the output of each failed test by name."""
 
     def __init__(self, passed, failed):
         self.passed, self.failed = passed, failed
 
 
 def go(endpoint):
-    """Runs clients/go."""
+    """Runs the tests in clients/go."""
     source = CLIENTS / "go"
-    folder = cached("go", source.iterdir(), lambda part: make("go", "test", "-c", "-o", part / "tests", ".", cwd=source))
-    status, said = tool(folder / "tests", "-test.v", seconds=RUN_SECONDS, env=environment(endpoint))
-    outcome = of_go(said)
-    assert outcome.passed or outcome.failed, said
-    assert status == 0 or outcome.failed, said
+    folder = cached("go", source.iterdir(), lambda staging: run_build_step("go", "test", "-c", "-o", staging / "tests", ".", cwd=source))
+    status, output = run_tool(folder / "tests", "-test.v", seconds=RUN_SECONDS, env=environment(endpoint))
+    outcome = parse_go_output(output)
+    assert outcome.passed or outcome.failed, output
+    assert status == 0 or outcome.failed, output
     return outcome
 
 
-def of_go(said):
-    """What `-test.v` prints: lines belong to the test that the last mark named."""
-    of, lines, ends = None, {}, {}
-    for line in said.splitlines():
+def parse_go_output(output):
+    """Parses the output of `-test.v`. A line belongs to the test in the last `===` marker."""
+    current, lines, results = None, {}, {}
+    for line in output.splitlines():
         if mark := re.match(r"=== (?:RUN|NAME|CONT|PAUSE) +(\S.*)$", line):
-            of = mark[1]
+            current = mark[1]
         elif end := re.match(r" *--- (PASS|FAIL|SKIP): (.*) \([\d.]+s\)$", line):
-            ends[end[2]] = end[1]
-        elif of:
-            lines.setdefault(of, []).append(line)
-    # A panic ends all: the test that it names has no end.
-    if "\npanic: " in said:
-        ends[of or "panic"] = "FAIL"
-    failed = {name: "\n".join(lines.get(name, [])) for name, end in ends.items() if end == "FAIL"}
-    # A test fails when one inside fails, which says why.
+            results[end[2]] = end[1]
+        elif current:
+            lines.setdefault(current, []).append(line)
+    # A panic aborts the run, so the current test has no result line.
+    if "\npanic: " in output:
+        results[current or "panic"] = "FAIL"
+    failed = {name: "\n".join(lines.get(name, [])) for name, end in results.items() if end == "FAIL"}
+    # A test fails when one of its subtests does. Report only the subtest, which has the reason.
     failed = {name: text for name, text in failed.items() if not any(other.startswith(name + "/") for other in failed)}
-    return Outcome([name for name, end in ends.items() if end == "PASS"], failed)
+    return Outcome([name for name, end in results.items() if end == "PASS"], failed)
 
 
 PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
 def fetch_jars(source, folder):
-    """Maven resolves and fetches; what came must be what the list beside the POM says, no more and no less."""
-    # The POM is copied, as Maven makes a folder beside the one it reads.
+    """Downloads the dependencies with Maven and checks that they match jars.sha256 exactly."""
+    # Copy the POM, because Maven creates a directory next to it.
     shutil.copy(source / "pom.xml", folder)
-    make("mvn", "-q", "-B", PLUGIN, f"-DoutputDirectory={folder}", "-DincludeScope=runtime", cwd=folder)
+    run_build_step("mvn", "-q", "-B", PLUGIN, f"-DoutputDirectory={folder}", "-DincludeScope=runtime", cwd=folder)
     listed = dict(reversed(line.split()) for line in (source / "jars.sha256").read_text().splitlines())
-    came = {jar.name: hashlib.sha256(jar.read_bytes()).hexdigest() for jar in folder.glob("*.jar")}
-    assert came == listed, f"jars differ from jars.sha256: {sorted(set(came.items()) ^ set(listed.items()))}"
+    downloaded = {jar.name: hashlib.sha256(jar.read_bytes()).hexdigest() for jar in folder.glob("*.jar")}
+    assert downloaded == listed, f"jars differ from jars.sha256: {sorted(set(downloaded.items()) ^ set(listed.items()))}"
 
 
 def java(endpoint, reports):
-    """Runs clients/java; JUnit's reports go to the folder `reports`."""
+    """Runs the tests in clients/java. JUnit writes its reports to the directory `reports`."""
     source = CLIENTS / "java"
     locks, sources = [source / "pom.xml", source / "jars.sha256"], list((source / "src").glob("*.java"))
-    jars = cached("java-jars", locks, lambda part: fetch_jars(source, part))
-    classes = cached("java", locks + sources, lambda part: make("javac", "-proc:none", "-Xlint:-unchecked", "-cp", f"{jars}/*", "-d", part, *sources))
-    # Started often and gone soon: the quick compiler and collector do.
+    jars = cached("java-jars", locks, lambda staging: fetch_jars(source, staging))
+    classes = cached("java", locks + sources, lambda staging: run_build_step("javac", "-proc:none", "-Xlint:-unchecked", "-cp", f"{jars}/*", "-d", staging, *sources))
+    # The JVM is short-lived, so use the compiler and garbage collector that start fastest.
     launch = ("java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*:{classes}", "org.junit.platform.console.ConsoleLauncher")
     options = ("execute", f"--scan-classpath={classes}", "--disable-banner", "--details=none", f"--reports-dir={reports}")
-    status, said = tool(*launch, *options, seconds=RUN_SECONDS, env=environment(endpoint))
-    assert status in (0, 1), said
+    status, output = run_tool(*launch, *options, seconds=RUN_SECONDS, env=environment(endpoint))
+    assert status in (0, 1), output
     outcome = Outcome([], {})
     for case in xml.etree.ElementTree.parse(reports / "TEST-junit-jupiter.xml").iter("testcase"):
         name = f"{case.get('classname')}.{case.get('name').removesuffix('()')}"
@@ -129,49 +135,49 @@ def java(endpoint, reports):
             outcome.passed.append(name)
         else:
             outcome.failed[name] = problem.text
-    # What fails before or after all tests of a class has no case of its own.
-    assert outcome.passed or outcome.failed, said
-    assert status == 0 or outcome.failed, said
+    # A failure in the setup or teardown of a class is not reported as a test case.
+    assert outcome.passed or outcome.failed, output
+    assert status == 0 or outcome.failed, output
     return outcome
 
 
 def kinesis(endpoint, *arguments):
-    """Runs clients/kinesis to its end; answers what it printed."""
+    """Runs the consumer in clients/kinesis to completion and returns its output."""
     source = CLIENTS / "kinesis"
     locks, program = [source / "pom.xml", source / "jars.sha256"], source / "src" / "Consume.java"
-    jars = cached("kinesis-jars", locks, lambda part: fetch_jars(source, part))
-    classes = cached("kinesis", [*locks, program], lambda part: make("javac", "-proc:none", "-cp", f"{jars}/*", "-d", part, program))
+    jars = cached("kinesis-jars", locks, lambda staging: fetch_jars(source, staging))
+    classes = cached("kinesis", [*locks, program], lambda staging: run_build_step("javac", "-proc:none", "-cp", f"{jars}/*", "-d", staging, program))
     launch = ("java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*:{classes}", "Consume", endpoint)
-    # The library waits for itself, at random and up to a minute at a time.
-    status, said = tool(*launch, *arguments, seconds=2 * RUN_SECONDS, env=environment(endpoint))
-    assert status == 0, said
-    return said
+    # The library sleeps for random intervals of up to a minute.
+    status, output = run_tool(*launch, *arguments, seconds=2 * RUN_SECONDS, env=environment(endpoint))
+    assert status == 0, output
+    return output
 
 
 def build_rust(source, folder):
-    """The SDK's crates stay built beside, for when the tests alone change."""
+    """Builds the tests in a shared target directory, so that the SDK is compiled only once."""
     options = ("--locked", "--no-run", "--message-format=json-render-diagnostics", "--target-dir", CACHE / "rust-target")
-    said = make("cargo", "test", *options, cwd=source)
-    built = [json.loads(line) for line in said.splitlines() if line.startswith("{")]
+    output = run_build_step("cargo", "test", *options, cwd=source)
+    built = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     [program] = [message["executable"] for message in built if message.get("executable") and message["target"]["name"] == "sdk"]
     shutil.copy(program, folder / "tests")
 
 
 def rust(endpoint):
-    """Runs clients/rust."""
+    """Runs the tests in clients/rust."""
     source = CLIENTS / "rust"
     files = [source / "Cargo.toml", source / "Cargo.lock", *(source / "src").iterdir(), *(source / "tests").iterdir()]
-    folder = cached("rust", files, lambda part: build_rust(source, part))
-    status, said = tool(folder / "tests", seconds=RUN_SECONDS, env=environment(endpoint))
-    outcome = of_rust(said)
-    assert outcome.passed or outcome.failed, said
-    assert status == 0 or outcome.failed, said
+    folder = cached("rust", files, lambda staging: build_rust(source, staging))
+    status, output = run_tool(folder / "tests", seconds=RUN_SECONDS, env=environment(endpoint))
+    outcome = parse_rust_output(output)
+    assert outcome.passed or outcome.failed, output
+    assert status == 0 or outcome.failed, output
     return outcome
 
 
-def of_rust(said):
-    """What libtest prints: a line for each test, and what the failed ones said behind their names."""
-    ends = dict(re.findall(r"^test (\S+) \.\.\. (ok|FAILED)$", said, re.MULTILINE))
-    lines = dict(re.findall(r"^---- (\S+) stdout ----\n(.*?)(?=^---- |^failures:|\Z)", said, re.MULTILINE | re.DOTALL))
-    failed = {name: lines.get(name, "").strip() for name, end in ends.items() if end == "FAILED"}
-    return Outcome([name for name, end in ends.items() if end == "ok"], failed)
+def parse_rust_output(output):
+    """Parses libtest's output: one result line per test, then the output of each failed test."""
+    results = dict(re.findall(r"^test (\S+) \.\.\. (ok|FAILED)$", output, re.MULTILINE))
+    lines = dict(re.findall(r"^---- (\S+) stdout ----\n(.*?)(?=^---- |^failures:|\Z)", output, re.MULTILINE | re.DOTALL))
+    failed = {name: lines.get(name, "").strip() for name, end in results.items() if end == "FAILED"}
+    return Outcome([name for name, end in results.items() if end == "ok"], failed)

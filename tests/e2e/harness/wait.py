@@ -1,19 +1,23 @@
-"""Waiting for a condition, with a deadline: the only way in which these tests let time pass."""
+"""Polling for a condition with a deadline. Tests use this instead of sleeping."""
 
 import threading
 import time
 
-PATIENCE = 60.0
+DEFAULT_SECONDS = 60.0
 _NEVER = threading.Event()
 
 
-def eventually(what, look, seconds=PATIENCE, every=0.05):
-    """Calls `look` until it answers something true, and answers that; fails after `seconds`. `what` is told then: words, or what makes them."""
+def eventually(description, check, seconds=DEFAULT_SECONDS, every=0.05):
+    """Calls `check` until it returns a true value, and returns that value.
+
+    Fails after `seconds`. `description` names the awaited condition in the failure message. It is a
+    string, or a function that returns one.
+    """
     deadline = time.monotonic() + seconds
     while True:
-        found = look()
-        if found:
-            return found
+        result = check()
+        if result:
+            return result
         if time.monotonic() >= deadline:
-            raise AssertionError(f"waited {seconds:.0f} s in vain: {what() if callable(what) else what}")
+            raise AssertionError(f"timed out after {seconds:.0f} s waiting for: {description() if callable(description) else description}")
         _NEVER.wait(every)
