@@ -1,6 +1,8 @@
-"""One cluster for all tests, the operator in it, and a namespace a test. What is there when a test fails lands in one folder.
+"""Fixtures of the Kubernetes tests: a shared cluster and operator, and a namespace per test.
 
-The cluster is kind's, unless `scripts/kind` was given another."""
+The cluster is a kind cluster unless `scripts/kind` was given an existing one. When a test fails,
+its diagnostics are saved in a directory under `FAILURES`.
+"""
 
 import fcntl
 import itertools
@@ -15,17 +17,17 @@ import pytest
 from harness.parts import keep
 from kube.cluster import KvCluster
 from kube.control_plane import ControlPlane
-from kube.given import Given
+from kube.given import ExistingCluster
 from kube.kind import CACHE, HERE, Kind, run
 from kube.operator import Operator
-from rounds import GIVEN, ROUNDS, STANDALONE, round_of
+from rounds import EXISTING_KUBECONFIG, ROUNDS, STANDALONE, round_of
 
 FAILURES = Path(os.environ.get("RINGKV_KIND_FAILURES") or CACHE / "kubernetes-failures")
 NUMBERS = itertools.count(1)
-#: Tests that are not run there.
-LEFT_OUT = []
-#: Other processes run tests on the same cluster.
-TOGETHER = "PYTEST_XDIST_WORKER" in os.environ
+#: The tests that cannot run on an existing cluster.
+DESELECTED = []
+#: Whether other pytest processes use the same cluster.
+PARALLEL = "PYTEST_XDIST_WORKER" in os.environ
 
 
 def pytest_addoption(parser):
@@ -36,31 +38,31 @@ def pytest_addoption(parser):
 def pytest_collection_modifyitems(config, items):
     if rounds := config.getoption("round"):
         keep(config, items, lambda item: round_of(item) in rounds)
-    if GIVEN:
-        LEFT_OUT.extend(item for item in items if item.get_closest_marker("kind"))
-        keep(config, items, lambda item: item not in LEFT_OUT)
+    if EXISTING_KUBECONFIG:
+        DESELECTED.extend(item for item in items if item.get_closest_marker("kind"))
+        keep(config, items, lambda item: item not in DESELECTED)
 
 
 @pytest.fixture(scope="session")
 def api_server(request, tmp_path_factory):
     """An API server that serves the CRDs, for tests that need no pods and no operator."""
     with ExitStack() as stack:
-        if GIVEN:
+        if EXISTING_KUBECONFIG:
             server = request.getfixturevalue("kind")
         else:
             server = stack.enter_context(closing(ControlPlane(tmp_path_factory.mktemp("api-server"))))
             server.start()
-        server.install_definitions()
+        server.install_crds()
         yield server
 
 
 @pytest.fixture(scope="session")
 def kind(tmp_path_factory):
-    yield from given(tmp_path_factory.mktemp("given")) if GIVEN else our_own(tmp_path_factory.mktemp("kind"))
+    yield from existing_cluster(tmp_path_factory.mktemp("given")) if EXISTING_KUBECONFIG else kind_cluster(tmp_path_factory.mktemp("kind"))
 
 
-def given(folder):
-    cluster = Given(GIVEN, os.environ.get("RINGKV_REGISTRY"), folder)
+def existing_cluster(folder):
+    cluster = ExistingCluster(EXISTING_KUBECONFIG, os.environ.get("RINGKV_REGISTRY"), folder)
     missing = cluster.missing()
     assert not missing, missing
     try:
@@ -69,46 +71,50 @@ def given(folder):
         cluster.close()
 
 
-def our_own(folder):
-    """The one that `rounds.py` has brought up."""
+def kind_cluster(folder):
+    """Attaches to the kind cluster that `rounds.py` has created."""
     missing = Kind.missing()
     assert not missing, missing
     with closing(Kind(folder)) as kind:
         kind.attach()
-        if TOGETHER:
+        if PARALLEL:
             kind.ready_seconds *= 2
         yield kind
 
 
 @pytest.fixture(scope="session")
 def once(tmp_path_factory):
-    """Does something for all tests of a round, in whichever process wants it first: once(name, do)."""
-    folder = tmp_path_factory.getbasetemp().parent if TOGETHER else tmp_path_factory.getbasetemp()
+    """Returns `once(name, action)`, which runs an action once per round across all processes."""
+    folder = tmp_path_factory.getbasetemp().parent if PARALLEL else tmp_path_factory.getbasetemp()
 
-    def once(name, do):
+    def once(name, action):
         with open(folder / f"{name}.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            done = folder / f"{name}.done"
-            if not done.exists():
-                do()
-                done.touch()
+            marker = folder / f"{name}.done"
+            if not marker.exists():
+                action()
+                marker.touch()
 
     return once
 
 
 @pytest.fixture(scope="session")
 def bare_operator(kind):
-    """Not installed yet."""
+    """The operator, not yet installed."""
     operator = Operator(kind)
     yield operator
-    if GIVEN:
+    if EXISTING_KUBECONFIG:
         operator.uninstall()
 
 
 @pytest.fixture
 def operator(bare_operator, once):
-    """Installed by Helm, as it comes: anew where the test before may have changed it."""
-    if TOGETHER:
+    """The operator, installed by Helm with default values.
+
+    In the serial round it is reinstalled for each test, because the previous one may have changed
+    it.
+    """
+    if PARALLEL:
         once("operator", bare_operator.install)
     else:
         bare_operator.install()
@@ -118,7 +124,7 @@ def operator(bare_operator, once):
 
 @pytest.fixture
 def loop(kind, once):
-    """A StorageClass whose volumes have a real size, and can grow."""
+    """Installs a StorageClass with size-limited, expandable volumes, and returns its name."""
     once("loop", lambda: run(HERE / "kind/csi-loop/install", kind.name, kind.kubeconfig, seconds=300))
     return "loop"
 
@@ -131,7 +137,7 @@ def namespace(request):
     kind.kubectl("create", "namespace", name)
     request.node.namespace = name
     yield name
-    # Tables of clusters that are gone wait for nobody.
+    # Delete the clusters first, so that the tables' finalizers have nothing to wait for.
     kind.kubectl("delete", "kvcluster", "--all", "-n", name, check=False)
     kind.kubectl("delete", "kvtable", "--all", "-n", name, "--wait=false", check=False)
     kind.kubectl("delete", "namespace", name, "--wait=false", check=False)
@@ -139,14 +145,14 @@ def namespace(request):
 
 @pytest.fixture
 def cluster(kind, namespace):
-    """Makes clusters: cluster(nodes=3, …); not applied yet."""
+    """Returns a factory of KvClusters that are not yet applied, as in `cluster(nodes=3)`."""
     return lambda **options: KvCluster(kind, namespace, **options)
 
 
 @pytest.fixture
-def say(request):
-    """Notes a figure that belongs to the result; all of them are printed at the end."""
-    return lambda text: request.node.user_properties.append(("said", text))
+def log_result(request):
+    """Records a measurement for the summary at the end of the run."""
+    return lambda text: request.node.user_properties.append(("result", text))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -155,43 +161,43 @@ def pytest_runtest_makereport(item, call):
     if report.failed and call.when in ("setup", "call") and "kind" in item.funcargs:
         folder = FAILURES / item.name
         try:
-            collect(item.funcargs["kind"], getattr(item, "namespace", None), folder)
+            save_diagnostics(item.funcargs["kind"], getattr(item, "namespace", None), folder)
         except (AssertionError, OSError, ValueError, subprocess.SubprocessError) as error:
-            # What failed first must not be hidden by it.
-            report.sections.append(("what was there is not known", str(error)))
+            # This error must not hide the test's own failure.
+            report.sections.append(("cannot save diagnostics", str(error)))
         else:
-            report.sections.append(("what was there", str(folder)))
+            report.sections.append(("diagnostics", str(folder)))
     return report
 
 
-def collect(kind, namespace, folder):
-    """Events, statuses and logs."""
+def save_diagnostics(kind, namespace, folder):
+    """Saves events, statuses and logs in `folder`."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    told = {"operator-" + name: text for name, text in Operator(kind).logs().items()}
-    told["operators"] = kind.kubectl("get", "pods,lease", "-n", "ringkv-system", "-o", "wide", check=False)
-    told["nodes"] = kind.kubectl("get", "nodes", "-o", "wide", check=False)
+    files = {"operator-" + name: text for name, text in Operator(kind).logs().items()}
+    files["operators"] = kind.kubectl("get", "pods,lease", "-n", "ringkv-system", "-o", "wide", check=False)
+    files["nodes"] = kind.kubectl("get", "nodes", "-o", "wide", check=False)
     if namespace:
-        told["objects"] = kind.kubectl("get", "kvcluster,sts,pods,pvc,pdb,svc", "-n", namespace, "-o", "wide", check=False)
-        told["kvtables"] = kind.kubectl("get", "kvtable", "-n", namespace, "-o", "yaml", check=False)
-        told["kvclusters"] = kind.kubectl("get", "kvcluster", "-n", namespace, "-o", "yaml", check=False)
-        told["pods"] = kind.kubectl("describe", "pods", "-n", namespace, check=False)
-        told["events"] = kind.kubectl("get", "events", "-n", namespace, "--sort-by=.lastTimestamp", check=False)
+        files["objects"] = kind.kubectl("get", "kvcluster,sts,pods,pvc,pdb,svc", "-n", namespace, "-o", "wide", check=False)
+        files["kvtables"] = kind.kubectl("get", "kvtable", "-n", namespace, "-o", "yaml", check=False)
+        files["kvclusters"] = kind.kubectl("get", "kvcluster", "-n", namespace, "-o", "yaml", check=False)
+        files["pods"] = kind.kubectl("describe", "pods", "-n", namespace, check=False)
+        files["events"] = kind.kubectl("get", "events", "-n", namespace, "--sort-by=.lastTimestamp", check=False)
         for pod in json.loads(kind.kubectl("get", "pods", "-n", namespace, "-o", "json", check=False) or '{"items": []}')["items"]:
             name = pod["metadata"]["name"]
-            told[name] = kind.kubectl("logs", "-n", namespace, name, "--tail=2000", check=False)
-            told[name + "-before"] = kind.kubectl("logs", "-n", namespace, name, "--previous", "--tail=2000", check=False)
-    for name, text in told.items():
+            files[name] = kind.kubectl("logs", "-n", namespace, name, "--tail=2000", check=False)
+            files[name + "-before"] = kind.kubectl("logs", "-n", namespace, name, "--previous", "--tail=2000", check=False)
+    for name, text in files.items():
         if text.strip():
             (folder / f"{name}.txt").write_text(text)
 
 
 def pytest_terminal_summary(terminalreporter):
-    if GIVEN:
-        terminalreporter.line(f"on the cluster of {GIVEN}; {len(LEFT_OUT)} tests were left out, which need kind itself")
+    if EXISTING_KUBECONFIG:
+        terminalreporter.line(f"on the cluster of {EXISTING_KUBECONFIG}; {len(DESELECTED)} tests were left out, which need kind itself")
     reports = [r for kind in ("passed", "failed") for r in terminalreporter.stats.get(kind, [])]
-    said = [(r.nodeid, text) for r in reports if r.when == "call" for name, text in r.user_properties if name == "said"]
-    if said:
-        terminalreporter.section("figures")
-    for test, text in said:
+    results = [(r.nodeid, text) for r in reports if r.when == "call" for name, text in r.user_properties if name == "result"]
+    if results:
+        terminalreporter.section("measurements")
+    for test, text in results:
         terminalreporter.line(f"{test.rpartition('::')[2]}: {text}")

@@ -14,7 +14,7 @@ import pytest
 from kube.kind import HERE, TARGET, Kind
 from kube.operator import NAMESPACE, images
 
-#: Leaves the cluster up, and takes one over that is up: for who writes tests.
+#: Keeps the cluster after the run and reuses a running one, which helps when writing tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
 IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
 #: The rounds in order, with their pytest options. With four tests at a time on two cores,
@@ -23,12 +23,12 @@ ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
 #: The round of the tests that need no cluster. `scripts/api-server` runs it.
 STANDALONE = "standalone"
 #: The kubeconfig of an existing cluster. KUBECONFIG is not used, because it may name any cluster.
-GIVEN = os.environ.get("RINGKV_KUBECONFIG")
+EXISTING_KUBECONFIG = os.environ.get("RINGKV_KUBECONFIG")
 
 
 def round_of(test):
     fixtures = test.fixturenames
-    if "kind" in fixtures or ("api_server" in fixtures and GIVEN):
+    if "kind" in fixtures or ("api_server" in fixtures and EXISTING_KUBECONFIG):
         return "alone" if test.get_closest_marker("alone") else "together"
     return STANDALONE
 
@@ -45,7 +45,7 @@ def bring_up(kind):
         kind.create()
     for archive in archives:
         kind.load(archive)
-    # Operators of the run before are of older images.
+    # Operator pods from the previous run use older images.
     kind.kubectl("delete", "pods", "-n", NAMESPACE, "--all", "--ignore-not-found", check=False)
 
 

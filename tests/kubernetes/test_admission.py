@@ -1,4 +1,4 @@
-"""The definition at a real API server: what its rules refuse, with which words, and what `kubectl explain` says."""
+"""The CRDs on a real API server: validation rules, their messages, and `kubectl explain`."""
 
 import json
 import subprocess
@@ -9,12 +9,12 @@ ZONES = ["zone-a", "zone-b"]
 
 
 def window(**fields):
-    """A spec with a maintenance window, of which some fields are so."""
+    """Returns a spec with one maintenance window, whose defaults `fields` overrides."""
     return {"nodes": 3, "maintenance": {"windows": [{"start": "02:00", "duration": "2h"} | fields]}}
 
 
-#: (spec, the field that is to blame, what must be said)
-REFUSED = [
+#: (spec, invalid field, expected message)
+INVALID_SPECS = [
     ({"nodes": 0}, "spec.nodes", "must be at least 1, got 0"),
     ({"nodes": 1001}, "spec.nodes", "must be at most 1000, got 1001"),
     ({"nodes": 2, "replicationFactor": 3}, "spec.replicationFactor", "every copy needs a node of its own, got 3 copies for 2 nodes"),
@@ -39,16 +39,16 @@ REFUSED = [
     (window(days=[]), "spec.maintenance", "must have windows with 1 to 7 days"),
     ({"nodes": 3, "partitions": {"maxBytes": 5}}, "spec.partitions", "must have at least 100k"),
 ]
-#: (spec, the spec it becomes, the field, what must be said)
-CHANGES = [
+#: (spec, updated spec, invalid field, expected message)
+INVALID_UPDATES = [
     ({"nodes": 3}, {"nodes": 2}, "spec.nodes", "must not be less than the number of copies that the cluster keeps"),
     ({"nodes": 3, "storage": {"size": "2Gi"}}, {"nodes": 3, "storage": {"size": "1500Mi"}}, "spec.storage", "volumes can only grow"),
     ({"nodes": 3, "storage": {"size": "20Gi"}}, {"nodes": 3}, "spec.storage", "which is 10Gi where it is left out"),
     ({"nodes": 3}, {"nodes": 3, "storage": {"className": "fast"}}, "spec.storage", "must keep its className"),
 ]
 KEYS = {"partition": {"name": "id", "type": "String"}}
-#: (spec, what it becomes or None, the field that is to blame, what must be said)
-REFUSED_TABLES = [
+#: (spec, updated spec or None, invalid field, expected message)
+INVALID_TABLES = [
     ({"clusterName": "Rides", "keys": KEYS}, None, "spec.clusterName", "must be the name of a KvCluster"),
     ({"clusterName": "rides", "keys": KEYS, "tableName": "a/b"}, None, "spec.tableName", "must be 3 to 255 of"),
     ({"clusterName": "rides", "keys": {"partition": {"name": "", "type": "String"}}}, None, "spec.keys", "must have names of 1 to 255"),
@@ -70,59 +70,59 @@ def cluster(spec, name="rides"):
     return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": name}, "spec": spec}
 
 
-def said(api_server, namespace, spec, name="rides"):
-    """What the API server answers to an apply, without doing it."""
+def dry_run(api_server, namespace, spec, name="rides"):
+    """Applies a spec as a server-side dry run, and returns kubectl's (exit status, output)."""
     command = [api_server.kubectl_bin, "apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", "-"]
-    done = subprocess.run(command, input=json.dumps(cluster(spec, name)), capture_output=True, text=True, env=api_server.env, timeout=60)
-    return done.returncode, done.stdout + done.stderr
+    result = subprocess.run(command, input=json.dumps(cluster(spec, name)), capture_output=True, text=True, env=api_server.env, timeout=60)
+    return result.returncode, result.stdout + result.stderr
 
 
-def test_what_can_not_work_is_refused_with_what_to_change(api_server, namespace):
-    for spec, field, words in REFUSED:
-        status, text = said(api_server, namespace, spec)
-        assert status != 0 and field in text and words in text, f"{spec}: {text}"
-    status, text = said(api_server, namespace, {"nodes": 3}, name="Rides")
+def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
+    for spec, field, message in INVALID_SPECS:
+        status, text = dry_run(api_server, namespace, spec)
+        assert status != 0 and field in text and message in text, f"{spec}: {text}"
+    status, text = dry_run(api_server, namespace, {"nodes": 3}, name="Rides")
     assert status != 0
-    status, text = said(api_server, namespace, {"nodes": 3}, name="r" * 41)
+    status, text = dry_run(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
     for name in ("cluster.yaml", "table.yaml"):
-        told = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
-        assert "serverside-applied" in told
+        output = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
+        assert "serverside-applied" in output
 
 
-def test_changes_that_can_not_be_made_are_refused(api_server, namespace):
-    for number, (before, after, field, words) in enumerate(CHANGES):
+def test_invalid_updates_are_rejected(api_server, namespace):
+    for number, (before, after, field, message) in enumerate(INVALID_UPDATES):
         name = f"rides-{number}"
         api_server.apply(cluster(before, name), namespace=namespace)
-        status, text = said(api_server, namespace, after, name)
-        assert status != 0 and field in text and words in text, f"{before} to {after}: {text}"
+        status, text = dry_run(api_server, namespace, after, name)
+        assert status != 0 and field in text and message in text, f"{before} to {after}: {text}"
         api_server.kubectl("delete", "kvcluster", name, "-n", namespace)
 
 
-def test_a_typo_is_named(api_server, namespace):
-    status, text = said(api_server, namespace, {"nodes": 3, "replicaFactor": 3})
+def test_unknown_field_is_named(api_server, namespace):
+    status, text = dry_run(api_server, namespace, {"nodes": 3, "replicaFactor": 3})
     assert status != 0 and "replicaFactor" in text, text
 
 
-def test_explain_has_a_sentence_for_every_field(api_server):
-    told = api_server.kubectl("explain", "kvcluster.spec", "--recursive=false")
-    assert "Number of nodes, 1 to 1000" in told and "<no description>" not in told.replace("\n", " "), told
+def test_explain_describes_every_field(api_server):
+    output = api_server.kubectl("explain", "kvcluster.spec", "--recursive=false")
+    assert "Number of nodes, 1 to 1000" in output and "<no description>" not in output.replace("\n", " "), output
     assert run(api_server.kubectl_bin, "explain", "kvcluster.spec.storage.size", env=api_server.env).count("grow") == 1
 
 
 def test_invalid_tables_are_rejected_with_what_to_change(api_server, namespace):
     def apply(name, spec, *options):
         command = [api_server.kubectl_bin, "apply", "--server-side", "-n", namespace, *options, "-f", "-"]
-        told = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvTable", "metadata": {"name": name}, "spec": spec}
-        done = subprocess.run(command, input=json.dumps(told), capture_output=True, text=True, env=api_server.env, timeout=60)
-        return done.returncode, done.stdout + done.stderr
+        manifest = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvTable", "metadata": {"name": name}, "spec": spec}
+        result = subprocess.run(command, input=json.dumps(manifest), capture_output=True, text=True, env=api_server.env, timeout=60)
+        return result.returncode, result.stdout + result.stderr
 
-    for number, (spec, changed, field, words) in enumerate(REFUSED_TABLES):
+    for number, (spec, changed, field, message) in enumerate(INVALID_TABLES):
         name = f"orders-{number}"
         if changed:
             status, text = apply(name, spec)
             assert status == 0, text
         status, text = apply(name, changed or spec, "--dry-run=server")
-        assert status != 0 and field in text and words in text, f"{spec} to {changed}: {text}"
+        assert status != 0 and field in text and message in text, f"{spec} to {changed}: {text}"
     status, text = apply("ab", {"clusterName": "rides", "keys": KEYS}, "--dry-run=server")
     assert status != 0 and "at least 3 characters" in text, text

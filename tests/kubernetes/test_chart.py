@@ -1,4 +1,4 @@
-"""The chart, rendered: no cluster needed, only Helm (`kind/binaries helm`)."""
+"""Tests of the rendered Helm chart. They need only Helm (`kind/binaries helm`), not a cluster."""
 
 import json
 import re
@@ -14,11 +14,11 @@ HELM = versions()["helm_program"]
 
 
 VALUES = ROOT / "tests/kubernetes/values"
-#: Labels that the PodMonitor and the ServiceMonitor give to all that is scraped.
-TARGETS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
-#: Those of the metrics' own.
-OWN = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget"}
-#: Where metrics are registered, by the beginning of their names; the longest that fits. A folder stands for all in it.
+#: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
+TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
+#: The labels that the metrics themselves have.
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget"}
+#: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
@@ -29,7 +29,7 @@ SOURCES = {
 
 
 def template(*values, check=True):
-    """Plain manifests: a value is `key=value`, or a file below `values/`."""
+    """Renders the chart. Each value is `key=value` or the name of a file in `values/`."""
     options = [option for value in values for option in (("--values", VALUES / value) if value.endswith(".yaml") else ("--set", value))]
     return run(HELM, "template", "x", str(CHART), "-n", "there", "--skip-tests", *options, check=check)
 
@@ -57,16 +57,16 @@ def test_lint(values):
     assert "0 chart(s) failed" in run(HELM, "lint", "--strict", str(CHART), *options)
 
 
-def test_the_definitions_are_those_of_the_operator():
+def test_crds_and_versions_match_the_operator():
     for path in (ROOT / "crds").glob("*.yaml"):
         assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make crds"
-    versions_told = (CHART / "Chart.yaml").read_text()
+    chart = (CHART / "Chart.yaml").read_text()
     workspace = next(line for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version = "))
     version = workspace.split('"')[1]
-    assert f"version: {version}" in versions_told and f"appVersion: {version}" in versions_told
+    assert f"version: {version}" in chart and f"appVersion: {version}" in chart
 
 
-def test_as_it_comes_it_looks_after_all_namespaces():
+def test_defaults_watch_all_namespaces():
     found = objects()
     assert kinds() == [
         "ClusterRole",
@@ -90,37 +90,37 @@ def test_as_it_comes_it_looks_after_all_namespaces():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
 
-def test_namespaces_are_looked_after_with_roles_alone():
-    told = "watchNamespaces={rides,shops}"
-    assert not [kind for kind in kinds(told) if kind.startswith("ClusterRole")]
-    roles = [one["metadata"]["namespace"] for one in objects(told) if one["kind"] == "Role"]
+def test_watch_namespaces_uses_only_roles():
+    value = "watchNamespaces={rides,shops}"
+    assert not [kind for kind in kinds(value) if kind.startswith("ClusterRole")]
+    roles = [one["metadata"]["namespace"] for one in objects(value) if one["kind"] == "Role"]
     assert sorted(roles) == ["rides", "shops", "there"]
-    deployment = next(one for one in objects(told) if one["kind"] == "Deployment")
+    deployment = next(one for one in objects(value) if one["kind"] == "Deployment")
     env = {one["name"]: one.get("value") for one in deployment["spec"]["template"]["spec"]["containers"][0]["env"]}
     assert env["WATCH_NAMESPACES"] == "rides,shops"
 
 
-def test_who_names_namespaces_is_told_what_their_deletion_waits_for():
-    """Their Roles go first, and with them the operator's right to let KvTables go."""
+def test_notes_explain_deleting_a_watched_namespace():
+    """The namespace's Roles are deleted first, so the operator cannot remove KvTable finalizers."""
     notes = (CHART / "templates/NOTES.txt").read_text()
-    told = notes.partition("{{- if .Values.watchNamespaces }}")[2].partition("{{- end }}")[0]
-    assert "kubectl delete kvtable --all -n NAMESPACE" in told and "finalizers" in told
+    section = notes.partition("{{- if .Values.watchNamespaces }}")[2].partition("{{- end }}")[0]
+    assert "kubectl delete kvtable --all -n NAMESPACE" in section and "finalizers" in section
 
 
 def lease(release="x"):
-    """The name of the lease by which the operators of a release take turns."""
-    told = run(HELM, "template", release, str(CHART), "-n", "there", "--skip-tests")
-    (deployment,) = [one for one in yaml.safe_load_all(told) if one and one["kind"] == "Deployment"]
+    """Returns the name of the lease that a release's operators use for leader election."""
+    output = run(HELM, "template", release, str(CHART), "-n", "there", "--skip-tests")
+    (deployment,) = [one for one in yaml.safe_load_all(output) if one and one["kind"] == "Deployment"]
     (name,) = [one["value"] for one in deployment["spec"]["template"]["spec"]["containers"][0]["env"] if one["name"] == "LEASE_NAME"]
     return name
 
 
 def environment(*values):
-    """What the operator is told."""
+    """Returns the environment variables of the operator's container."""
     return {one["name"]: one.get("value") for one in only("Deployment", *values)["spec"]["template"]["spec"]["containers"][0]["env"]}
 
 
-def test_a_digest_may_stand_in_the_place_of_a_tag():
+def test_image_tag_may_be_a_digest():
     digest = "sha256:" + "0" * 64
     values = (f"image.tag={digest}", f"nodeImage.tag={digest}")
     image = only("Deployment", *values)["spec"]["template"]["spec"]["containers"][0]["image"]
@@ -128,51 +128,51 @@ def test_a_digest_may_stand_in_the_place_of_a_tag():
     assert re.fullmatch(r"ringkv/kv-node:[\d.]+", environment()["NODE_IMAGE"])
 
 
-def test_nodes_have_pull_secrets_of_their_own():
-    """Any would switch off those of their ServiceAccount."""
+def test_nodes_have_separate_pull_secrets():
+    """Any pull secret on a pod would override those of its ServiceAccount."""
     assert "NODE_PULL_SECRETS" not in environment("image.pullSecrets[0].name=a")
     assert environment("nodeImage.pullSecrets[0].name=a", "nodeImage.pullSecrets[1].name=b")["NODE_PULL_SECRETS"] == "a,b"
 
 
-def test_the_readme_orders_restarts_of_the_new_operator():
-    """Until its Deployment has rolled, the one of before carries them out, with the image that one is leaving."""
+def test_readme_waits_for_operator_rollout_before_restart():
+    """Until the rollout ends, the old operator would restart the nodes with the old image."""
     blocks = re.findall(r"```\n(.*?)```", (CHART / "README.md").read_text(), re.S)
     upgrade, rollback = [block.splitlines() for block in blocks if "kubectl ringkv restart" in block]
-    for (first, wait, restart), begins in ((upgrade, "helm upgrade ringkv "), (rollback, "helm rollback ringkv ")):
-        assert first.startswith(begins) and restart.startswith("kubectl ringkv restart")
-        # The Deployment is named as the lease.
+    for (first, wait, restart), prefix in ((upgrade, "helm upgrade ringkv "), (rollback, "helm rollback ringkv ")):
+        assert first.startswith(prefix) and restart.startswith("kubectl ringkv restart")
+        # The Deployment has the same name as the lease.
         assert wait.startswith(f"kubectl rollout status deployment/{lease('ringkv')} -n ringkv-system")
 
 
-def test_what_the_readme_says_of_monitoring_is_found_by_kube_prometheus_stack():
-    """Its Prometheus selects by the name of its release."""
-    told = (CHART / "README.md").read_text()
-    (values,) = re.findall(r"--set (serviceMonitor\.enabled=\S+)", told)
+def test_readme_monitoring_values_match_kube_prometheus_stack():
+    """The Prometheus of kube-prometheus-stack selects resources by its release name."""
+    readme = (CHART / "README.md").read_text()
+    (values,) = re.findall(r"--set (serviceMonitor\.enabled=\S+)", readme)
     for kind in ("ServiceMonitor", "PodMonitor", "PrometheusRule"):
         assert only(kind, values)["metadata"]["labels"]["release"] == "kube-prometheus-stack", kind
 
 
-def test_releases_in_one_namespace_do_not_wait_for_each_other():
-    assert lease("ringkv") == "ringkv-operator", "as where nobody says so"
+def test_releases_in_one_namespace_use_separate_leases():
+    assert lease("ringkv") == "ringkv-operator", "this is the operator's default"
     assert lease("other") == "other-operator"
 
 
-def test_privileges_are_few():
+def test_privileges_are_minimal():
     for values in ((), ("watchNamespaces={rides}",)):
         for rule in rules_of(objects(*values)):
             assert "*" not in rule["verbs"] + rule["resources"] + rule["apiGroups"]
             if "secrets" in rule["resources"]:
                 assert not {"list", "watch"} & set(rule["verbs"]), "Secrets are read by name"
             if "leases" in rule["resources"] and rule["verbs"] != ["create"]:
-                assert rule["resourceNames"] == [lease()], "no lease of others"
-            assert "kvclusters/finalizers" not in rule["resources"], "nobody's deletion is held up"
+                assert rule["resourceNames"] == [lease()], "no access to other leases"
+            assert "kvclusters/finalizers" not in rule["resources"], "the operator never blocks a KvCluster's deletion"
             if "kvclusters" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
 
 
-WRONG = [
+INVALID_VALUES = [
     "replicas=0",
     "watchNamespaces={Rides}",
     "image.pullPolicy=Sometimes",
@@ -193,14 +193,14 @@ WRONG = [
 ]
 
 
-@pytest.mark.parametrize("value", WRONG)
-def test_values_that_can_not_be_are_refused(value):
+@pytest.mark.parametrize("value", INVALID_VALUES)
+def test_rejects_invalid_values(value):
     options = ["template", "x", str(CHART), "--set", value]
-    done = subprocess.run([HELM, *options], capture_output=True, text=True)
-    assert done.returncode != 0 and value.split("=")[0].split(".")[0].lower() in done.stderr.lower(), done.stderr
+    result = subprocess.run([HELM, *options], capture_output=True, text=True)
+    assert result.returncode != 0 and value.split("=")[0].split(".")[0].lower() in result.stderr.lower(), result.stderr
 
 
-def test_the_schema_names_every_value():
+def test_schema_covers_every_value():
     schema = json.loads((CHART / "values.schema.json").read_text())["properties"]
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     assert set(values) == set(schema) - {"global"}
@@ -209,11 +209,11 @@ def test_the_schema_names_every_value():
         assert known is None or set(value) == set(known), name
 
 
-def test_what_others_must_be_there_for_is_off_as_it_comes():
+def test_optional_integrations_are_off_by_default():
     assert not {"ServiceMonitor", "PodMonitor", "PrometheusRule", "ConfigMap", "NetworkPolicy"} & set(kinds())
 
 
-def test_all_that_there_is():
+def test_all_features_enabled():
     found = kinds("all.yaml")
     for kind, count in {"ServiceMonitor": 1, "PodMonitor": 1, "PrometheusRule": 1, "ConfigMap": 2, "NetworkPolicy": 3, "Deployment": 1}.items():
         assert found.count(kind) == count, found
@@ -221,22 +221,22 @@ def test_all_that_there_is():
         assert one["metadata"].get("namespace") or one["kind"] in ("ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition"), one
 
 
-def test_as_little_as_can_be():
+def test_minimal_values():
     assert kinds("minimal.yaml") == ["ClusterRole", "ClusterRoleBinding", "Deployment", "Role", "RoleBinding", "Service", "ServiceAccount"]
     assert "hook" not in run(HELM, "template", "x", str(CHART), "--values", VALUES / "minimal.yaml")
 
 
-def test_monitors_give_the_labels_that_rules_ask_by():
+def test_monitors_add_the_labels_that_rules_use():
     def labels(endpoint):
         return {one["targetLabel"]: one.get("replacement") for one in endpoint["relabelings"]}
 
     nodes, operator = only("PodMonitor", "all.yaml"), only("ServiceMonitor", "all.yaml")
     (endpoint,) = nodes["spec"]["podMetricsEndpoints"]
     # Prometheus adds namespace and pod itself.
-    assert set(labels(endpoint)) | {"namespace", "pod"} == TARGETS
+    assert set(labels(endpoint)) | {"namespace", "pod"} == TARGET_LABELS
     assert labels(endpoint)["job"] == "ringkv-node" and nodes["spec"]["namespaceSelector"] == {"any": True}
     assert labels(operator["spec"]["endpoints"][0])["job"] == "ringkv-operator"
-    # The operator tells of clusters in other namespaces than its own.
+    # The operator's metrics describe clusters in other namespaces than its own.
     assert operator["spec"]["endpoints"][0]["honorLabels"] is True
     jobs = set(re.findall(r'job="([^"]*)"', " ".join(expression for _, expression in expressions())))
     assert jobs == {"ringkv-node", "ringkv-operator"}
@@ -244,7 +244,7 @@ def test_monitors_give_the_labels_that_rules_ask_by():
     assert nodes["metadata"]["labels"]["release"] == "prometheus" and nodes["metadata"]["labels"]["app.kubernetes.io/name"] == "ringkv-operator"
 
 
-def test_names_and_ports_are_those_of_the_operator():
+def test_names_and_ports_match_the_operator():
     source = (ROOT / "operator/src/platform/kubernetes/names.rs").read_text()
     ports = {name: int(number) for name, number in re.findall(r"pub const (\w+): i32 = (\d+);", source)}
     policies = [one for one in objects("all.yaml") if one["kind"] == "NetworkPolicy"]
@@ -269,21 +269,21 @@ def test_names_and_ports_are_those_of_the_operator():
     assert set(operator["spec"]["podSelector"]["matchLabels"].items()) <= set(pod.items())
 
 
-def test_policies_let_all_in_that_nobody_named():
+def test_network_policies_allow_all_clients_by_default():
     policies = [one for one in objects("networkPolicy.enabled=true", "watchNamespaces={rides}") if one["kind"] == "NetworkPolicy"]
     assert [one["metadata"]["namespace"] for one in policies] == ["there", "rides"]
     peers, clients, metrics = policies[1]["spec"]["ingress"]
     assert "from" in peers and "from" not in clients and "from" not in metrics
-    assert [one["kind"] for one in objects("networkPolicy.enabled=true")].count("NetworkPolicy") == 1, "nobody says where nodes are"
+    assert [one["kind"] for one in objects("networkPolicy.enabled=true")].count("NetworkPolicy") == 1, "no namespaces of nodes are configured"
 
 
 def hooks(*values):
     options = [option for value in values for option in ("--set", value)]
-    told = run(HELM, "template", "x", str(CHART), "-n", "there", *options)
-    return {one["kind"]: one for one in yaml.safe_load_all(told) if one and "helm.sh/hook" in one["metadata"].get("annotations", {})}
+    output = run(HELM, "template", "x", str(CHART), "-n", "there", *options)
+    return {one["kind"]: one for one in yaml.safe_load_all(output) if one and "helm.sh/hook" in one["metadata"].get("annotations", {})}
 
 
-def test_the_test_of_a_release():
+def test_helm_test_resources():
     found = hooks()
     assert set(found) == {"KvCluster", "ServiceAccount", "Role", "RoleBinding", "Pod"}
     cluster, pod = found["KvCluster"], found["Pod"]
@@ -293,7 +293,7 @@ def test_the_test_of_a_release():
     assert arguments[:3] == ["kubectl", "top", "nodes"] and cluster["metadata"]["name"] in arguments
     for one in found.values():
         assert one["metadata"]["annotations"]["helm.sh/hook"] == "test"
-        assert one["metadata"]["labels"]["app.kubernetes.io/name"] != "ringkv-operator", "a Service selects by that"
+        assert one["metadata"]["labels"]["app.kubernetes.io/name"] != "ringkv-operator", "the operator's Service selects by this label"
     for rule in found["Role"]["rules"]:
         assert "secrets" not in rule["resources"] or rule["resourceNames"] == [cluster["metadata"]["name"] + "-identity"]
     elsewhere = hooks("watchNamespaces={rides,shops}")
@@ -309,36 +309,36 @@ def test_the_test_of_a_release():
     assert not hooks("test.enabled=false")
 
 
-def test_rules_are_those_of_the_files():
-    def told(*values):
+def test_prometheus_rule_matches_rule_files():
+    def rendered_rules(*values):
         return [(group["name"], rule) for group in only("PrometheusRule", *values)["spec"]["groups"] for rule in group["rules"]]
 
-    assert told("all.yaml") == [(group, rule) for group, rule in alerts() if rule["alert"] != "RingkvDiskFills"], "all.yaml leaves one out"
-    assert told("prometheusRule.enabled=true") == alerts()
+    assert rendered_rules("all.yaml") == [(group, rule) for group, rule in alerts() if rule["alert"] != "RingkvDiskFills"], "all.yaml leaves one out"
+    assert rendered_rules("prometheusRule.enabled=true") == alerts()
 
 
 @pytest.mark.parametrize("rule", [rule for _, rule in alerts()], ids=lambda rule: rule["alert"])
-def test_an_alert_says_what_to_do(rule):
+def test_alert_has_severity_and_runbook(rule):
     assert set(rule) == {"alert", "expr", "for", "labels", "annotations"}
     assert re.fullmatch(r"Ringkv[A-Z][A-Za-z]+", rule["alert"]) and re.fullmatch(r"\d+[mh]", rule["for"])
     assert rule["labels"]["severity"] in ("critical", "warning")
-    told = rule["annotations"]
-    assert set(told) - {"condition"} == {"summary", "description", "runbook"}
-    assert all(isinstance(text, str) and text for text in told.values()), "annotations are texts"
-    path, _, anchor = told["runbook"].partition("#")
+    annotations = rule["annotations"]
+    assert set(annotations) - {"condition"} == {"summary", "description", "runbook"}
+    assert all(isinstance(text, str) and text for text in annotations.values()), "annotations are non-empty strings"
+    path, _, anchor = annotations["runbook"].partition("#")
     design = (ROOT / path).read_text()
     assert anchor in [line.strip("# \n").lower().replace(" ", "-") for line in design.splitlines() if line.startswith("## ")]
     if anchor == "conditions":
-        assert told["condition"] in conditions(design)
+        assert annotations["condition"] in conditions(design)
     else:
         assert f"`{rule['alert']}`" in design
-    known = groupings(rule["expr"]) or TARGETS
-    used = set(re.findall(r"\$labels\.(\w+)", told["summary"] + told["description"]))
-    assert used <= known, f"{used - known} is no label of what the expression gives"
+    known = groupings(rule["expr"]) or TARGET_LABELS
+    used = set(re.findall(r"\$labels\.(\w+)", annotations["summary"] + annotations["description"]))
+    assert used <= known, f"the expression's result has no labels {used - known}"
 
 
 def conditions(design):
-    """"Type Reason" of every row of the table."""
+    """Returns "Type Reason" for every row of the table of conditions."""
     found, condition = set(), None
     for row in re.findall(r"^\|([^|]*)\| `(\w+)` \|", design, re.M):
         name = re.sub(r"\*\*.*?\*\*", "", row[0]).strip()
@@ -347,52 +347,53 @@ def conditions(design):
     return found
 
 
-def test_alerts_by_conditions_ask_for_those_that_there_are():
-    """A KvCluster's own word is asked for, by a type of condition that the operator knows, and told apart by namespace and name."""
+def test_condition_alerts_use_existing_conditions():
+    """These alerts query condition types that the operator sets, grouped by namespace and name."""
     source = (ROOT / "operator/src/crd/condition.rs").read_text()
     (listed,) = re.findall(r"pub const OF_CLUSTERS: \[Self; \d+\] = \[(.*?)\];", source, re.S)
     types = set(re.findall(r"Self::(\w+)", listed))
-    asked, stilled = {}, {}
+    queried, suppressed = {}, {}
     for _, rule in alerts():
-        # Of nodes that the operator has replaced their pods may still be told, and disks that grow need nobody.
-        expression, _, healed = rule["expr"].partition(" unless on (namespace, ringkv_cluster) ")
-        if healed:
-            stilled[rule["alert"]] = healed
+        # Some alerts are suppressed: pods of replaced nodes may still be scraped, and volumes that
+        # grow automatically need no action.
+        expression, _, unless_clause = rule["expr"].partition(" unless on (namespace, ringkv_cluster) ")
+        if unless_clause:
+            suppressed[rule["alert"]] = unless_clause
         for type_ in re.findall(r'ringkv_operator_cluster_condition\{type="(\w+)"\}', expression):
-            asked[rule["alert"]] = type_
+            queried[rule["alert"]] = type_
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_
-    assert asked == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
-    assert set(asked.values()) <= types
-    healed = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'
+    assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
+    assert set(queried.values()) <= types
+    unless_clause = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'
     grows = 'label_replace(ringkv_operator_cluster_volumes_grow == 1, "ringkv_cluster", "$1", "name", "(.+)")'
-    assert stilled == {"RingkvNodesDown": healed, "RingkvNodeDown": healed, "RingkvDiskNearlyFull": grows, "RingkvDiskFills": grows}
+    assert suppressed == {"RingkvNodesDown": unless_clause, "RingkvNodeDown": unless_clause, "RingkvDiskNearlyFull": grows, "RingkvDiskFills": grows}
 
 
-def test_names_are_unique():
+def test_alert_and_dashboard_names_are_unique():
     names = [rule["alert"] for _, rule in alerts()]
     assert len(names) == len(set(names))
-    boards = dashboards()
-    assert set(boards) == {"nodes.json", "operator.json"}
+    all_dashboards = dashboards()
+    assert set(all_dashboards) == {"nodes.json", "operator.json"}
     for key in ("uid", "title"):
-        assert len({board[key] for board in boards.values()}) == len(boards)
+        assert len({dashboard[key] for dashboard in all_dashboards.values()}) == len(all_dashboards)
 
 
 @pytest.mark.parametrize("name", sorted(dashboards()))
-def test_a_dashboard_is_whole(name):
-    board = dashboards()[name]
-    panels = board["panels"]
+def test_dashboard_is_well_formed(name):
+    dashboard = dashboards()[name]
+    panels = dashboard["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     titles = [panel["title"] for panel in panels]
     assert len(set(titles)) == len(titles)
-    variables = {variable["name"] for variable in board["templating"]["list"]}
+    variables = {variable["name"] for variable in dashboard["templating"]["list"]}
     assert "datasource" in variables
-    taken = set()
+    occupied = set()
     for panel in panels:
-        place = panel["gridPos"]
-        cells = {(x, y) for x in range(place["x"], place["x"] + place["w"]) for y in range(place["y"], place["y"] + place["h"])}
-        assert place["x"] + place["w"] <= 24 and not cells & taken, f"{panel['title']} lies on another"
-        taken |= cells
+        position = panel["gridPos"]
+        cells = {(x, y) for x in range(position["x"], position["x"] + position["w"]) for y in range(position["y"], position["y"] + position["h"])}
+        assert position["x"] + position["w"] <= 24 and not cells & occupied, f"{panel['title']} overlaps another panel"
+        occupied |= cells
         if panel["type"] == "row":
             continue
         assert panel["targets"] and panel["description"].endswith("."), panel["title"]
@@ -400,28 +401,28 @@ def test_a_dashboard_is_whole(name):
         assert len(set(references)) == len(references)
         for target in panel["targets"]:
             assert target["datasource"] == panel["datasource"] == {"type": "prometheus", "uid": "${datasource}"}
-            asked = set(re.findall(r"\$(\w+)", target["expr"])) - {"__rate_interval"}
-            assert asked <= variables, f"{panel['title']}: {asked - variables} is no variable"
-            shown = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))
-            assert shown <= (groupings(target["expr"]) or TARGETS), f"{panel['title']}: {shown}"
+            queried = set(re.findall(r"\$(\w+)", target["expr"])) - {"__rate_interval"}
+            assert queried <= variables, f"{panel['title']}: unknown variables {queried - variables}"
+            legend_labels = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))
+            assert legend_labels <= (groupings(target["expr"]) or TARGET_LABELS), f"{panel['title']}: {legend_labels}"
 
 
-def test_dashboards_are_found_by_the_sidecar():
+def test_dashboards_have_the_sidecar_label():
     maps = [one for one in objects("all.yaml") if one["kind"] == "ConfigMap"]
-    told = {file: json.loads(text) for one in maps for file, text in one["data"].items()}
-    assert told == {f"ringkv-{name}": board for name, board in dashboards().items()}
+    rendered = {file: json.loads(text) for one in maps for file, text in one["data"].items()}
+    assert rendered == {f"ringkv-{name}": dashboard for name, dashboard in dashboards().items()}
     for one in maps:
         assert one["metadata"]["labels"]["grafana_dashboard"] == "1" and one["metadata"]["namespace"] == "grafana"
         assert len(json.dumps(one)) < 1 << 20
 
 
 @pytest.mark.parametrize("where, expression", expressions(), ids=lambda text: text[:60])
-def test_expressions_ask_for_what_there_is(where, expression):
-    """By the source; of a node that runs, tests/e2e/test_metrics.py asks itself."""
-    asked = selectors(expression)
-    assert asked, where
-    for metric, labels in asked:
-        assert labels <= TARGETS | OWN, f"{where}: {metric} is asked by {labels - TARGETS - OWN}"
+def test_expressions_use_existing_metrics_and_labels(where, expression):
+    """Checks against the source code. tests/e2e/test_metrics.py checks against running nodes."""
+    queried = selectors(expression)
+    assert queried, where
+    for metric, labels in queried:
+        assert labels <= TARGET_LABELS | METRIC_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
         assert metric == "up" or is_registered(metric), f"{where}: nothing registers {metric}"
 
 
@@ -430,14 +431,14 @@ def is_registered(metric):
     if start is None:
         return False
     name = family(metric).removeprefix(start)
-    # The encoder adds the unit where it is told apart.
+    # The encoder appends the unit if it was registered separately.
     names = {name, re.sub(r"_(seconds|bytes|ratio)$", "", name)}
     files = [file for path in SOURCES[start] for file in ([ROOT / path] if path.endswith(".rs") else (ROOT / path).rglob("*.rs"))]
     source = "".join(file.read_text() for file in files)
     return any(re.search(rf'"{name}",\s*"', source) for name in names)
 
 
-def test_what_nobody_registers_is_found():
+def test_is_registered_rejects_unknown_metrics():
     assert is_registered("ringkv_disk_free_bytes") and is_registered("ringkv_operator_reconcile_seconds_bucket")
-    for wrong in ("ringkv_disk_fre_bytes", "ringkv_operator_queue_length", "ringkv_dynamo_dropped_messages_total", "node_load1"):
-        assert not is_registered(wrong)
+    for unknown in ("ringkv_disk_fre_bytes", "ringkv_operator_queue_length", "ringkv_dynamo_dropped_messages_total", "node_load1"):
+        assert not is_registered(unknown)

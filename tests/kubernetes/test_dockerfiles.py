@@ -1,4 +1,4 @@
-"""The Dockerfiles of `images/`, built as their first lines say, on a base that was made of Debian packages."""
+"""Builds the Dockerfiles in `images/` as their headers describe, on a base of Debian packages."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.part("kubernetes-operations")
 
 @pytest.fixture
 def build(kind, tmp_path):
-    """Builds the image of a program; its name."""
+    """Returns a function that builds a program's image and returns the image's name."""
     images = []
 
     def build(program):
@@ -30,20 +30,20 @@ def build(kind, tmp_path):
 
 
 @pytest.mark.kind
-def test_a_node_serves_from_it_without_root_and_on_a_read_only_file_system(build):
+def test_node_image_serves_as_non_root_on_read_only_file_system(build):
     serve = ("dev", "--in-memory", "--listen", "0.0.0.0:8000", "--access-key", "key", "--secret-key", "secret")
     container = run("docker", "run", "--detach", "--network=kind", "--read-only", "--cap-drop=ALL", "--tmpfs=/tmp", build("kv-node"), *serve).strip()
     try:
-        eventually("it to listen", lambda: "listening on" in run("docker", "logs", container), 30, every=0.2)
+        eventually("rides-1 is live", lambda: "listening on" in run("docker", "logs", container), 30, every=0.2)
         address = run("docker", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", container).strip()
-        with urllib.request.urlopen(f"http://{address}:8000/", timeout=10) as answer:
-            assert b"healthy" in answer.read()
+        with urllib.request.urlopen(f"http://{address}:8000/", timeout=10) as response:
+            assert b"healthy" in response.read()
         assert run("docker", "exec", container, "id", "-u").strip() == "65532"
     finally:
         run("docker", "rm", "-f", container)
 
 
 @pytest.mark.kind
-def test_the_operator_starts_from_it(build):
-    told = run("docker", "run", "--rm", "--read-only", "--cap-drop=ALL", build("kv-operator"), "--version")
-    assert told.startswith("kv-operator "), told
+def test_operator_image_starts(build):
+    output = run("docker", "run", "--rm", "--read-only", "--cap-drop=ALL", build("kv-operator"), "--version")
+    assert output.startswith("kv-operator "), output

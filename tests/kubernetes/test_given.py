@@ -1,4 +1,7 @@
-"""Where tests run: all of them on kind, and on another cluster those that need no more than any has. No cluster needed."""
+"""Test selection: kind runs all tests, and an existing cluster runs the portable ones.
+
+These tests need no cluster.
+"""
 
 import ast
 import os
@@ -7,8 +10,9 @@ import sys
 
 from kube.kind import HERE, ROOT
 
-#: What only kind has: workers to kill, volumes to fill, and a way to every pod, also while a Service's pods change.
-OF_KIND = ("docker", "loaded(", "Load(", "podIP", "Volume(")
+#: Source text that shows that a test needs kind: to kill Kubernetes nodes, to fill volumes, or to
+#: reach pods directly, including while a Service's endpoints change.
+NEEDS_KIND = ("docker", "loaded(", "Load(", "podIP", "Volume(")
 
 
 def run(*command, **env):
@@ -17,34 +21,34 @@ def run(*command, **env):
 
 
 def collected(**env):
-    """The tests that would run."""
-    done = run(sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", HERE, **env)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return {line.split("[")[0] for line in done.stdout.splitlines() if "::test_" in line}, done.stdout
+    """Returns the IDs of the tests that would run, and pytest's output."""
+    result = run(sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", HERE, **env)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return {line.split("[")[0] for line in result.stdout.splitlines() if "::test_" in line}, result.stdout
 
 
 def source(test):
-    """The text of a test's function."""
+    """Returns the source code of a test function."""
     file, name = test.split("::")
     functions = (one for one in ast.parse((HERE / file.rpartition("/")[2]).read_text()).body if isinstance(one, ast.FunctionDef))
     return next(ast.unparse(one) for one in functions if one.name == name)
 
 
-def test_all_run_on_kind_and_elsewhere_what_suits():
-    everywhere, said = collected()
-    assert "deselected" not in said and "left out" not in said, said
-    elsewhere, said = collected(RINGKV_KUBECONFIG="/nowhere")
-    assert f"on the cluster of /nowhere; {len(everywhere - elsewhere)} tests were left out" in said, said
+def test_existing_cluster_skips_only_kind_tests():
+    everywhere, output = collected()
+    assert "deselected" not in output and "left out" not in output, output
+    elsewhere, output = collected(RINGKV_KUBECONFIG="/nowhere")
+    assert f"on the cluster of /nowhere; {len(everywhere - elsewhere)} tests were left out" in output, output
     for test in everywhere:
-        needs = [what for what in OF_KIND if what in source(test)]
+        needs = [pattern for pattern in NEEDS_KIND if pattern in source(test)]
         assert not (test in elsewhere and needs), f"{test} needs {needs}: mark it `kind`"
     for file in ("test_admission.py", "test_install.py", "test_objects.py", "test_server_suite.py", "test_tables.py"):
-        assert any(file in test for test in elsewhere), f"{file} suits any cluster"
+        assert any(file in test for test in elsewhere), f"{file} should run on any cluster"
 
 
-def test_another_cluster_takes_images_that_it_can_pull():
+def test_existing_cluster_requires_a_registry():
     check = (ROOT / "scripts/kind", "check")
     assert run(*check, RINGKV_CLUSTER="packages").returncode == 0
-    refused = run(*check, KUBECONFIG="/nowhere")
-    assert refused.returncode == 64 and "RINGKV_REGISTRY" in refused.stderr, refused.stderr
+    rejected = run(*check, KUBECONFIG="/nowhere")
+    assert rejected.returncode == 64 and "RINGKV_REGISTRY" in rejected.stderr, rejected.stderr
     assert run(*check, KUBECONFIG="/nowhere", RINGKV_REGISTRY="registry.example.com/me").returncode == 0

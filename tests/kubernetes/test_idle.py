@@ -1,4 +1,4 @@
-"""In calm the operator writes nothing but its own lease, and takes next to nothing."""
+"""In steady state, the operator writes only its lease and uses almost no CPU."""
 
 import re
 import subprocess
@@ -10,16 +10,16 @@ from harness.wait import eventually
 
 pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operator")]
 
-CALM_SECONDS = 45
+IDLE_SECONDS = 45
 CPU_SHARE_MAX = 0.02
 
 
 def counters(operator):
-    """Counters of the leader: status writes, and requests to the API server by verb."""
+    """Returns the leader's pod and its counters: status writes, and API requests by verb."""
     leader = operator.leader()
     pod = next(pod for pod in operator.pods() if pod["metadata"]["name"] == leader)
-    with urllib.request.urlopen(f"http://{pod['status']['podIP']}:9090/metrics", timeout=5) as answer:
-        text = answer.read().decode()
+    with urllib.request.urlopen(f"http://{pod['status']['podIP']}:9090/metrics", timeout=5) as response:
+        text = response.read().decode()
     found = {"status": int(re.search(r"status_writes_total (\d+)", text).group(1))}
     for verb, number in re.findall(r'api_calls_total\{verb="(\w+)"[^}]*\} (\d+)', text):
         found[verb] = found.get(verb, 0) + int(number)
@@ -27,33 +27,33 @@ def counters(operator):
 
 
 def usage(pod):
-    """(CPU seconds so far, resident KiB) of the operator's process."""
+    """Returns (CPU seconds, resident memory in KiB) of the operator's process."""
     command = ["docker", "exec", pod["spec"]["nodeName"], "ps", "-o", "cputimes=,rss=", "-C", "kv-operator"]
-    told = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()
-    return int(told[0]), int(told[1])
+    fields = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()
+    return int(fields[0]), int(fields[1])
 
 
 @pytest.mark.alone
-def test_a_cluster_in_calm_is_not_written_to(operator, cluster, say):
+def test_idle_cluster_causes_no_writes(operator, cluster, log_result):
     rides = cluster().apply()
     rides.wait_ready()
     rides.settle(3)
-    calm = threading.Event()
+    timer = threading.Event()
 
-    def is_calm():
+    def is_idle():
         before = counters(operator)[1]
-        calm.wait(12)
+        timer.wait(12)
         return counters(operator)[1]["status"] == before["status"]
 
-    eventually("nothing more to say", is_calm, 120)
+    eventually("status writes to stop", is_idle, 120)
     pod, before = counters(operator)
     cpu, _ = usage(pod)
     version = rides.get()["metadata"]["resourceVersion"]
-    calm.wait(CALM_SECONDS)
+    timer.wait(IDLE_SECONDS)
     pod, after = counters(operator)
     used, rss = usage(pod)
     written = {verb: after[verb] - before.get(verb, 0) for verb in after if verb != "get" and after[verb] != before.get(verb, 0)}
-    say(f"{after.get('get', 0) - before.get('get', 0)} reads in {CALM_SECONDS} s; {rss // 1024} MiB, {(used - cpu) / CALM_SECONDS:.3f} of a core")
+    log_result(f"{after.get('get', 0) - before.get('get', 0)} reads in {IDLE_SECONDS} s; {rss // 1024} MiB, {(used - cpu) / IDLE_SECONDS:.3f} of a core")
     assert not written, written
     assert rides.get()["metadata"]["resourceVersion"] == version
-    assert (used - cpu) / CALM_SECONDS <= CPU_SHARE_MAX + 1 / CALM_SECONDS
+    assert (used - cpu) / IDLE_SECONDS <= CPU_SHARE_MAX + 1 / IDLE_SECONDS

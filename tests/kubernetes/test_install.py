@@ -1,4 +1,7 @@
-"""Acceptance test 1: installed by plain `kubectl apply` and by Helm; a first cluster is Ready within a minute, and goes as its policy says."""
+"""Acceptance test 1: installation with `kubectl apply` and with Helm.
+
+The first cluster is Ready within a minute, and its deletion follows the storage policy.
+"""
 
 import pytest
 from botocore.exceptions import ClientError
@@ -9,8 +12,8 @@ from kube.operator import NAMESPACE
 pytestmark = pytest.mark.part("kubernetes-operator")
 
 
-def use(rides):
-    """A table with an item, by the keys of the Secret."""
+def assert_serves(rides):
+    """Asserts that the generated credentials can write and read an item, and that others fail."""
     access_key, secret_key = rides.credentials()
     client = rides.client(access_key=access_key, secret_key=secret_key)
     create_table(client, "rides")
@@ -21,39 +24,39 @@ def use(rides):
 
 
 @pytest.mark.alone
-def test_plain_manifests_and_volumes_that_stay(kind, bare_operator, cluster, say):
+def test_plain_manifests_with_retained_volumes(kind, bare_operator, cluster, log_result):
     bare_operator.uninstall()
     bare_operator.apply()
     try:
         rides = cluster(auth=None).apply()
         seconds = rides.wait_ready()
-        say(f"Ready after {seconds:.1f} s")
-        use(rides)
+        log_result(f"Ready after {seconds:.1f} s")
+        assert_serves(rides)
         volumes = set(rides.volumes())
         assert len(volumes) == 3
         rides.delete()
-        eventually("the StatefulSets to go", lambda: not kind.get("statefulsets", rides.namespace), every=0.5)
+        eventually("the StatefulSets to be deleted", lambda: not kind.get("statefulsets", rides.namespace), every=0.5)
         assert set(rides.volumes()) == volumes, "policy Retain keeps volumes"
-        assert kind.find("secret", "rides-identity", rides.namespace), "and what they belong to"
+        assert kind.find("secret", "rides-identity", rides.namespace), "policy Retain keeps the cluster's identity"
         assert not kind.find("service", "rides", rides.namespace)
     finally:
         bare_operator.remove()
 
 
 @pytest.mark.alone
-def test_helm_and_volumes_that_go(kind, operator, cluster, say):
+def test_helm_install_with_deleted_volumes(kind, operator, cluster, log_result):
     rides = cluster(auth=None, storage={"size": "1Gi", "policy": "Delete"}).apply()
     seconds = rides.wait_ready()
-    say(f"Ready after {seconds:.1f} s")
-    use(rides)
+    log_result(f"Ready after {seconds:.1f} s")
+    assert_serves(rides)
     columns = kind.kubectl("get", "kvcluster", "-n", rides.namespace)
     names, row = (line.split() for line in columns.splitlines())
     assert names == ["NAME", "READY", "NODES", "VERSION", "ZONES", "PLAN", "REASON", "AGE"], columns
     zones = str(len(rides.spec.get("zones", ["one"])))
     assert row[1:5] == ["True", "3/3", "1", zones] and "Serving" in row, columns
-    told = kind.kubectl("describe", "kvcluster", "rides", "-n", rides.namespace)
-    assert "Serving" in told
-    assert "waits" not in told
+    output = kind.kubectl("describe", "kvcluster", "rides", "-n", rides.namespace)
+    assert "Serving" in output
+    assert "waits" not in output
     for pod in rides.pods().values():
         spec = pod["spec"]
         assert spec["automountServiceAccountToken"] is False and spec["securityContext"]["runAsNonRoot"] is True
@@ -61,18 +64,18 @@ def test_helm_and_volumes_that_go(kind, operator, cluster, say):
         assert container["readOnlyRootFilesystem"] is True and container["capabilities"]["drop"] == ["ALL"]
     eventually("a budget of nodes - 1", lambda: kind.find("pdb", "rides", rides.namespace)["spec"]["minAvailable"] == 2, 30, every=0.5)
     rides.delete()
-    eventually("the volumes to go", lambda: not rides.volumes(), kind.ready_seconds, every=0.5)
-    gone = ("rides-identity", "rides-credentials", "rides-1")
-    eventually("the Secrets to go", lambda: not any(kind.find("secret", name, rides.namespace) for name in gone), every=0.5)
+    eventually("the volumes to be deleted", lambda: not rides.volumes(), kind.ready_seconds, every=0.5)
+    secrets = ("rides-identity", "rides-credentials", "rides-1")
+    eventually("the Secrets to be deleted", lambda: not any(kind.find("secret", name, rides.namespace) for name in secrets), every=0.5)
 
 
-def test_helm_tests_the_release(kind, operator):
-    told = operator.test()
-    assert "Succeeded" in told, told
-    # Of what it makes only the pod stays, for its log.
+def test_helm_test_succeeds(kind, operator):
+    output = operator.test()
+    assert "Succeeded" in output, output
+    # Only the test's pod remains, so that its log can be read.
     name = "ringkv-test-ringkv"
     assert kind.find("pod", name, NAMESPACE)["status"]["phase"] == "Succeeded"
-    eventually("the cluster of the test to go", lambda: not kind.find("kvcluster", name, NAMESPACE), every=0.5)
+    eventually("the test's KvCluster to be deleted", lambda: not kind.find("kvcluster", name, NAMESPACE), every=0.5)
     for one in ("role", "rolebinding", "serviceaccount"):
         assert not kind.find(one, name, NAMESPACE)
-    eventually("its volume to go", lambda: not kind.get("pvc", NAMESPACE), kind.ready_seconds, every=0.5)
+    eventually("the test's volume to be deleted", lambda: not kind.get("pvc", NAMESPACE), kind.ready_seconds, every=0.5)

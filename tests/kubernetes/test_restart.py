@@ -1,4 +1,4 @@
-"""Acceptance tests 3, 4 and 9: rolling restarts, the operator's own upgrade, and every pod gone at once."""
+"""Acceptance tests 3, 4 and 9: rolling restarts, operator upgrades, and the loss of all pods."""
 
 import time
 
@@ -16,82 +16,83 @@ def is_ready(pod):
 
 
 def roll(rides, cpu, seconds=240):
-    """Changes what pods ask for, and watches them restart one by one; answers how long it took."""
+    """Changes the CPU request, checks that pods restart one at a time, and returns the seconds."""
     before, begin = rides.uids(), time.monotonic()
     rides.apply(resources={"requests": {"cpu": cpu, "memory": "64Mi"}})
-    away = 0
+    unavailable = 0
 
     def rolled():
-        nonlocal away
+        nonlocal unavailable
         pods = rides.pods()
-        away = max(away, 3 - sum(is_ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods.values()))
-        assert away <= 1, "two pods are away at once"
+        unavailable = max(unavailable, 3 - sum(is_ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods.values()))
+        assert unavailable <= 1, "two pods are unavailable at once"
         return len(pods) == 3 and all(pods[name]["metadata"]["uid"] != uid for name, uid in before.items() if name in pods)
 
     eventually("three new pods", rolled, seconds, every=0.2)
     rides.settle(3, seconds)
-    asked = {pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] for pod in rides.pods().values()}
-    assert asked == {cpu}
+    requested = {pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] for pod in rides.pods().values()}
+    assert requested == {cpu}
     return time.monotonic() - begin
 
 
-def test_changed_resources_roll_one_pod_at_a_time_without_a_failed_request(operator, cluster, say):
+def test_resource_change_rolls_one_pod_at_a_time(operator, cluster, log_result):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
     load = loaded(rides)
-    say(f"rolled in {roll(rides, '25m'):.0f} s")
-    finish(load, say)
+    log_result(f"rolled in {roll(rides, '25m'):.0f} s")
+    finish(load, log_result)
 
 
 @pytest.mark.alone
 @pytest.mark.part("kubernetes-operator")
-def test_operators_that_die_on_the_way_roll_them_one_by_one_too(kind, operator, cluster, say):
+def test_rolling_restart_survives_operator_crashes(kind, operator, cluster, log_result):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
     load = loaded(rides)
-    with operator.dying() as killed:
+    with operator.killed_repeatedly() as killed:
         eventually("an operator to be killed", lambda: killed)
-        # As one leaves it that dies while a node catches up: the next has a few seconds to loosen it and to evict.
+        # Leave the budget as an operator would that crashed while a node was catching up. The next
+        # operator has only a few seconds to relax it and evict a pod.
         kind.kubectl("patch", "pdb", rides.name, "-n", rides.namespace, "--type=merge", "-p", '{"spec": {"minAvailable": 3}}')
-        say(f"rolled in {roll(rides, '25m', 300):.0f} s")
-    say(f"{len(killed)} operators killed while they led")
-    finish(load, say)
+        log_result(f"rolled in {roll(rides, '25m', 300):.0f} s")
+    log_result(f"{len(killed)} leading operators killed")
+    finish(load, log_result)
     operator.wait_up()
 
 
 @pytest.mark.alone
 @pytest.mark.part("kubernetes-operator")
-def test_an_upgrade_of_the_operator_leaves_pods_alone(kind, operator, cluster, say):
+def test_operator_upgrade_restarts_no_pods(kind, operator, cluster, log_result):
     rides = cluster()
     load = loaded(rides)
     before = rides.pods()
     assert rides.condition("RestartPending")[:2] == ("False", "AllCurrent"), rides.condition("RestartPending")
     operators = {pod["metadata"]["uid"] for pod in operator.pods()}
-    # Another image of nodes is what a newer operator brings: pods of before keep theirs until they restart.
+    # A newer operator has a newer default node image. Pods keep their image until they restart.
     operator.install("nodeImage.tag=newer", "podAnnotations.release=newer", "logLevel=debug")
     operator.wait_up()
     eventually("new operators", lambda: not operators & {pod["metadata"]["uid"] for pod in operator.pods()}, 60, every=0.5)
-    eventually("the restart to be due", lambda: rides.condition("RestartPending")[:2] == ("True", "OlderImage"), 60, every=0.5)
-    told = rides.condition("RestartPending")[2]
-    assert "3 of 3 nodes" in told and ":newer" in told and "kubectl ringkv restart" in told, told
+    eventually("RestartPending to be True", lambda: rides.condition("RestartPending")[:2] == ("True", "OlderImage"), 60, every=0.5)
+    message = rides.condition("RestartPending")[2]
+    assert "3 of 3 nodes" in message and ":newer" in message and "kubectl ringkv restart" in message, message
     seen = rides.get()["metadata"]["resourceVersion"]
-    load.go_on(20)
+    load.run_for(20)
     after = rides.pods()
     for name, pod in before.items():
         assert after[name]["metadata"]["uid"] == pod["metadata"]["uid"], f"{name} was replaced"
         assert after[name]["status"]["containerStatuses"][0]["restartCount"] == 0
     assert rides.condition("Ready")[0] == "True"
-    finish(load, say)
-    say(f"status written since: {rides.get()['metadata']['resourceVersion'] != seen}")
+    finish(load, log_result)
+    log_result(f"status written since: {rides.get()['metadata']['resourceVersion'] != seen}")
     operator.install()
     operator.wait_up()
-    eventually("nothing to be due", lambda: rides.condition("RestartPending")[0] == "False", 60, every=0.5)
+    eventually("RestartPending to be False", lambda: rides.condition("RestartPending")[0] == "False", 60, every=0.5)
 
 
-def test_every_pod_deleted_at_once_comes_back_with_its_data(kind, operator, cluster, say):
+def test_deleting_all_pods_loses_no_data(kind, operator, cluster, log_result):
     rides = cluster().apply()
     rides.wait_ready()
     create_table(rides.client(), TABLE)
     load = Load([rides.url()], TABLE, workers=4, think=0.01).start()
-    load.waits_for_acks(200)
+    load.wait_for_acks(200)
     before = rides.uids()
     kind.kubectl("delete", "pods", "-n", rides.namespace, "-l", "ringkv.dev/cluster=rides", "--wait=false")
     begin = time.monotonic()
@@ -101,11 +102,11 @@ def test_every_pod_deleted_at_once_comes_back_with_its_data(kind, operator, clus
         180,
         every=0.5,
     )
-    load.waits_for_acks(100)
-    say(f"served again {time.monotonic() - begin:.0f} s after the deletion")
+    load.wait_for_acks(100)
+    log_result(f"served again {time.monotonic() - begin:.0f} s after the deletion")
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     rides.settle(3)
 
 
@@ -114,7 +115,7 @@ def credentials(name, key):
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
 
 
-def test_changed_keys_take_hold_and_those_before_are_refused_by_nobody_on_the_way(kind, operator, cluster, say):
+def test_access_key_rotation_keeps_old_keys_valid(kind, operator, cluster, log_result):
     rides = cluster(auth={"mode": "Secret", "secretName": "keys"})
     kind.apply(credentials("keys", "FIRST"), namespace=rides.namespace)
     rides.apply()
@@ -131,8 +132,8 @@ def test_changed_keys_take_hold_and_those_before_are_refused_by_nobody_on_the_wa
 
     eventually("three new pods", rolled, 300, every=0.2)
     rides.settle(3)
-    say(f"every node knows the new keys after {time.monotonic() - begin:.0f} s")
+    log_result(f"every node knows the new keys after {time.monotonic() - begin:.0f} s")
     for keys in (first, second):
         for _ in range(20):
-            # By a new connection each time, and so to any node.
+            # Each new connection may reach a different node.
             assert TABLE in rides.client(retries=5, **keys).list_tables()["TableNames"]

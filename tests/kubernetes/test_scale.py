@@ -1,4 +1,7 @@
-"""Acceptance tests 2 and, in part, 11: three nodes become five and three again under a checked load, also while the operator is killed again and again."""
+"""Acceptance test 2 and part of 11: scaling from three nodes to five and back under load.
+
+One test also kills the operator repeatedly.
+"""
 
 import pytest
 from harness.client import create_table
@@ -12,8 +15,8 @@ ZONES = ["zone-a", "zone-b", "zone-c"]
 
 
 def failed_requests(load):
-    """What a client saw fail, of requests that only meet planned changes."""
-    return {what: load.counts[what] for what in ("unknown", "refused", "failed reads") if load.counts[what]}
+    """Returns the counts of failed requests. A planned change must not cause any."""
+    return {outcome: load.counts[outcome] for outcome in ("unknown", "refused", "failed reads") if load.counts[outcome]}
 
 
 def loaded(rides):
@@ -21,48 +24,48 @@ def loaded(rides):
     rides.wait_ready()
     create_table(rides.client(), TABLE)
     load = Load([rides.url()], TABLE, workers=4, think=0.02).start()
-    load.waits_for_acks(100)
+    load.wait_for_acks(100)
     return load
 
 
-def finish(load, say):
-    load.waits_for_acks(100)
+def finish(load, log_result):
+    load.wait_for_acks(100)
     load.stop()
     load.verify()
-    say(load.report())
+    log_result(load.report())
     assert not failed_requests(load), load.report()
 
 
-def test_three_nodes_become_five_and_three_again_without_a_failed_request(operator, cluster, say):
+def test_scale_out_and_in_without_failed_requests(operator, cluster, log_result):
     rides = cluster()
     load = loaded(rides)
     for nodes in (5, 3):
         rides.scale(nodes)
         rides.settle(nodes)
-    assert sorted(rides.pods()) == ["rides-1-0", "rides-2-0", "rides-3-0"], "the youngest go"
-    finish(load, say)
+    assert sorted(rides.pods()) == ["rides-1-0", "rides-2-0", "rides-3-0"], "the newest nodes are removed"
+    finish(load, log_result)
 
 
-def test_a_growth_that_is_called_off_leaves_three_nodes_and_no_failed_request(operator, cluster, say):
+def test_cancelled_scale_out_without_failed_requests(operator, cluster, log_result):
     rides = cluster()
     load = loaded(rides)
     rides.scale(5)
     eventually("a fourth pod", lambda: len(rides.pods()) > 3, 60, every=0.2)
     rides.scale(3)
     rides.settle(3)
-    finish(load, say)
+    finish(load, log_result)
 
 
 @pytest.mark.alone
 @pytest.mark.part("kubernetes-operator")
-def test_an_operator_that_is_killed_every_few_seconds_scales_all_the_same(operator, cluster, say):
+def test_scaling_survives_operator_crashes(operator, cluster, log_result):
     rides = cluster()
     load = loaded(rides)
-    with operator.dying() as killed:
+    with operator.killed_repeatedly() as killed:
         for nodes in (5, 3):
             rides.scale(nodes)
             rides.settle(nodes, 400)
     assert len(killed) >= 2, f"only {killed} were killed"
-    say(f"{len(killed)} operators killed while they led")
-    finish(load, say)
+    log_result(f"{len(killed)} leading operators killed")
+    finish(load, log_result)
     operator.wait_up()

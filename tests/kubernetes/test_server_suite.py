@@ -1,9 +1,9 @@
-"""The real API server does what its model does, on which the operator is simulated (operator/sim)."""
+"""The real API server behaves like the model that the operator's simulation uses (operator/sim)."""
 
 from kube.kind import TARGET, run
 
 
-def test_the_real_server_passes_the_suite_of_the_model(api_server, namespace, say):
+def test_real_api_server_passes_the_model_suite(api_server, namespace, log_result):
     passed = run(TARGET / "debug/server-suite", namespace, env=api_server.env, seconds=120).split()
     assert len(passed) == 14, passed
-    say(f"{len(passed)} cases of the API server's suite hold for the real one")
+    log_result(f"the real API server passed {len(passed)} cases of the model's suite")

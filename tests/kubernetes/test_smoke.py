@@ -10,7 +10,7 @@ from harness.load import Load
 from harness.wait import eventually
 from kube.operator import next_image
 from kube.table import KvTable
-from test_failures import lose_a_worker
+from test_failures import kill_kubernetes_node
 from test_scale import TABLE, failed_requests
 from test_upgrade import ROLL_SECONDS, roll
 
@@ -54,14 +54,14 @@ def delete_and_adopt(rides):
     assert rides.status()["clusterId"] == cluster_id
 
 
-def test_a_cluster_keeps_every_write_through_its_whole_life(kind, operator, cluster, say):
+def test_a_cluster_keeps_every_write_through_its_whole_life(kind, operator, cluster, log_result):
     """The `operator` fixture has installed the Helm chart."""
 
     @contextmanager
     def stage(name):
         started = time.monotonic()
         yield
-        say(f"{name}: {time.monotonic() - started:.0f} s")
+        log_result(f"{name}: {time.monotonic() - started:.0f} s")
 
     with stage("create the cluster and a KvTable"):
         rides = cluster(repair={"after": "1h"}).apply()
@@ -71,22 +71,22 @@ def test_a_cluster_keeps_every_write_through_its_whole_life(kind, operator, clus
         load = Load([rides.url()], TABLE, workers=4, think=0.02).start()
 
     try:
-        load.waits_for_acks(100)
+        load.wait_for_acks(100)
         for nodes in (5, 3):
             with stage(f"scale to {nodes} nodes"):
                 rides.scale(nodes)
                 rides.settle(nodes)
-                load.waits_for_acks(100)
+                load.wait_for_acks(100)
 
         with stage("upgrade while the operator is killed"):
             upgrade_and_kill_the_operator(operator, rides)
-            load.waits_for_acks(100)
+            load.wait_for_acks(100)
         assert not failed_requests(load), f"a planned change failed requests: {load.report()}"
 
         with stage("lose a Kubernetes node"):
             rides.apply(repair={"after": "20s"})
             rides.settle(3)
-            lose_a_worker(kind, rides, load, say)
+            kill_kubernetes_node(kind, rides, load, log_result)
             operator.wait_up()
     finally:
         load.stop()
@@ -95,4 +95,4 @@ def test_a_cluster_keeps_every_write_through_its_whole_life(kind, operator, clus
         delete_and_adopt(rides)
     assert table.wait_ready().status()["tableId"] == table_id
     load.verify([rides.url()])
-    say(load.report())
+    log_result(load.report())

@@ -1,4 +1,7 @@
-"""A thousand KvClusters whose pods find no worker: the operator makes what they ask for, says so, and then takes next to nothing."""
+"""A thousand KvClusters with unschedulable pods.
+
+The operator creates their objects, reports why they cannot start, and then uses almost no CPU.
+"""
 
 import os
 import re
@@ -20,9 +23,9 @@ pytestmark = pytest.mark.part("thousand-clusters")
 
 CLUSTERS = 1000
 MEMORY_MIB_MAX = 256
-#: For so long nothing is written before the operator counts as calm.
-CALM_SECONDS = 15
-WATCHED_SECONDS = 60
+#: The operator counts as idle after this long without a write.
+IDLE_SECONDS = 15
+MEASURED_SECONDS = 60
 NAMESPACE = "default"
 
 
@@ -30,11 +33,11 @@ NAMESPACE = "default"
 def server(tmp_path):
     with closing(ControlPlane(tmp_path)) as server:
         server.start()
-        server.install_definitions()
+        server.install_crds()
         yield server
 
 
-def operator_of(server, name):
+def start_operator(server, name):
     command = (BIN / "kv-operator", "run", "--listen", "127.0.0.1:0")
     return closing(Process(command, server.folder / f"{name}.log", env={"KUBECONFIG": str(server.kubeconfig_of(OPERATOR))}))
 
@@ -43,13 +46,13 @@ def manifest(number):
     return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": f"c{number:04}"}, "spec": {"nodes": 3}}
 
 
-def told(server):
-    """How many KvClusters have a status that says why no node runs."""
+def count_cannot_start(server):
+    """Returns how many KvClusters report that their nodes cannot start."""
     conditions = (one for cluster in server.get("kvclusters", NAMESPACE) for one in cluster.get("status", {}).get("conditions", []))
     return sum((one["type"], one["reason"]) == ("Degraded", "CannotStart") for one in conditions)
 
 
-def but_leases(writes):
+def without_leases(writes):
     return Counter((verb, resource) for verb, resource in writes if resource != "leases")
 
 
@@ -62,35 +65,35 @@ def memory_mib(process, name):
     return int(re.search(rf"{name}:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) // 1024
 
 
-def watch(server, operator, seconds):
-    """What it writes and takes for so long."""
-    before, used = len(server.writes_of_operator()), cpu_seconds(operator)
+def measure(server, operator, seconds):
+    """Returns the operator's writes and CPU share during the next `seconds`."""
+    before, used = len(server.operator_writes()), cpu_seconds(operator)
     threading.Event().wait(seconds)
-    writes = server.writes_of_operator()[before:]
-    assert ("update", "leases") in writes, f"it has not even renewed its lease: {operator.logs()}"
-    return SimpleNamespace(written=but_leases(writes), cpu_share=(cpu_seconds(operator) - used) / seconds)
+    writes = server.operator_writes()[before:]
+    assert ("update", "leases") in writes, f"the operator has not even renewed its lease: {operator.logs()}"
+    return SimpleNamespace(written=without_leases(writes), cpu_share=(cpu_seconds(operator) - used) / seconds)
 
 
-def test_a_thousand_clusters_that_can_not_start_cost_next_to_nothing(server, say):
-    with operator_of(server, "first") as operator:
-        begun = time.monotonic()
+def test_thousand_unschedulable_clusters_use_few_resources(server, log_result):
+    with start_operator(server, "first") as operator:
+        started = time.monotonic()
         server.apply(*map(manifest, range(CLUSTERS)), namespace=NAMESPACE, seconds=900)
-        eventually("every KvCluster to tell that its pods have no worker", lambda: told(server) == CLUSTERS, 1800, every=10)
-        say(f"all told after {time.monotonic() - begun:.0f} s and {cpu_seconds(operator):.0f} s of the operator's CPU")
+        eventually("every KvCluster to report CannotStart", lambda: count_cannot_start(server) == CLUSTERS, 1800, every=10)
+        log_result(f"all reported after {time.monotonic() - started:.0f} s and {cpu_seconds(operator):.0f} s of the operator's CPU")
         assert len(server.get("statefulsets", NAMESPACE)) == 3 * CLUSTERS
-        eventually("nothing more to write", lambda: not watch(server, operator, CALM_SECONDS).written, 900)
-        calm = watch(server, operator, WATCHED_SECONDS)
-        most = memory_mib(operator, "VmHWM")
-        say(f"in calm {calm.cpu_share:.2%} of a core and {memory_mib(operator, 'VmRSS')} MiB; never more than {most} MiB")
-        assert not calm.written and calm.cpu_share < CPU_SHARE_MAX and most < MEMORY_MIB_MAX
+        eventually("the operator to stop writing", lambda: not measure(server, operator, IDLE_SECONDS).written, 900)
+        idle = measure(server, operator, MEASURED_SECONDS)
+        peak_mib = memory_mib(operator, "VmHWM")
+        log_result(f"idle: {idle.cpu_share:.2%} of a core and {memory_mib(operator, 'VmRSS')} MiB; peak {peak_mib} MiB")
+        assert not idle.written and idle.cpu_share < CPU_SHARE_MAX and peak_mib < MEMORY_MIB_MAX
         assert operator.terminate() == 0
 
-    # One that starts gets all of it at once, and finds nothing to change.
-    before = len(server.writes_of_operator())
-    with operator_of(server, "second") as operator:
-        operator.hears("leading")
-        eventually("it to have looked at all", lambda: watch(server, operator, CALM_SECONDS).cpu_share < CPU_SHARE_MAX, 600)
-        most = memory_mib(operator, "VmHWM")
-        say(f"the next operator: calm after {cpu_seconds(operator):.0f} s of CPU, never more than {most} MiB")
-        assert not but_leases(server.writes_of_operator()[before:])
-        assert most < MEMORY_MIB_MAX
+    # A restarted operator receives all clusters at once, and must find nothing to change.
+    before = len(server.operator_writes())
+    with start_operator(server, "second") as operator:
+        operator.wait_for_line("leading")
+        eventually("the operator to reconcile all clusters", lambda: measure(server, operator, IDLE_SECONDS).cpu_share < CPU_SHARE_MAX, 600)
+        peak_mib = memory_mib(operator, "VmHWM")
+        log_result(f"restarted operator: idle after {cpu_seconds(operator):.0f} s of CPU, peak {peak_mib} MiB")
+        assert not without_leases(server.operator_writes()[before:])
+        assert peak_mib < MEMORY_MIB_MAX

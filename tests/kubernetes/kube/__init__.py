@@ -1,1 +1,7 @@
-"""A real Kubernetes for tests: kind from packages, and what the tests do with it."""
+"""Helpers for tests on a real Kubernetes cluster.
+
+- Kubernetes clusters: `kind` (also the base class), `given` (an existing cluster) and
+  `control_plane` (an API server without nodes).
+- ringkv resources: `operator`, `cluster`, `table` and `volume`.
+- `reader` reads objects without starting kubectl each time.
+"""

@@ -1,4 +1,4 @@
-"""A `KvCluster` of a test, in a namespace of its own."""
+"""A test's `KvCluster`, in the test's namespace."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ class KvCluster:
         self.spec = {"nodes": 3, "zones": kind.zones and list(kind.zones), "storage": {"size": "1Gi"}, "auth": {"mode": "None"}} | spec
 
     def apply(self, **spec):
-        """Applies the spec, changed by `spec`; a field that is None is left out."""
+        """Merges `spec` into the current spec and applies it. None removes a field."""
         self.spec = {key: value for key, value in (self.spec | spec).items() if value is not None}
         self.kind.apply(self.object(), namespace=self.namespace)
         return self
@@ -32,7 +32,7 @@ class KvCluster:
         return (self.get() or {}).get("status", {})
 
     def condition(self, name):
-        """(status, reason, message) of a condition, for the newest spec; nothing before it was looked at."""
+        """Returns a condition's (status, reason, message), or empty strings if it is outdated."""
         found = self.get() or {}
         for condition in found.get("status", {}).get("conditions", []):
             if condition["type"] == name and condition.get("observedGeneration") == found["metadata"]["generation"]:
@@ -40,15 +40,18 @@ class KvCluster:
         return "", "", ""
 
     def wait_ready(self, seconds=None):
-        """Answers after how many seconds it is Ready."""
+        """Waits until the cluster is Ready and returns the seconds that this took."""
         begin = time.monotonic()
-        eventually(f"{self.name} to be Ready, {self.told()}", lambda: self.condition("Ready")[0] == "True", seconds or self.kind.ready_seconds, every=0.2)
-        took = time.monotonic() - begin
+        eventually(f"{self.name} to be Ready, {self.condition_summary()}", lambda: self.condition("Ready")[0] == "True", seconds or self.kind.ready_seconds, every=0.2)
+        elapsed = time.monotonic() - begin
         self._wait_for_service()
-        return took
+        return elapsed
 
     def _wait_for_service(self):
-        """On a busy machine kube-proxy hears of ready pods seconds after the operator. Where it never does, the test's own request says so."""
+        """Waits for kube-proxy, which on a busy machine sees ready pods seconds after the operator.
+
+        A timeout is ignored here, because the test's own request then fails.
+        """
 
         def connects():
             try:
@@ -63,20 +66,20 @@ class KvCluster:
             eventually(f"the Service of {self.name}", connects, 30, every=0.5)
 
     def settle(self, nodes, seconds=240):
-        """Waits until there are so many nodes, all up, and nothing more to do."""
+        """Waits until there are exactly `nodes` nodes, all up, and no change is in progress."""
 
-        def look():
+        def check():
             status = self.status()
             up = [node for node in status.get("nodes", []) if node["state"] == "Up"]
             return len(up) == nodes == len(status["nodes"]) and self.condition("Progressing")[0] == "False" and self.condition("Ready")[0] == "True"
 
-        eventually(f"{nodes} nodes of {self.name}", look, seconds, every=0.5)
+        eventually(f"{nodes} nodes of {self.name}", check, seconds, every=0.5)
 
-    def told(self):
+    def condition_summary(self):
         return {name: self.condition(name)[1:] for name in ("Ready", "Progressing", "Degraded")}
 
     def pods(self):
-        """The nodes' pods by name."""
+        """Returns the pods of the nodes by name."""
         pods = self.kind.get("pods", self.namespace, f"ringkv.dev/cluster={self.name}")
         return {pod["metadata"]["name"]: pod for pod in pods}
 
@@ -88,7 +91,7 @@ class KvCluster:
         return {volume["metadata"]["name"]: volume for volume in volumes}
 
     def url(self):
-        """The client Service, as it is reached from here."""
+        """Returns a URL of the client Service that this process can reach."""
         return self.kind.url(self.name, self.namespace)
 
     def credentials(self):
@@ -99,9 +102,9 @@ class KvCluster:
         return dynamodb(self.url(), **options)
 
     def delete(self, seconds=60):
-        """Deletes it, and waits until its pods are gone."""
+        """Deletes the KvCluster and waits until its pods are gone."""
         self.kind.kubectl("delete", "kvcluster", self.name, "-n", self.namespace, "--ignore-not-found", seconds=seconds)
-        eventually(f"the pods of {self.name} to go", lambda: not self.pods(), seconds, every=0.5)
+        eventually(f"the pods of {self.name} to be deleted", lambda: not self.pods(), seconds, every=0.5)
 
     def events(self):
         events = self.kind.get("events", self.namespace)

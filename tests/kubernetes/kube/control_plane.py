@@ -1,6 +1,8 @@
-"""A Kubernetes without a worker: etcd, the API server, the controller of StatefulSets and the scheduler, as processes on loopback.
+"""A Kubernetes control plane without nodes, run as plain processes on the loopback interface.
 
-Pods are made and find no place. It needs no docker, and leaves the two cores of a small machine to what is measured."""
+It has etcd, the API server, the StatefulSet controller and the scheduler. Pods are created but stay
+unschedulable. It needs no Docker, and leaves most of a small machine's CPU to the operator.
+"""
 
 import json
 import secrets
@@ -12,7 +14,7 @@ from harness.wait import eventually
 
 from .kind import HERE, Kubernetes, run, versions
 
-#: Whose writes the API server notes.
+#: The user whose writes the audit log records.
 OPERATOR = "operator"
 AUDIT_POLICY = {
     "apiVersion": "audit.k8s.io/v1",
@@ -20,7 +22,7 @@ AUDIT_POLICY = {
     "omitStages": ["RequestReceived"],
     "rules": [{"level": "Metadata", "users": [OPERATOR], "verbs": ["create", "update", "patch", "delete", "deletecollection"]}],
 }
-#: Their defaults would take longer over three thousand pods than all else.
+#: With the default rate limits, handling three thousand pods would dominate the run time.
 UNTHROTTLED = ("--kube-api-qps=500", "--kube-api-burst=500")
 
 
@@ -31,7 +33,7 @@ def free_ports(count):
 
 
 class ControlPlane(Kubernetes):
-    """All that it keeps is in `folder`. `close` ends it."""
+    """A control plane that keeps all its state in `folder`. `close` stops it."""
 
     def __init__(self, folder):
         self.folder, self.programs, self.processes = folder, versions()["kube_bin"], []
@@ -57,15 +59,15 @@ class ControlPlane(Kubernetes):
         run(HERE / "kind/binaries", "control-plane", seconds=3600)
         clients, peers = (f"http://127.0.0.1:{port}" for port in self.etcd_ports)
         urls = (f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}", f"--listen-peer-urls={peers}")
-        self._begin("etcd", *urls, "--data-dir=etcd", "--unsafe-no-fsync")
-        self._begin_api_server(clients)
+        self._start_process("etcd", *urls, "--data-dir=etcd", "--unsafe-no-fsync")
+        self._start_api_server(clients)
         eventually("the API server", lambda: self.kubectl("get", "--raw", "/readyz", check=False) == "ok", 120, every=1)
-        alone = (f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0", *UNTHROTTLED)
-        self._begin("kube-controller-manager", *alone, "--controllers=statefulset,serviceaccount")
-        self._begin("kube-scheduler", *alone)
+        common = (f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0", *UNTHROTTLED)
+        self._start_process("kube-controller-manager", *common, "--controllers=statefulset,serviceaccount")
+        self._start_process("kube-scheduler", *common)
 
-    def writes_of_operator(self):
-        """(verb, resource) of each so far, refused ones too, as the API server has noted them."""
+    def operator_writes(self):
+        """Returns (verb, resource) of each operator write in the audit log, even rejected ones."""
         with open(self.folder / "audit.log") as log:
             events = [json.loads(line) for line in log if line.endswith("\n")]
         return [(event["verb"], event["objectRef"]["resource"]) for event in events]
@@ -75,16 +77,16 @@ class ControlPlane(Kubernetes):
         for process in reversed(self.processes):
             process.close()
 
-    def _begin_api_server(self, etcd):
+    def _start_api_server(self, etcd):
         run("openssl", "genrsa", "-out", self.folder / "accounts.key", "2048")
         (self.folder / "tokens.csv").write_text("".join(f"{token},{user},{user}\n" for user, token in self.tokens.items()))
         (self.folder / "audit.json").write_text(json.dumps(AUDIT_POLICY))
-        self._begin(
+        self._start_process(
             "kube-apiserver",
             f"--etcd-servers={etcd}",
             "--bind-address=127.0.0.1",
             f"--secure-port={self.port}",
-            # No Service leads to it, and the machine may have no other address.
+            # No Service points to the API server, and the machine may have only this address.
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",
             "--cert-dir=.",
@@ -97,7 +99,7 @@ class ControlPlane(Kubernetes):
             "--audit-log-path=audit.log",
         )
 
-    def _begin(self, program, *arguments):
+    def _start_process(self, program, *arguments):
         command = (f"{self.programs}/{program}", *arguments)
-        # They have little memory to keep, and would spend half of their time on collecting it.
+        # These programs have small heaps, so by default they spend half their time in GC.
         self.processes.append(Process(command, self.folder / f"{program}.log", env={"GOGC": "400"}, cwd=self.folder))

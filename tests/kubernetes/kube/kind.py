@@ -1,4 +1,4 @@
-"""Brings up kind with five workers in three zones, and takes it away again."""
+"""Access to a Kubernetes cluster, and the kind cluster with five worker nodes in three zones."""
 
 import json
 import os
@@ -15,32 +15,32 @@ HERE = Path(__file__).resolve().parent.parent
 ROOT = HERE.parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ringkv"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target")
-#: Where the programs under test are.
+#: The directory of the programs under test.
 BIN = Path(os.environ.get("RINGKV_BIN") or TARGET / "release")
 SERVICES = "10.96.0.0/16"
 
 
 def versions():
-    """The variables of `kind/versions`."""
+    """Returns the variables that `kind/versions` sets."""
     names = "kube_bin kind_program kubectl_program helm_program node_image"
     script = f". {shlex.quote(str(HERE / 'kind/versions'))}; for name in {names}; do echo \"$name=${{!name}}\"; done"
-    told = subprocess.run(["bash", "-c", script], check=True, capture_output=True, text=True).stdout
-    return dict(line.split("=", 1) for line in told.splitlines())
+    output = subprocess.run(["bash", "-c", script], check=True, capture_output=True, text=True).stdout
+    return dict(line.split("=", 1) for line in output.splitlines())
 
 
 def run(*command, check=True, seconds=120, stdin=None, env=None):
-    """Runs a command; its output, or an AssertionError with what it said."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=seconds, input=stdin, env=env)
-    assert not check or done.returncode == 0, f"{' '.join(map(str, command))}: exit status {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout
+    """Runs a command and returns its stdout. With `check`, a failure raises `AssertionError`."""
+    result = subprocess.run(command, capture_output=True, text=True, timeout=seconds, input=stdin, env=env)
+    assert not check or result.returncode == 0, f"{' '.join(map(str, command))}: exit status {result.returncode}\n{result.stdout}{result.stderr}"
+    return result.stdout
 
 
 class Kubernetes:
-    """What tests do with a cluster, whoever brought it up."""
+    """The operations that tests use on any Kubernetes cluster."""
 
-    #: How long a KvCluster may take to be Ready, with all workers idle.
+    #: The seconds that a KvCluster may take to become Ready when the Kubernetes nodes are idle.
     ready_seconds = 60
-    #: What the chart must be told.
+    #: The Helm values that this cluster requires.
     values = ()
 
     def __init__(self, kubeconfig, kubectl, helm):
@@ -55,7 +55,7 @@ class Kubernetes:
 
     @cached_property
     def reader(self):
-        """Begun by the first read: the kubeconfig may not be there before."""
+        """Starts on first use, because the kubeconfig may not exist earlier."""
         return Reader(self.kubectl_bin, self.env)
 
     def close(self):
@@ -63,14 +63,14 @@ class Kubernetes:
             self.reader.close()
 
     def get(self, kind, namespace=None, selector=None):
-        """All objects of a kind."""
+        """Returns all objects of a kind."""
         return self.reader.list(kind, namespace, selector)
 
     def find(self, kind, name, namespace):
-        """One object; None if it is not there."""
+        """Returns one object, or None if it does not exist."""
         return self.reader.find(kind, name, namespace)
 
-    def install_definitions(self):
+    def install_crds(self):
         """Applies the CRDs and waits until they are served."""
         self.kubectl("apply", "--server-side", "--force-conflicts", "-f", ROOT / "crds")
 
@@ -79,18 +79,18 @@ class Kubernetes:
             conditions = self.find("customresourcedefinition", name, None)["status"].get("conditions") or []
             return any((one["type"], one["status"]) == ("Established", "True") for one in conditions)
 
-        eventually("the definitions", lambda: all(map(is_established, ("kvclusters.ringkv.dev", "kvtables.ringkv.dev"))), 60)
+        eventually("the CRDs to be established", lambda: all(map(is_established, ("kvclusters.ringkv.dev", "kvtables.ringkv.dev"))), 60)
 
     def apply(self, *objects, namespace=None, seconds=60):
-        where = ["-n", namespace] if namespace else []
+        scope = ["-n", namespace] if namespace else []
         listed = {"apiVersion": "v1", "kind": "List", "items": list(objects)}
-        return self.kubectl("apply", "--server-side", "--force-conflicts", *where, "-f", "-", stdin=json.dumps(listed), seconds=seconds)
+        return self.kubectl("apply", "--server-side", "--force-conflicts", *scope, "-f", "-", stdin=json.dumps(listed), seconds=seconds)
 
 
 class Kind(Kubernetes):
-    """The kind cluster of the tests. `scripts/kind` runs them in a network namespace that reaches it."""
+    """The kind cluster. `scripts/kind` runs the tests in a network namespace that reaches it."""
 
-    #: Those of `kind/cluster.yaml`.
+    #: The zones in `kind/cluster.yaml`.
     zones = ("zone-a", "zone-b", "zone-c")
 
     def __init__(self, folder, name="ringkv-test"):
@@ -105,8 +105,8 @@ class Kind(Kubernetes):
         # The tests add routes, which must not end up in the routing table of the host.
         if os.environ.get("RINGKV_NETWORK_NAMESPACE") != "1":
             return "these tests need a network namespace of their own; start them with scripts/kind"
-        done = subprocess.run(["docker", "info", "--format", "{{.ServerVersion}}"], capture_output=True, text=True)
-        return None if done.returncode == 0 else f"dockerd does not answer: {done.stderr.strip()}"
+        result = subprocess.run(["docker", "info", "--format", "{{.ServerVersion}}"], capture_output=True, text=True)
+        return None if result.returncode == 0 else f"dockerd does not answer: {result.stderr.strip()}"
 
     def exists(self):
         return self.name in run(self.kind, "get", "clusters", seconds=30).split()
@@ -119,14 +119,14 @@ class Kind(Kubernetes):
         self.attach()
 
     def _write_kubeconfig(self):
-        """Uses the control plane's own address, because the published port is in Docker's namespace."""
+        """Uses the control plane's address, because the published port is in Docker's namespace."""
         host = f"{self.name}-control-plane"
         address = run("docker", "inspect", "--format", "{{.NetworkSettings.Networks.kind.IPAddress}}", host)
         config = run(self.kind, "get", "kubeconfig", "--internal", "--name", self.name)
         self.kubeconfig.write_text(config.replace(f"//{host}:", f"//{address.strip()}:"))
 
     def attach(self):
-        """Takes over a cluster that is there, and makes its pods and Services reachable from here."""
+        """Connects to the running cluster and adds routes to its pods and Services."""
         self._write_kubeconfig()
         for node in self.get("nodes"):
             address = next(one["address"] for one in node["status"]["addresses"] if one["type"] == "InternalIP")
@@ -134,9 +134,9 @@ class Kind(Kubernetes):
             if "node-role.kubernetes.io/control-plane" in node["metadata"]["labels"]:
                 run("ip", "route", "replace", SERVICES, "via", address)
 
-    def kill(self, *workers):
+    def kill(self, *kube_nodes):
         """Kills Kubernetes nodes as a power cut would."""
-        run(HERE / "kind/kill", *workers, seconds=120)
+        run(HERE / "kind/kill", *kube_nodes, seconds=120)
 
     def delete(self):
         self.kill(*run(self.kind, "get", "nodes", "--name", self.name).split())
@@ -146,6 +146,6 @@ class Kind(Kubernetes):
         run(self.kind, "load", "image-archive", archive, "--name", self.name, seconds=120)
 
     def url(self, service, namespace):
-        """A Service's DynamoDB API at its own address: names of the cluster are not known outside of it."""
+        """Returns a Service's DynamoDB URL by IP address, because cluster DNS is not available."""
         found = self.find("service", service, namespace)
         return f"http://{found['spec']['clusterIP']}:8000"

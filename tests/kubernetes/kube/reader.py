@@ -1,4 +1,7 @@
-"""Reads of the API server through one `kubectl proxy`: tests look several times a second, and a kubectl for each look keeps a core busy."""
+"""Reads from the API server through one `kubectl proxy`.
+
+Tests poll several times per second, and starting kubectl for each read would keep a core busy.
+"""
 
 import http.client
 import json
@@ -10,7 +13,7 @@ from urllib.parse import urlencode
 
 from harness.wait import eventually
 
-#: Resources that tests read, by the path of their API group.
+#: The resources that tests read, by the path of their API group.
 GROUPS = {
     "api/v1": ("events", "nodes", "persistentvolumeclaims", "pods", "secrets", "serviceaccounts", "services"),
     "apis/apiextensions.k8s.io/v1": ("customresourcedefinitions",),
@@ -26,15 +29,16 @@ SECONDS = 60
 
 
 def path_of(kind, namespace):
-    """Where the objects of a kind are, which is named as for kubectl."""
+    """Returns the API path of a resource type, which is named as for kubectl."""
     resource = SHORT_NAMES.get(kind, kind.removesuffix("s") + "s")
-    within = f"/namespaces/{namespace}" if namespace else ""
-    return f"/{GROUP_OF[resource]}{within}/{resource}"
+    scope = f"/namespaces/{namespace}" if namespace else ""
+    return f"/{GROUP_OF[resource]}{scope}/{resource}"
 
 
 class Reader:
     def __init__(self, kubectl, env):
-        # Whoever reaches the proxy has the rights of the kubeconfig: so no port, but a socket in a folder of this user alone.
+        # The proxy grants the kubeconfig's permissions to any client, so it listens on a Unix
+        # socket in a private directory instead of a port.
         self.folder = tempfile.TemporaryDirectory()
         self.socket = f"{self.folder.name}/proxy"
         self.proxy = subprocess.Popen([kubectl, "proxy", f"--unix-socket={self.socket}"], env=env, stdout=subprocess.DEVNULL)
@@ -43,7 +47,7 @@ class Reader:
     def list(self, kind, namespace, selector):
         query = f"?{urlencode({'labelSelector': selector})}" if selector else ""
         found = self._read(path_of(kind, namespace) + query)
-        assert found is not None, f"the API server knows no {kind}"
+        assert found is not None, f"the API server has no resource {kind}"
         return found["items"]
 
     def find(self, kind, name, namespace):
@@ -59,18 +63,18 @@ class Reader:
             return probe.connect_ex(self.socket) == 0
 
     def _read(self, path):
-        """None for what is not there."""
+        """Returns the parsed response, or None for status 404."""
 
-        def answered():
+        def try_read():
             with closing(http.client.HTTPConnection("localhost")) as connection:
                 connection.sock = socket.socket(socket.AF_UNIX)
                 connection.sock.settimeout(SECONDS)
                 connection.sock.connect(self.socket)
                 connection.request("GET", path)
-                answer = connection.getresponse()
-                # As kubectl does, it asks again where the server says so.
-                return not answer.getheader("Retry-After") and (answer.status, answer.read())
+                response = connection.getresponse()
+                # Like kubectl, retry if the server sends Retry-After.
+                return not response.getheader("Retry-After") and (response.status, response.read())
 
-        status, body = eventually(f"the API server to have time for {path}", answered, SECONDS, every=1)
+        status, body = eventually(f"the API server to stop throttling {path}", try_read, SECONDS, every=1)
         assert status in (200, 404), f"{path}: {status} {body.decode()}"
         return json.loads(body) if status == 200 else None

@@ -1,4 +1,4 @@
-"""A `KvTable` of a test."""
+"""A test's `KvTable`."""
 
 from harness.wait import eventually
 
@@ -9,7 +9,7 @@ class KvTable:
         self.spec = {"clusterName": cluster.name, "keys": {"partition": {"name": "id", "type": "String"}}} | spec
 
     def apply(self, **spec):
-        """Applies the spec, changed by `spec`; a field that is None is left out."""
+        """Merges `spec` into the current spec and applies it. None removes a field."""
         self.spec = {key: value for key, value in (self.spec | spec).items() if value is not None}
         self.kind.apply(self.object(), namespace=self.namespace)
         return self
@@ -27,7 +27,7 @@ class KvTable:
         return (self.get() or {"metadata": {}})["metadata"].get("finalizers", [])
 
     def condition(self, name):
-        """(status, reason, message) of a condition, for the newest spec; nothing before it was looked at."""
+        """Returns a condition's (status, reason, message), or empty strings if it is outdated."""
         found = self.get() or {}
         for condition in found.get("status", {}).get("conditions", []):
             if condition["type"] == name and condition.get("observedGeneration") == found["metadata"]["generation"]:
@@ -35,7 +35,7 @@ class KvTable:
         return "", "", ""
 
     def wait(self, name, reason, seconds=60):
-        """Waits until a condition has this reason; its message."""
+        """Waits until a condition has `reason`, and returns its message."""
         eventually(f"{name} of {self.name} to be {reason}, {self.status()}", lambda: self.condition(name)[1] == reason, seconds, every=0.2)
         return self.condition(name)[2]
 
@@ -44,12 +44,12 @@ class KvTable:
         return self
 
     def delete(self, seconds=60):
-        """Deletes it, and waits until it is gone."""
+        """Deletes the KvTable and waits until it is gone."""
         self.kind.kubectl("delete", "kvtable", self.name, "-n", self.namespace, "--wait=false", seconds=seconds)
         eventually(f"{self.name} to go, {self.status()}", lambda: self.get() is None, seconds, every=0.2)
 
     def events(self):
-        """Reasons of its events."""
+        """Returns the reasons of the KvTable's events."""
         events = self.kind.get("events", self.namespace)
         return [event["reason"] for event in events if event["involvedObject"]["name"] == self.name and event["involvedObject"]["kind"] == "KvTable"]
 

@@ -1,9 +1,9 @@
-"""A node's volume as its worker has it mounted: filled there, since the image of nodes has no shell."""
+"""Fills a ringkv node's volume from its Kubernetes node, because the kv-node image has no shell."""
 
 import subprocess
 
 MOUNT = "/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~csi/{volume}/mount"
-#: Allocates until nothing is left, whoever else writes at the same time.
+#: Allocates all free space, even while other processes write to the volume.
 FILL = """
 cd "$0" && step=67108864 n=0
 while [ $step -ge 4096 ]; do
@@ -14,41 +14,41 @@ done
 
 class Volume:
     def __init__(self, cluster, node):
-        """Of a driver whose volumes are file systems of their own (kind/csi-loop)."""
+        """The volume must be a separate file system, as those of kind/csi-loop are."""
         self.cluster, self.node, self.claim = cluster, node, f"data-{node}"
         pod = cluster.pods()[f"{node}-0"]
-        self.worker = pod["spec"]["nodeName"]
+        self.kube_node = pod["spec"]["nodeName"]
         volume = cluster.volumes()[self.claim]["spec"]["volumeName"]
         self.path = MOUNT.format(uid=pod["metadata"]["uid"], volume=volume)
 
-    def _on_worker(self, *command):
-        done = subprocess.run(["docker", "exec", self.worker, *command], capture_output=True, text=True, timeout=120)
-        assert done.returncode == 0, f"{command} on {self.worker}: {done.stdout}{done.stderr}"
-        return done.stdout
+    def _run_on_host(self, *command):
+        result = subprocess.run(["docker", "exec", self.kube_node, *command], capture_output=True, text=True, timeout=120)
+        assert result.returncode == 0, f"{command} on {self.kube_node}: {result.stdout}{result.stderr}"
+        return result.stdout
 
     def sizes(self):
-        """(bytes of the file system, bytes free)."""
-        told = self._on_worker("df", "-B1", "--output=target,size,avail", self.path).splitlines()[1].split()
-        assert told[0] != "/" and "csi" in told[0], f"{self.path} is no volume's mount: {told}"
-        return int(told[1]), int(told[2])
+        """Returns (total bytes, free bytes) of the file system."""
+        fields = self._run_on_host("df", "-B1", "--output=target,size,avail", self.path).splitlines()[1].split()
+        assert fields[0] != "/" and "csi" in fields[0], f"{self.path} is not the mount point of a volume: {fields}"
+        return int(fields[1]), int(fields[2])
 
     def fill_to(self, percent, name="filler"):
-        """Takes space until so much is used."""
+        """Allocates space until `percent` of the file system is used."""
         total, free = self.sizes()
-        more = free - total * (100 - percent) // 100
-        assert more > 0, f"{self.node} is fuller than {percent} %: {free} of {total} are free"
-        self._on_worker("fallocate", "-l", str(more), f"{self.path}/{name}")
+        needed = free - total * (100 - percent) // 100
+        assert needed > 0, f"{self.node} is fuller than {percent} %: {free} of {total} are free"
+        self._run_on_host("fallocate", "-l", str(needed), f"{self.path}/{name}")
 
     def fill(self):
-        """Takes all there is."""
-        self._on_worker("sh", "-c", FILL, self.path)
+        """Allocates all free space."""
+        self._run_on_host("sh", "-c", FILL, self.path)
 
-    def take(self, leave):
-        """Takes space until so many bytes are free."""
+    def fill_until_free(self, free_bytes):
+        """Allocates space until only `free_bytes` are free."""
         free = self.sizes()[1]
-        assert free > leave, f"{free} bytes are free on {self.node}"
-        self._on_worker("fallocate", "-l", str(free - leave), f"{self.path}/filler-but")
+        assert free > free_bytes, f"{free} bytes are free on {self.node}"
+        self._run_on_host("fallocate", "-l", str(free - free_bytes), f"{self.path}/filler-but")
 
     def capacity(self):
-        """What the claim says is there, a quantity."""
+        """Returns the capacity in the claim's status, as a Kubernetes quantity."""
         return self.cluster.volumes()[self.claim]["status"].get("capacity", {}).get("storage")
