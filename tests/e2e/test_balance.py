@@ -55,21 +55,21 @@ def scale_out(rides, count):
     return eventually(f"{count} nodes", look, SECONDS, every=0.2)
 
 
-def assert_balanced(rides, nodes, say):
+def assert_balanced(rides, nodes, log_result):
     sizes = [node["bytes"] for node in top(rides, "nodes")]
     leaders = [node["leaders"] for node in nodes]
     zones = defaultdict(list)
     for node in nodes:
         zones[node["zone"]].append(node["partitions"])
     report = f"replicas {dict(zones)}, leaders {leaders}, MiB {[size // MIB for size in sizes]}"
-    say(report)
+    log_result(report)
     assert all(max(counts) - min(counts) <= 1 for counts in zones.values()), report
     assert max(leaders) - min(leaders) <= 1, report
     assert max(sizes) <= 1.25 * sum(sizes) / len(sizes) + MIB, report
 
 
 @pytest.mark.parametrize("mebibytes", [0, 100])
-def test_three_nodes_become_six_under_writes(cluster, say, mebibytes):
+def test_three_nodes_become_six_under_writes(cluster, log_result, mebibytes):
     rides = cluster()
     rides.start()
     for table in (TABLE, "second", "third"):
@@ -81,17 +81,17 @@ def test_three_nodes_become_six_under_writes(cluster, say, mebibytes):
     if mebibytes:
         fill(rides, TABLE, mebibytes)
     load = Load(rides.urls(), TABLE, workers=2, think=0.02).start()
-    load.waits_for_acks(50)
-    assert_balanced(rides, scale_out(rides, 6), say)
+    load.wait_for_acks(50)
+    assert_balanced(rides, scale_out(rides, 6), log_result)
     load.stop()
     load.verify()
 
 
-def test_a_table_far_below_the_maximum_partition_size_splits_and_spreads(cluster, say):
+def test_a_table_far_below_the_maximum_partition_size_splits_and_spreads(cluster, log_result):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     fill(rides, TABLE, 600)
-    assert_balanced(rides, scale_out(rides, 6), say)
+    assert_balanced(rides, scale_out(rides, 6), log_result)
     partitions = [row for row in top(rides, "partitions") if row["table"] == TABLE]
     assert len(partitions) > 4, partitions

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness.client import Bare, Refused, create_table
+from harness.client import RawClient, ApiError, create_table
 from harness.metrics import scrape
 from harness.wait import eventually
 
@@ -32,16 +32,16 @@ def create_tagged_tables(rides, count):
     urls = rides.urls()
 
     def create(name):
-        client = Bare(random.choice(urls), seconds=30)
+        client = RawClient(random.choice(urls), seconds=30)
 
         def is_active():
             try:
                 return client.call("DescribeTable", TableName=name)["Table"]["TableStatus"] == "ACTIVE"
-            except Refused as error:
+            except ApiError as error:
                 assert error.status >= 500 or error.name == "ResourceNotFoundException", error
             try:
                 client.call("CreateTable", TableName=name, BillingMode="PAY_PER_REQUEST", Tags=TAGS, **SCHEMA)
-            except Refused as error:
+            except ApiError as error:
                 assert error.status >= 500 or error.name == "ResourceInUseException", error
             return False
 
@@ -120,7 +120,7 @@ def test_every_node_rejoins_when_the_metadata_exceeds_a_frame(cluster):
 
 
 @pytest.mark.part("large-metadata")
-def test_a_cluster_with_100_mib_of_metadata_restarts_scales_and_repairs(cluster, say):
+def test_a_cluster_with_100_mib_of_metadata_restarts_scales_and_repairs(cluster, log_result):
     began = time.monotonic()
 
     def done(step):
@@ -128,7 +128,7 @@ def test_a_cluster_with_100_mib_of_metadata_restarts_scales_and_repairs(cluster,
         for name in rides.names:
             wait_until_served(rides, name, table)
         assert_no_frame_was_too_large(rides)
-        say(f"{step}: {time.monotonic() - began:.0f} s, peak memory {peak_memory_mib(rides)} MiB")
+        log_result(f"{step}: {time.monotonic() - began:.0f} s, peak memory {peak_memory_mib(rides)} MiB")
         began = time.monotonic()
 
     # The test must not depend on the memory of the machine.
@@ -166,7 +166,7 @@ def test_huge_provisioned_throughput_creates_few_partitions(cluster):
         client.create_table(TableName=name, ProvisionedThroughput=throughput, **SCHEMA)
         client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 60})
     eventually("24 partitions per table", lambda: [node["partitions"] for node in nodes_up(rides)] == [48] * 3)
-    rides.ready()
+    rides.wait_ready()
 
 
 def test_the_replica_limit_blocks_tables_indexes_and_splits_but_not_repair(cluster):
@@ -192,7 +192,7 @@ def test_the_replica_limit_blocks_tables_indexes_and_splits_but_not_repair(clust
 
     for n in range(200):
         client.put_item(TableName="large", Item={"id": {"S": f"k{n}"}, "v": {"B": random.Random(n).randbytes(40_000)}})
-    message = rides.waits_for("SplitsBlocked", "True", "ReplicaLimitReached", seconds=SECONDS)
+    message = rides.wait_for_condition("SplitsBlocked", "True", "ReplicaLimitReached", seconds=SECONDS)
     assert "Raise spec.nodes" in message and "rides-1 (8 replicas)" in message
 
     # The internal table of transactions takes every node over its limit.
