@@ -82,7 +82,7 @@ pub fn run_with_growth(options: Options) -> Outcome {
 
 /// Runs one seed in which three nodes become six, and checks their balance.
 pub fn run_with_scale_out(options: Options) -> Outcome {
-    run_world(options, || World::scaling_out(options))
+    run_world(options, || World::scaling_out(options).run())
 }
 
 /// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.

@@ -20,6 +20,7 @@ pub fn plan() -> Plan {
         flush_log_bytes: 20_000,
         requests_max: 0,
         fill_bytes: 0,
+        background_share_percent: 0,
         repair_after_ms: 0,
         ahead_ms: 0,
         drift_ppm: vec![0; NODES_BEFORE as usize],
