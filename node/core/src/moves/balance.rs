@@ -429,10 +429,9 @@ mod tests {
         /// Adds nodes with planned tokens until there are `count`.
         fn scale_out(&mut self, count: u64) {
             let mut joining = Vec::new();
-            for (id, mut node) in cluster(count)
-                .nodes
-                .split_off(&(self.state.nodes.len() as u64 + 1))
-            {
+            let existing = self.state.nodes.len();
+            for (&id, node) in cluster(count).nodes.iter().skip(existing) {
+                let mut node = node.clone();
                 node.tokens.clear();
                 self.state.nodes.insert(id, node);
                 joining.push(NodeId(id));
