@@ -40,6 +40,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::RequestIdsLostAtSplit => 26,
         Mutant::LeaseKeptOverSplit => 16,
         Mutant::PermitForgotten => 32,
+        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
         _ => 1,
     }
 }
