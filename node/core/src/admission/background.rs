@@ -137,7 +137,7 @@ impl Scheduler {
             false => self.share_percent + INCREASE_PERCENT,
         };
         let guaranteed = match guaranteed_percent {
-            _ if active(Mutant::BackgroundStarves) => 1,
+            0..100 if active(Mutant::BackgroundStarves) => 1,
             0 => GUARANTEED_PERCENT_DEFAULT,
             percent => percent,
         };
