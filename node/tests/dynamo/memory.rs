@@ -113,7 +113,7 @@ fn a_condition_that_compares_large_attributes_too_often_is_rejected() {
     let mut node = Node::start();
     assert_eq!(node.store(0, &list(100_000, r#"{"NULL":true}"#)), 200);
     let test = r#""v":{"ComparisonOperator":"NOT_CONTAINS","AttributeValueList":[{"S":"x"}]}"#;
-    for (count, is_rejected) in [(3, false), (5000, true)] {
+    for (count, is_rejected) in [(3, false), (2000, true)] {
         let tests = joined(count, |_| test.into());
         for (operation, members) in [
             (Operation::Scan, r#""TableName":"hash","ScanFilter""#.into()),

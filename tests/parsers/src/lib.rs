@@ -46,10 +46,15 @@ pub struct Target {
     /// The name of the target, which is also the name of its fuzzer and its corpus directory.
     pub name: &'static str,
     parse: fn(&[u8]),
+    /// The memory that it may use for any input, in bytes.
+    constant_bytes: u64,
 }
 
-/// The memory that a target may use for any input, in bytes.
+/// The memory that most targets may use for any input, in bytes.
 const CONSTANT_BYTES: u64 = 256 << 10;
+/// The protobuf library of raft-rs allocates up to this much for a field before it finds that the
+/// input is shorter (`READ_RAW_BYTES_MAX_ALLOC`).
+const RAFT_FIELD_BYTES: u64 = 10_000_000;
 /// The memory that a target may use for each byte of input. One byte of an expression can be a
 /// token, which has a node in several trees, and a target parses its input more than once.
 const BYTES_PER_INPUT_BYTE: u64 = 512;
@@ -61,7 +66,7 @@ impl Target {
     /// Panics if the parser panics, violates an invariant or uses too much memory.
     pub fn run(&self, bytes: &[u8]) {
         let peak = allocation_counter::measure(|| (self.parse)(bytes)).bytes_max;
-        let allowed = CONSTANT_BYTES + BYTES_PER_INPUT_BYTE * bytes.len() as u64;
+        let allowed = self.constant_bytes + BYTES_PER_INPUT_BYTE * bytes.len() as u64;
         assert!(
             peak <= allowed,
             "{} bytes of input allocate {peak} bytes",
@@ -71,7 +76,20 @@ impl Target {
 }
 
 const fn target(name: &'static str, parse: fn(&[u8])) -> Target {
-    Target { name, parse }
+    Target {
+        name,
+        parse,
+        constant_bytes: CONSTANT_BYTES,
+    }
+}
+
+/// A target whose input contains messages of raft-rs.
+const fn raft_target(name: &'static str, parse: fn(&[u8])) -> Target {
+    Target {
+        name,
+        parse,
+        constant_bytes: CONSTANT_BYTES + RAFT_FIELD_BYTES,
+    }
 }
 
 pub static TARGETS: &[Target] = &[
@@ -88,9 +106,9 @@ pub static TARGETS: &[Target] = &[
     target("request", requests::shape),
     target("signature", requests::signature),
     target("log_file", logs::log_file),
-    target("log_record", logs::log_record),
+    raft_target("log_record", logs::log_record),
     target("disk_record", logs::disk_record),
-    target("frame", messages::frame),
+    raft_target("frame", messages::frame),
     target("command", messages::command),
     target("metadata", messages::metadata),
     target("grpc", messages::grpc),
