@@ -1,6 +1,6 @@
 //! Binary formats used on disk and between nodes.
 //!
-//! - [`item`]: items.
+//! - [`item`]: the attributes of an item.
 //! - [`key`]: order-preserving keys and key ranges.
 //! - [`record`]: the header of a stored row version.
 //! - `reader`: the bounds-checked cursor that the decoders share.

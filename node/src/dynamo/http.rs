@@ -274,11 +274,11 @@ async fn serve<D: Database>(
         return ran;
     }
     memory.try_grow(2 * body.len())?;
-    let Some(mended) = input::replace_lone_surrogates(body) else {
+    let Some(repaired) = input::replace_lone_surrogates(body) else {
         return ran;
     };
     out.clear();
-    operation.run(&context, &mended, out).await
+    operation.run(&context, &repaired, out).await
 }
 
 /// The client's own trace (W3C Trace Context).

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_reservations_wait_for_a_limited_time_and_hold_up_nobody() {
+    async fn large_reservations_wait_for_a_limited_time_and_delay_no_others() {
         let [running, never, later, now] = reservations(8 * MIB);
         running.try_grow(6 * MIB).unwrap();
         let finish = async {

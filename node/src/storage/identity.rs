@@ -20,7 +20,7 @@ pub const FORMAT: u32 = kv_core::version::NEWEST;
 const MAGIC: &[u8; 8] = b"RINGKVID";
 const BYTES: usize = 56;
 
-/// The cluster, node and incarnation of a data directory (DESIGN §5).
+/// The cluster, node and incarnation of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The newest format that data in the directory may have.

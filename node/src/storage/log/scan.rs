@@ -2,7 +2,7 @@
 //!
 //! raft-engine would truncate the last file at its first invalid batch, even if valid batches
 //! follow, and would drop the files before a gap. The rule here is that all synced data must be
-//! present (DESIGN §7). Let P be the position of the first invalid batch in a queue's last file:
+//! present. Let P be the position of the first invalid batch in a queue's last file:
 //!
 //! | Condition | Result |
 //! | --- | --- |

@@ -177,7 +177,7 @@ fn table(cache: &Cache) -> BlockBasedOptions {
     table
 }
 
-/// Disables RocksDB's write-ahead log, because the Raft log serves as one (DESIGN §12).
+/// Disables RocksDB's write-ahead log, because the Raft log serves as one.
 pub fn write() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
