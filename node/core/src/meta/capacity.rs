@@ -50,6 +50,14 @@ impl ReplicaCounts {
         self.0.get(&node.id).copied().unwrap_or(0)
     }
 
+    /// Whether a partition may split before it reaches the maximum size. The last fifth of a node's
+    /// limit is kept for new tables and for splits that cannot wait.
+    pub fn allows_early_split(&self, state: &MetaState, group: &Group) -> bool {
+        let nodes = group.members.iter();
+        let mut nodes = nodes.filter_map(|member| state.nodes.get(&member.node));
+        nodes.all(|node| limit(node).is_none_or(|limit| self.on(node) < limit - limit / 5))
+    }
+
     /// Returns the nodes of a partition that cannot hold one more replica.
     pub fn full_members<'a>(
         &'a self,
@@ -259,5 +267,21 @@ mod tests {
             let id = create(&mut state, huge);
             assert_eq!(state.groups_of(id).count(), partitions);
         }
+    }
+
+    #[test]
+    fn early_splits_leave_a_fifth_of_the_limit_free() {
+        let allows = |replicas_max| {
+            let mut state = cluster(replicas_max);
+            let id = create(&mut state, table("t"));
+            let group = state.groups_of(id).next().expect("a partition");
+            let counts = ReplicaCounts::of(&state);
+            (
+                counts.allows_early_split(&state, group),
+                state.groups_of(id).count() as u32,
+            )
+        };
+        let (is_allowed, partitions) = allows(1000);
+        assert!(is_allowed && !allows(partitions + partitions / 4).0);
     }
 }

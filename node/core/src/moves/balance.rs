@@ -22,6 +22,7 @@ use super::split_size::SplitSize;
 use super::voters;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
+use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::{Group, Node, NodeState, Role};
 
 /// How long bytes must be uneven before they are moved, and how long moves are held at most, in
@@ -111,6 +112,8 @@ pub struct Balance {
     pub due: Due,
     /// The topology at the previous call.
     topology: Option<Topology>,
+    /// The topology once the latest plan has been applied.
+    expected: Option<Topology>,
     /// Rebalancing moves wait for a plan until this time.
     held_until_us: Option<u64>,
     planned_at_us: u64,
@@ -150,7 +153,9 @@ impl Balance {
         now_us: u64,
     ) -> Vec<(u64, Token)> {
         let topology = Topology::of(state);
-        if self.topology.replace(topology.clone()).as_ref() != Some(&topology) {
+        // The balancer's own plan raises the ring's epoch too, but is no reason to hold moves.
+        let is_own_change = self.expected.as_ref() == Some(&topology);
+        if self.topology.replace(topology.clone()).as_ref() != Some(&topology) && !is_own_change {
             self.held_until_us.get_or_insert(now_us + calm_us);
         }
         self.held_until_us
@@ -169,13 +174,21 @@ impl Balance {
         }
         self.planned_at_us = now_us;
         self.due = Due {
-            planned_for: Some((topology, partition_set(state))),
+            planned_for: Some((topology.clone(), partition_set(state))),
             partitions: 0,
         };
-        match state.ring() {
-            Ok(ring) => self.decide(state, &ring, reports, calm_us, now_us),
-            Err(_) => Vec::new(),
+        let Ok(ring) = state.ring() else {
+            return Vec::new();
+        };
+        let positions = self.decide(state, &ring, reports, calm_us, now_us);
+        if !positions.is_empty() {
+            let ring_epoch = topology.ring_epoch + 1;
+            self.expected = Some(Topology {
+                ring_epoch,
+                ..topology
+            });
         }
+        positions
     }
 
     fn decide(
@@ -205,7 +218,12 @@ impl Balance {
         }
         self.held_until_us = None;
         let since_us = *self.uneven_since_us.get_or_insert(now_us);
-        if now_us < since_us + calm_us || !self.begin_cooldowns(&plan, calm_us, now_us) {
+        if now_us < since_us + calm_us {
+            return Vec::new();
+        }
+        if !self.begin_cooldowns(&plan, calm_us, now_us) {
+            // A cooldown can last a day. The cluster is not making progress meanwhile.
+            self.due.partitions = 0;
             return Vec::new();
         }
         self.uneven_since_us = None;
@@ -221,13 +239,23 @@ impl Balance {
         let parts = partitions.len().div_ceil(PARTITIONS_MAX).max(1);
         let part = (self.plans % parts) as u64;
         partitions.retain(|partition| partition.key % parts as u64 == part);
-        let options = Options {
+        let mut options = Options {
             replicas: state.cluster.replication_factor as usize,
             fixed: metadata_voters(state).into_iter().map(NodeId).collect(),
             bytes_min: SplitSize::of(state).bytes_max.min(10 << 30) / IGNORED_PART,
             steps_max: STEPS_MAX,
         };
-        let plan = balance::plan(ring, &partitions, &options).unwrap_or_default();
+        let mut plan = balance::plan(ring, &partitions, &options).unwrap_or_default();
+        if plan.evens_replicas && !self.is_holding() {
+            // This plan is applied at once, so it must not include moves for size, which have to
+            // wait for their delay and their cooldowns.
+            options.bytes_min = u64::MAX;
+            let of_replicas = balance::plan(ring, &partitions, &options).unwrap_or_default();
+            // Some replica counts can be evened only after such a move.
+            if of_replicas.evens_replicas {
+                plan = of_replicas;
+            }
+        }
         // Stay with a part whose bytes are uneven until its plan has been carried out.
         self.plans += usize::from(plan.positions.is_empty() || plan.evens_replicas);
         plan
@@ -283,11 +311,16 @@ fn is_about_to_split(state: &MetaState, reports: &Reports) -> bool {
     }
     // By table or global index: the number of partitions and the size of the largest.
     let mut tables: BTreeMap<u64, (usize, u64)> = BTreeMap::new();
+    let counts = ReplicaCounts::of(state);
     for group in state.groups.values().filter(|group| group.table > 0) {
         if group.valid_split().is_some() {
             return true;
         }
-        let bytes = reports.group(group.id).map_or(0, |(_, r)| r.bytes);
+        // A split that the replica limit prevents needs the moves that it would hold up.
+        let report = reports
+            .group(group.id)
+            .filter(|_| counts.allows_early_split(state, group));
+        let bytes = report.map_or(0, |(_, r)| r.bytes);
         let (count, largest) = tables.entry(group.table).or_default();
         (*count, *largest) = (*count + 1, bytes.max(*largest));
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Shard;
 use super::io::Output;
 use crate::ids::GroupId;
+use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::Group;
 use crate::meta::wire::{BeginSplit, Change};
 use crate::moves::split_size::SplitSize;
@@ -171,6 +172,10 @@ impl Shard {
         };
         // A move is finished first: what it copies would be copied again.
         if record.split.is_some() || !record.target.is_empty() {
+            return;
+        }
+        let is_early = bytes <= SplitSize::of(state).bytes_max;
+        if is_early && !ReplicaCounts::of(state).allows_early_split(state, record) {
             return;
         }
         let middle = cuts.len() / 2;

@@ -26,6 +26,9 @@ impl Shard {
         let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == Job::Fill).collect();
         let served = waiting.partition_point(|id| Some(*id) <= self.feeder.filled);
         waiting.rotate_left(served);
+        let failing = &mut self.feeder.failing_until;
+        failing.retain(|_, until_us| self.now.mono_us < *until_us);
+        waiting.sort_by_key(|id| failing.contains_key(&id.feed));
         for id in waiting {
             self.start_page(id);
             if !is_ready(self) {
@@ -125,5 +128,10 @@ mod tests {
             id.feed
         });
         assert_eq!(turns, [7, 8, 9, 7, 8]);
+
+        // An index whose pages time out loses its turn.
+        shard.feeder.failing_until.insert(9, u64::MAX);
+        shard.continue_backfill();
+        assert_eq!(shard.feeder.running.first().map(|id| id.feed), Some(7));
     }
 }

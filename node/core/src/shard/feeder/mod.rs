@@ -43,6 +43,8 @@ const WRITE_US: u64 = 4_000_000;
 const TOMBSTONE_MS: u64 = 60_000;
 /// Pause between two sweeps that found nothing, and the shortest after such a trim, µs.
 const SWEEP_US: u64 = 5_000_000;
+/// An index whose page has failed gives way to others for this multiple of the time that it took.
+const FAILING_PAUSE_FACTOR: u64 = 7;
 
 impl Shard {
     /// Lets a partition know what the metadata say of its table.
@@ -504,6 +506,11 @@ impl Shard {
             // nearly full, and they would all read their pages in vain.
             Job::Fill => {
                 self.feeder.fill_from = task.not_before;
+                if task.failures > 0 {
+                    self.feeder
+                        .failing_until
+                        .insert(id.feed, now_us + FAILING_PAUSE_FACTOR * took_us);
+                }
                 self.continue_backfill();
             }
             // Nobody waits for that.

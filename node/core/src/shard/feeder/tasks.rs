@@ -100,7 +100,7 @@ pub(super) struct Task {
     /// A read or a batch failed: all behind `done` is read again, once nothing is on its way any more.
     pub(super) failed: bool,
     /// Times that it failed since it last got on.
-    failures: u32,
+    pub(super) failures: u32,
     pub(super) done: Progress,
     pub(super) not_before: u64,
     /// Wall clock from which on changes may wait, ms; 0: none do.
@@ -181,6 +181,9 @@ pub struct Feeder {
     pub(super) filled: Option<TaskId>,
     /// After a failed page, no backfill continues before this time, in monotonic microseconds.
     pub(super) fill_from: u64,
+    /// By index: until this time, it gets a turn only if no other index wants one. Its last page
+    /// has failed, and the next may again block all backfills until it times out.
+    pub(super) failing_until: BTreeMap<u64, u64>,
 }
 
 impl Feeder {

@@ -62,7 +62,8 @@ impl Receiving {
             return Ok(None);
         };
         let state = chunk.state.ok_or(Malformed)?;
-        self.state = Some(prost::Message::decode(state).map_err(|_| Malformed)?);
+        // From a slice, so that the replica's range does not keep the whole frame in memory.
+        self.state = Some(prost::Message::decode(&state[..]).map_err(|_| Malformed)?);
         let message = crate::wire::codec::message(&message);
         message.map(Some).map_err(|_| Malformed)
     }
