@@ -22,6 +22,12 @@ use tokio::task::spawn_blocking;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// The options of jemalloc. By default it keeps freed memory for ten seconds. Large requests free
+/// theirs so quickly that this added 175 MiB to the peak of a node with 512 MiB.
+#[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 47] = b"dirty_decay_ms:1000,oversize_threshold:2097152\0";
+
 /// A node of a ringkv cluster.
 #[derive(Debug, Parser)]
 #[command(name = "kv-node", version, about, after_help = EXIT_HELP)]

@@ -30,6 +30,12 @@ pub fn plan() -> Plan {
 }
 
 impl World {
+    /// Each new or deleted table makes balancing due again. A scale-out can therefore be expected to
+    /// end only after the tables have stopped changing.
+    pub(super) fn has_stopped_changing_tables(&self) -> bool {
+        self.plan.scenario == Scenario::ScaleOut && self.at_us > 25 * SECOND
+    }
+
     /// Checks the balance if the cluster's status says that the scale-out is complete.
     pub(super) fn check_scale_out(&mut self) {
         if self.plan.scenario != Scenario::ScaleOut {

@@ -151,7 +151,7 @@ groups:
       condition: HotKey KeyTooHot
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvClientsEvicted
-    expr: rate(ringkv_client_evictions_total[2m]) > 0
+    expr: sum by (namespace, pod, ringkv_cluster, budget) (rate(ringkv_client_evictions_total[2m])) > 0
     for: 10m
     labels: {severity: warning}
     annotations:

@@ -19,6 +19,9 @@ use kv_core::transactions;
 impl World {
     /// The checked table is made once; the other comes and goes.
     pub(super) fn tend_tables(&mut self) {
+        if self.has_stopped_changing_tables() {
+            return;
+        }
         let next = self.at_us + 300 * MILLISECOND + self.random.below(1_500 * MILLISECOND);
         self.push(next, What::Tables);
         let node = 1 + self.random.below(self.plan.nodes);
