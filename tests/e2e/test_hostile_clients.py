@@ -136,7 +136,7 @@ def test_a_small_node_survives_all_attacks_at_once(dev, tmp_path, root, log_resu
             attack.result()
         peak = peak_memory(node.process.pid)
         log_result(f"{served} writes served; peak memory {peak // MIB} MiB")
-        assert peak < 448 * MIB
+        assert peak < 384 * MIB
 
 
 def test_a_scan_stops_when_its_client_leaves(dev):

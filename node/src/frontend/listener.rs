@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Request, Response, Version};
 use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulShutdown;
 use prometheus_client::metrics::gauge::Gauge;
@@ -22,6 +22,8 @@ use super::{Client, Limits, Timeouts};
 
 /// The pause after `accept` has failed, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The pause while evicted connections have yet to free their memory.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
 /// The read buffer of an HTTP/1 connection, and therefore the largest header, in bytes.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Evicted connections close a moment later. This many may be open beyond the limit.
@@ -50,13 +52,15 @@ impl Listener {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: std::error::Error + Send + Sync,
     {
-        let builder = self.builder();
         let graceful = GracefulShutdown::new();
         let slots = Arc::new(Semaphore::new(
             2 * self.limits.sizes.connections + CLOSING_MAX,
         ));
         loop {
             let accepting = async {
+                while self.limits.unauthenticated.is_backlogged() {
+                    tokio::time::sleep(BACKLOG_PAUSE).await;
+                }
                 let slot = slots.clone().acquire_owned().await;
                 (slot, self.socket.accept().await)
             };
@@ -78,6 +82,7 @@ impl Listener {
             };
             let (client, handle) = (Arc::new(client), handle.clone());
             let evicted = client.evicted.clone();
+            let builder = self.builder(Spawner(evicted.clone()));
             let stream = TokioIo::new(Connection::new(stream, self.timeouts, client.clone()));
             let service = service_fn(move |request: Request<Incoming>| {
                 if request.version() == Version::HTTP_2 {
@@ -107,8 +112,8 @@ impl Listener {
         }
     }
 
-    fn builder(&self) -> auto::Builder<TokioExecutor> {
-        let mut builder = auto::Builder::new(TokioExecutor::new());
+    fn builder(&self, spawner: Spawner) -> auto::Builder<Spawner> {
+        let mut builder = auto::Builder::new(spawner);
         builder
             .http1()
             .timer(TokioTimer::new())
@@ -121,5 +126,18 @@ impl Listener {
             .keep_alive_interval(self.ping_interval)
             .keep_alive_timeout(self.ping_interval);
         builder
+    }
+}
+
+/// Spawns the tasks of a connection's HTTP/2 streams until the connection is evicted. Hyper accepts
+/// all streams that have arrived before it returns, and later ones would not be charged.
+#[derive(Clone)]
+struct Spawner(CancellationToken);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Spawner {
+    fn execute(&self, stream: F) {
+        if !self.0.is_cancelled() {
+            tokio::spawn(stream);
+        }
     }
 }

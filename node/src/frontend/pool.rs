@@ -35,6 +35,9 @@ struct Holders {
     /// Oldest first.
     by_id: BTreeMap<u64, Holder>,
     last_id: u64,
+    /// The bytes of evicted leases that have not been dropped yet, by id, and their sum.
+    evicted: BTreeMap<u64, usize>,
+    evicted_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -69,10 +72,22 @@ impl Pool {
         Arc::new(Lease { pool, id })
     }
 
+    /// Whether evicted holders are slow to free their memory. On a busy node their tasks may wait
+    /// for a long time, and evicting more holders would only add to them.
+    pub fn is_backlogged(&self) -> bool {
+        self.has_backlog(&self.holders.lock())
+    }
+
+    fn has_backlog(&self, holders: &Holders) -> bool {
+        holders.evicted_bytes > self.bytes_max / 2
+    }
+
     fn evict(&self, holders: &mut Holders, id: u64) {
         if let Some(holder) = holders.by_id.remove(&id) {
             self.used.dec_by(holder.bytes as i64);
             self.evictions.inc();
+            holders.evicted.insert(id, holder.bytes);
+            holders.evicted_bytes += holder.bytes;
             holder.evicted.cancel();
         }
     }
@@ -96,7 +111,7 @@ impl Lease {
             true => pool.bytes_max,
             false => pool.bytes_max - pool.bytes_max / 4,
         };
-        if grown > limit {
+        if grown > limit || !may_evict_any && pool.has_backlog(&holders) {
             return Err(Full);
         }
         while pool.used.get() as usize + bytes > limit {
@@ -134,7 +149,9 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         // Each charge keeps its lease alive, so the lease is empty.
-        self.pool.holders.lock().by_id.remove(&self.id);
+        let mut holders = self.pool.holders.lock();
+        holders.by_id.remove(&self.id);
+        holders.evicted_bytes -= holders.evicted.remove(&self.id).unwrap_or(0);
     }
 }
 
@@ -195,7 +212,9 @@ mod tests {
         let evicted: Vec<bool> = all.iter().map(|(_, token)| token.is_cancelled()).collect();
         assert_eq!(evicted, [true, true, false, false, false]);
         assert_eq!(all[0].0.try_grow(1), Err(Full));
+        assert!(pool.is_backlogged());
         drop(all);
+        assert!(!pool.is_backlogged());
         assert_eq!((pool.used.get(), pool.evictions.get()), (0, 2));
         assert!(pool.holders.lock().by_id.is_empty());
     }
