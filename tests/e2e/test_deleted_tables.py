@@ -68,7 +68,8 @@ def test_stream_of_deleted_table_has_every_acknowledged_write(cluster):
     client.get_waiter("table_not_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
     assert client.list_tables()["TableNames"] == []
     streams = dynamodb_streams(rides.urls()[1])
-    assert streams.describe_stream(StreamArn=old)["StreamDescription"]["StreamStatus"] == "DISABLED"
+    # The stream is DISABLING until all of its shards are closed.
+    eventually("the stream is disabled", lambda: streams.describe_stream(StreamArn=old)["StreamDescription"]["StreamStatus"] == "DISABLED")
     assert stream_keys(streams, old) == sorted(acknowledged)
 
     # A new table with the same name inherits nothing from the deleted one.
