@@ -11,6 +11,7 @@ pub mod exit;
 pub mod kubectl;
 pub mod local;
 pub mod metrics;
+pub mod model;
 pub mod mutants;
 pub mod plan;
 pub mod platform;

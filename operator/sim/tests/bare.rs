@@ -2,7 +2,7 @@
 //! answers.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,9 @@ use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Options, Outside};
 use kv_operator::crd::condition::{ConditionType, Reason, find};
 use kv_operator::crd::{KvCluster, KvClusterStatus};
-use kv_operator::dataplane::{Call as NodeCall, ClusterView, DataPlane, Error, Targets};
+use kv_operator::dataplane::{
+    Call as NodeCall, ClusterView, DataPlane, Error, ObserveNodes, Targets,
+};
 use kv_operator::metrics::Metrics;
 use kv_operator_sim::api::{Call, Fate, Gate, Key, Open, Refusal, Server, Writer, kinds};
 use kv_operator_sim::clock;
@@ -32,12 +34,14 @@ struct Nobody {
     has_bug: bool,
 }
 
-impl DataPlane for Nobody {
+impl ObserveNodes for Nobody {
     async fn observe(&mut self, _targets: &Targets) -> ClusterView {
         assert!(!self.has_bug, "the bug of a test");
         ClusterView::default()
     }
+}
 
+impl DataPlane for Nobody {
     async fn bootstrap(&mut self, _address: &str, _request: BootstrapRequest) -> Result<(), Error> {
         Err(Error::Nobody)
     }
@@ -58,6 +62,8 @@ impl DataPlane for Nobody {
 /// Counts requests by verb, and forbids some.
 struct Counted {
     requests: Mutex<BTreeMap<&'static str, u64>>,
+    /// The resources that were written, such as `services` or `kvclusters/status`.
+    written: Mutex<BTreeSet<String>>,
     forbids: fn(&Call) -> bool,
 }
 
@@ -66,11 +72,21 @@ impl Counted {
     fn take(&self) -> BTreeMap<&'static str, u64> {
         std::mem::take(&mut self.requests.lock().unwrap())
     }
+
+    /// Returns the resources that were written since the last call.
+    fn take_written(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.written.lock().unwrap())
+    }
 }
 
 impl Gate for Counted {
     fn fate(&self, call: &Call) -> Fate {
         *self.requests.lock().unwrap().entry(call.verb).or_default() += 1;
+        if call.is_write() {
+            let resource = format!("{}/{}", call.kind.plural, call.subresource);
+            let resource = resource.trim_end_matches('/').to_owned();
+            self.written.lock().unwrap().insert(resource);
+        }
         if (self.forbids)(call) {
             return Fate::Refused(Refusal::new(403, "Forbidden", "not for you"));
         }
@@ -146,6 +162,7 @@ impl Bare {
         clock::begin();
         let counted = Arc::new(Counted {
             requests: Mutex::default(),
+            written: Mutex::default(),
             forbids,
         });
         let (server, readiness) = (Server::default(), Readiness::default());
@@ -274,6 +291,90 @@ async fn what_a_spec_leaves_open_is_warned_of_once_and_with_what_to_do() {
             );
         }
     }
+}
+
+/// Returns the resource version of every object that the operator manages.
+fn managed_objects(server: &Server) -> BTreeMap<String, Value> {
+    let managed = [
+        &kinds::SET,
+        &kinds::SERVICE,
+        &kinds::SECRET,
+        &kinds::CLAIM,
+        &kinds::BUDGET,
+    ];
+    let store = server.store();
+    let objects = managed.map(|kind| store.list(kind, Some(NAMESPACE)));
+    let version = |(key, object): (Key, Arc<Value>)| {
+        let name = format!("{}/{}", key.kind.plural, key.name);
+        (name, object["metadata"]["resourceVersion"].clone())
+    };
+    objects.into_iter().flatten().map(version).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_spec_causes_no_write_but_the_status() {
+    // Everything here except `replicationFactor` is valid, and would change some object.
+    let mut spec = json!({
+        "nodes": 3,
+        "replicationFactor": 5,
+        "service": {"type": "NodePort"},
+        "storage": {"size": "20Gi", "policy": "Delete"},
+    });
+    let mut bare = Bare::begin();
+    bare.apply("rides", &json!({"nodes": 3}));
+    sleep(Duration::from_secs(60)).await;
+    let before = managed_objects(&bare.server);
+    assert!(before.contains_key("services/rides"), "{before:?}");
+
+    bare.counted.take_written();
+    for name in ["rides", "new"] {
+        bare.apply(name, &spec);
+    }
+    sleep(Duration::from_secs(120)).await;
+    bare.restart();
+    sleep(Duration::from_secs(120)).await;
+    // Events are derived from the status.
+    let expected = ["events", "kvclusters/status"].map(String::from);
+    assert_eq!(bare.counted.take_written(), expected.into());
+    assert_eq!(managed_objects(&bare.server), before);
+    for (name, generation) in [("rides", 2), ("new", 1)] {
+        let status = bare.status(name);
+        let progressing = find(&status.conditions, ConditionType::Progressing).expect("set");
+        assert_eq!(progressing.reason, Reason::InvalidSpec.to_string());
+        assert_eq!(status.observed_generation, Some(generation));
+    }
+
+    spec["replicationFactor"] = json!(3);
+    bare.apply("rides", &spec);
+    sleep(Duration::from_secs(20)).await;
+    let written = bare.counted.take_written();
+    for kind in ["services", "persistentvolumeclaims"] {
+        assert!(written.contains(kind), "{kind} in {written:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn adopts_retained_volumes_without_reporting_them_as_orphaned() {
+    let bare = Bare::begin();
+    bare.apply("rides", &json!({"nodes": 3}));
+    sleep(Duration::from_secs(20)).await;
+    let cluster_id = bare.status("rides").cluster_id.expect("an identity");
+    bare.delete("rides");
+    bare.apply(
+        "rides",
+        &json!({"nodes": 3, "storage": {"adopt": cluster_id}}),
+    );
+    sleep(Duration::from_secs(20)).await;
+
+    let cluster = bare.cluster("rides");
+    assert_eq!(bare.status("rides").cluster_id, Some(cluster_id));
+    let identity = key(&kinds::SECRET, "rides-identity");
+    let identity = bare.server.store().get(&identity).expect("retained");
+    let owner = &identity["metadata"]["annotations"]["ringkv.dev/cluster-uid"];
+    assert_eq!(owner.as_str(), cluster.metadata.uid.as_deref());
+    let events = bare.events(&cluster);
+    let is_orphaned = |event: &Arc<Value>| event["reason"] == "OrphanedVolumes";
+    assert!(!events.iter().any(is_orphaned), "{events:?}");
 }
 
 #[tokio::test(start_paused = true)]

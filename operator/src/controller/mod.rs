@@ -12,37 +12,31 @@
 //!
 //! Clusters share watches, connections to the API server and the queue, nothing else: one that fails backs off by itself.
 
-mod budget;
+mod cluster;
 pub mod http;
 pub mod lease;
 pub mod queue;
 mod status;
 pub mod tables;
-pub mod tend;
 pub mod ways;
 
-use std::collections::HashMap;
 use std::fmt::Debug;
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
-use kube::runtime::controller::{
-    Action, Config as ControllerConfig, Controller, Error as QueueError,
-};
+use kube::runtime::controller::Controller;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
@@ -51,17 +45,12 @@ use crate::exit::Exit;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::{Kind, connect};
 use crate::platform::kubernetes::error::{Class, class};
+use crate::platform::kubernetes::wanted::NodeDefaults;
 use crate::platform::kubernetes::watches::Listed;
 use crate::platform::kubernetes::{Caches, Shown, caches, names, watches};
 use http::Readiness;
 use lease::Elector;
-use tend::{Means, Tended};
 use ways::Ways;
-
-/// How many clusters are worked on at a time.
-const CONCURRENCY: u16 = 64;
-/// When a cluster is looked at again with which the operator has met a bug. The others are looked after meanwhile.
-const AFTER_PANIC: Duration = Duration::from_secs(30);
 
 /// What the command line says.
 #[derive(Clone, Debug)]
@@ -225,17 +214,6 @@ pub async fn tend_all<D: DataPlane + 'static>(
     );
 }
 
-/// What is known of each cluster; one reconcile of it at a time.
-type Tending<D> = HashMap<ObjectRef<KvCluster>, Arc<Mutex<Tended<D>>>>;
-
-/// What the queue shares.
-struct Context<D> {
-    means: Means,
-    dataplane: Arc<dyn Fn() -> D + Send + Sync>,
-    clusters: std::sync::Mutex<Tending<D>>,
-    ways: Ways,
-}
-
 /// The watches of a namespace, or of all: what they have shown, and the queues that they wake.
 struct Scope {
     clusters: Controller<KvCluster>,
@@ -248,7 +226,7 @@ struct Scope {
 impl Scope {
     fn watch(client: &Client, namespace: Option<&str>, metrics: &Metrics) -> Self {
         let asked = metrics.queue().clone();
-        let (clusters, clusters_listed) = written::<KvCluster>(
+        let (mut clusters, clusters_listed) = written::<KvCluster>(
             api(client, namespace),
             |metadata| KvCluster {
                 metadata,
@@ -258,8 +236,6 @@ impl Scope {
             move |cluster| asked.ask(ObjectRef::from_obj(cluster), Instant::now()),
             refused(metrics, "KvCluster"),
         );
-        let mut clusters =
-            clusters.with_config(ControllerConfig::default().concurrency(CONCURRENCY));
         let (stateful_sets, pods, volumes, services, budgets);
         (clusters, stateful_sets) = watched(clusters, api(client, namespace), |_| (), metrics);
         (clusters, pods) = watched(clusters, api(client, namespace), caches::prune_pod, metrics);
@@ -327,43 +303,21 @@ impl Scope {
                 clusters_listed,
             },
         );
-        let context = Arc::new(Context {
-            means: Means {
-                client: client.clone(),
-                caches,
-                metrics: metrics.clone(),
-                recorder,
-                node_image: options.node_image.clone(),
-                node_pull_secrets: options.node_pull_secrets.clone(),
-                now: outside.now,
+        let context = cluster::Context {
+            client: client.clone(),
+            caches,
+            metrics: metrics.clone(),
+            recorder,
+            node_defaults: NodeDefaults {
+                image: options.node_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
             },
+            now: outside.now,
             dataplane: Arc::clone(&outside.dataplane),
-            clusters: std::sync::Mutex::default(),
             ways,
-        });
-        let clusters = clusters
-            .run(
-                reconcile,
-                |_, error, _| match *error {},
-                Arc::clone(&context),
-            )
-            .for_each(|result| {
-                match result {
-                    Ok(_) => {}
-                    Err(QueueError::ObjectNotFound(gone)) => {
-                        context.forget(&gone.name, gone.namespace.as_deref().unwrap_or_default());
-                    }
-                    // Without it nothing is seen any more: who wonders why nothing happens must find this.
-                    Err(error @ QueueError::QueueError(_)) => tracing::warn!(
-                        error = &error as &dyn std::error::Error,
-                        "a watch has failed; it is taken up again"
-                    ),
-                    Err(error) => {
-                        tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
-                    }
-                }
-                std::future::ready(())
-            });
+            reconcilers: std::sync::Mutex::default(),
+        };
+        let clusters = cluster::run(clusters, context);
         tokio::join!(clusters, tables);
     }
 }
@@ -441,92 +395,6 @@ fn refused(
             metrics.api_call(verb, kind, Class::Refused.label());
         }
     }
-}
-
-impl<D> Context<D> {
-    /// One that is gone.
-    fn forget(&self, name: &str, namespace: &str) {
-        let key = ObjectRef::new(name).within(namespace);
-        self.means.metrics.queue().take(&key, Instant::now());
-        if self.clusters().remove(&key).is_some() {
-            self.means.metrics.add_clusters(-1);
-        }
-        self.ways.forget(&key);
-        self.means.metrics.forget_cluster(namespace, name);
-    }
-
-    fn clusters(&self) -> MutexGuard<'_, Tending<D>> {
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Nothing that goes wrong with one cluster reaches the queue.
-#[derive(Debug, thiserror::Error)]
-enum Never {}
-
-async fn reconcile<D: DataPlane>(
-    object: Arc<KvCluster>,
-    context: Arc<Context<D>>,
-) -> Result<Action, Never> {
-    let key = ObjectRef::from_obj(&*object);
-    context.means.metrics.begun(&key);
-    let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
-    if object.metadata.deletion_timestamp.is_some() {
-        context.forget(&name, &namespace);
-        return Ok(Action::await_change());
-    }
-    context.means.caches.wait_until_shown().await;
-    let tended = {
-        let mut clusters = context.clusters();
-        let tended = clusters.entry(key.clone()).or_insert_with(|| {
-            context.means.metrics.add_clusters(1);
-            let dataplane = (context.dataplane)();
-            Arc::new(Mutex::new(Tended::new(&context.means, &object, dataplane)))
-        });
-        Arc::clone(tended)
-    };
-    let mut tended = tended.lock().await;
-    // A delete that nobody waits for, and the same file applied again: no round has seen that there was none in between.
-    if !tended.is_of(&object) {
-        *tended = Tended::new(&context.means, &object, (context.dataplane)());
-    }
-    let begun = Instant::now();
-    let metrics = &context.means.metrics;
-    let round = AssertUnwindSafe(tended.round(&context.means, &object));
-    let ended = round.catch_unwind().await;
-    let Ok(result) = ended else {
-        tracing::error!(
-            cluster = name,
-            namespace,
-            "a round ended by a bug, which was printed before; the next one begins anew"
-        );
-        *tended = Tended::new(&context.means, &object, (context.dataplane)());
-        metrics.panicked(begun.elapsed());
-        metrics.queue().ask(key, Instant::now() + AFTER_PANIC);
-        return Ok(Action::requeue(AFTER_PANIC));
-    };
-    if let Err(error) = &result {
-        tended.tell_failure(&context.means, &object, error).await;
-    }
-    context.ways.note(key.clone(), tended.certificates());
-    let outcome = if result.is_ok() { "done" } else { "failed" };
-    metrics.reconciled(outcome, begun.elapsed());
-    metrics.set_conditions(&namespace, &name, tended.conditions());
-    metrics.set_growing(&namespace, &name, tended.volumes_grow());
-    let pause = match result {
-        Ok(pause) => pause,
-        Err(error) => {
-            tracing::warn!(
-                cluster = name,
-                namespace,
-                error = &error as &dyn std::error::Error,
-                "a round failed; it is tried again"
-            );
-            tended.failed(&error)
-        }
-    };
-    metrics.queue().ask(key, Instant::now() + pause);
-    Ok(Action::requeue(pause))
 }
 
 /// When it is told that the watches have not shown what is there.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 
 use super::dial::{Way, connect};
-use super::{Call, ClusterView, DataPlane, NodeView, Targets};
+use super::{Call, ClusterView, DataPlane, NodeView, ObserveNodes, Targets};
 
 /// How long one look at a node may take: a node that hangs must not hold up the others.
 const OBSERVE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -349,7 +349,7 @@ impl AdminClients {
     }
 }
 
-impl DataPlane for AdminClients {
+impl ObserveNodes for AdminClients {
     fn set_certificates(&mut self, tls: ClientTls) {
         Self::set_certificates(self, tls);
     }
@@ -387,7 +387,9 @@ impl DataPlane for AdminClients {
         view.progress = self.progress(targets, &view).await;
         view
     }
+}
 
+impl DataPlane for AdminClients {
     async fn call(&mut self, addresses: &[String], call: Call) -> Result<(), Error> {
         self.any(addresses, |client| dispatch(client, call.clone()))
             .await

@@ -78,14 +78,17 @@ pub struct Targets {
     pub addresses: BTreeMap<NodeId, String>,
 }
 
-/// The calls to nodes.
-pub trait DataPlane: Send {
+/// Read-only calls to nodes. The observe stage and dry runs get nothing more.
+pub trait ObserveNodes: Send {
     /// Takes other certificates; who dials nobody needs none.
     fn set_certificates(&mut self, _tls: ClientTls) {}
 
     /// Asks all nodes at once. A node that does not answer in time is left out: that is no error.
     fn observe(&mut self, targets: &Targets) -> impl Future<Output = ClusterView> + Send;
+}
 
+/// Calls that change the cluster, for the apply stage.
+pub trait DataPlane: ObserveNodes {
     /// Makes the cluster.
     fn bootstrap(
         &mut self,

@@ -19,10 +19,7 @@ use crate::command::split::{self, Where};
 use crate::command::top::{self, Kind};
 use crate::command::{Seen, manifest_file, plan};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
-use crate::platform::kubernetes::{KubernetesPlatform, names};
-use crate::platform::{Defaults, Platform};
-
-const DEFAULTS: Defaults = KubernetesPlatform::DEFAULTS;
+use crate::platform::kubernetes::{DEFAULTS, names};
 
 /// In this time an operator that runs has written what became of a pod, and the kubelet has heard of a node that has just come up.
 const NOTED_IN: SignedDuration = SignedDuration::from_secs(30);

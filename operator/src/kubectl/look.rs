@@ -14,14 +14,15 @@ use super::reach::Server;
 use crate::command::Seen;
 use crate::crd::KvCluster;
 use crate::dataplane::dial::Way;
-use crate::dataplane::{AdminClients, DataPlane, Targets};
+use crate::dataplane::{AdminClients, ObserveNodes, Targets};
 use crate::metrics::Metrics;
-use crate::platform::kubernetes::api::{Kind, Writer};
+use crate::platform::kubernetes::api::{Kind, Reader};
 use crate::platform::kubernetes::identity::Kept;
-use crate::platform::kubernetes::wanted::Wanted;
-use crate::platform::kubernetes::{Caches, KubernetesPlatform, Shown, names, presence};
-use crate::platform::{Inventory, NodeObject, Platform, Presence};
+use crate::platform::kubernetes::wanted::{NodeDefaults, Wanted};
+use crate::platform::kubernetes::{Caches, DEFAULTS, Observer, Shown, names, presence};
+use crate::platform::{Inventory, NodeObject, Presence};
 use crate::reconcile::apply::chain;
+use crate::reconcile::validate::validate;
 
 /// How many nodes are asked, besides the leader of the metadata, where any of them will do: all know the cluster.
 pub const ANY: usize = 3;
@@ -50,11 +51,10 @@ pub async fn look(server: &Server, object: &KvCluster, asked_max: usize) -> Resu
         services: Shown::of([]),
         budgets: Shown::of([]),
     };
-    let writer = Writer::new(server.client.clone(), &server.namespace, Metrics::default());
-    let wanted = Wanted::of(object, "");
-    let inventory = KubernetesPlatform::reader(caches, writer, wanted, kept)
-        .observe()
-        .await?;
+    let reader = Reader::new(server.client.clone(), &server.namespace, Metrics::default());
+    let cluster = validate(object, DEFAULTS).map_err(crate::command::Error::from)?;
+    let wanted = Wanted::new(&cluster, &NodeDefaults::default());
+    let inventory = Observer::with_identity(caches, reader, wanted, kept).inventory();
     let forward = Forward::new(server.api());
     let mut clients = AdminClients::forwarded(certificates, Way::Over(Arc::new(forward.clone())));
     let mut targets = targets(&inventory, &ready, asked_max);

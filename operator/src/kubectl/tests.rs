@@ -23,8 +23,8 @@ use crate::crd::KvCluster;
 use crate::dataplane::{AdminClients, ClusterView, NodeView, TlsSource};
 use crate::exit::Exit;
 use crate::plan::orders::Orders;
-use crate::platform::kubernetes::{KubernetesPlatform, names};
-use crate::platform::{ClusterIdentity, Disk, Inventory, NodeObject, Platform, Presence};
+use crate::platform::kubernetes::{DEFAULTS, names};
+use crate::platform::{ClusterIdentity, Disk, Inventory, NodeObject, Presence};
 
 /// A server whose answers `answer` makes, of method, path and body.
 fn server(
@@ -76,7 +76,7 @@ fn cluster(value: Value) -> KvCluster {
 
 fn ordered(seen: &Seen, wanted: Order) -> Ordered {
     let object = cluster(object(1, None));
-    let defaults = KubernetesPlatform::DEFAULTS;
+    let defaults = DEFAULTS;
     let ordered = order::order(seen, &object, defaults, &Orders::default(), wanted);
     ordered
         .map_err(|error| error.to_string())

@@ -14,9 +14,9 @@ pub enum Error {
     /// The directory or its processes.
     #[error(transparent)]
     Platform(#[from] local::Error),
-    /// A round could not be done.
+    /// The stored spec is invalid.
     #[error(transparent)]
-    Reconcile(#[from] reconcile::Error<local::Error>),
+    Invalid(#[from] reconcile::validate::Error),
     /// What does not depend on where the cluster is.
     #[error(transparent)]
     Command(#[from] command::Error),
@@ -57,9 +57,7 @@ impl Error {
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         match self {
-            Self::Platform(error) | Self::Reconcile(reconcile::Error::Observe(error)) => {
-                error.advice()
-            }
+            Self::Platform(error) => error.advice(),
             _ => None,
         }
     }
@@ -68,11 +66,9 @@ impl Error {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::Platform(error) | Self::Reconcile(reconcile::Error::Observe(error)) => {
-                error.exit()
-            }
+            Self::Platform(error) => error.exit(),
             Self::Command(error) => error.exit(),
-            Self::Reconcile(reconcile::Error::Validate(_)) => Exit::DataError,
+            Self::Invalid(_) => Exit::DataError,
             Self::Signals(_) => Exit::System,
             Self::NotConfirmed { .. } => Exit::Usage,
             Self::StillWorking { .. } => Exit::TemporaryFailure,

@@ -26,7 +26,6 @@ use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::Mistake;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
 use crate::dataplane::AdminClients;
-use crate::platform::authorities::Policy;
 use crate::platform::local::dir::{Dir, Lock};
 use crate::platform::local::launch::Programs;
 use crate::platform::local::ports::Preference;
@@ -237,8 +236,10 @@ impl Operator {
         let Some(object) = self.store.get().cloned() else {
             return Ok(());
         };
-        self.platform.set_policy(Policy::of(&object.spec));
+        let cluster = reconcile::validate::validate(&object, local::DEFAULTS)?;
+        self.platform.set_policy(cluster.tls.clone());
         let request = reconcile::Request {
+            cluster: &cluster,
             object: &object,
             orders: &orders::read(&self.dir)?,
             refused: self.refused.as_ref(),
@@ -253,8 +254,9 @@ impl Operator {
             moves,
             is_busy,
             is_stuck: _,
+            is_budget_tight: _,
+            volumes_grow: _,
             observed: _,
-            cluster: _,
         } = result?;
         self.terminal.status(&self.told, &status, self.dir.root());
         self.terminal.moves(&moves, status.plan.as_ref());

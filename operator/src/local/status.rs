@@ -102,6 +102,7 @@ pub(super) async fn look(
     let mut platform = LocalPlatform::reader(dir.clone());
     let mut dataplane = AdminClients::patient(tls::operator_paths(dir));
     let request = reconcile::Request {
+        cluster: &reconcile::validate::validate(object, local::DEFAULTS)?,
         object,
         orders: &orders::read(dir)?,
         refused: None,

@@ -19,9 +19,12 @@
 //! has forgotten its votes. No process is stopped for good before the metadata say that its node is removed.
 
 pub mod birth;
+pub mod budget;
+pub mod growth;
 mod life;
 pub mod orders;
 pub mod preview;
+pub mod resources;
 mod restart;
 pub mod roster;
 mod rotation;

@@ -54,6 +54,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         refused: BTreeSet::new(),
         doomed: BTreeSet::new(),
         other_image: BTreeSet::new(),
+        resources: None,
     }
 }
 
@@ -529,7 +530,7 @@ fn a_group_takes_over_nodes_before_new_ones_come() {
 
 #[test]
 fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
-    use crate::platform::{Platform as _, kubernetes::KubernetesPlatform};
+    use crate::platform::kubernetes;
     let cluster = |nodes, defaults| {
         let spec = KvClusterSpec {
             nodes,
@@ -543,7 +544,7 @@ fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
         .zip(zones)
         .map(|(id, zone)| have(id, "default", zone));
     let nodes: Vec<Have> = nodes.collect();
-    for defaults in [KubernetesPlatform::DEFAULTS, local::DEFAULTS] {
+    for defaults in [kubernetes::DEFAULTS, local::DEFAULTS] {
         for (wanted, leave, join) in [(6, 0, 0), (8, 0, 2), (5, 1, 0)] {
             let roster = roster(&cluster(wanted, defaults), &nodes);
             let found = (roster.leave.len(), roster.join.len());

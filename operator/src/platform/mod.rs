@@ -13,9 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
+use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
 
 use crate::crd::condition::Reason;
+use crate::model::resources::{ResourceStep, Resources};
 use crate::plan::seats::Seat;
 use authorities::Trust;
 
@@ -127,6 +129,8 @@ pub struct Inventory {
     pub doomed: BTreeSet<NodeId>,
     /// Nodes that run another image than they would be started with now.
     pub other_image: BTreeSet<NodeId>,
+    /// The supporting resources, on a platform that has them.
+    pub resources: Option<Resources>,
 }
 
 /// What a spec means where it says nothing: this differs by where nodes run.
@@ -211,19 +215,39 @@ pub enum Certify {
     Give(BTreeSet<NodeId>),
 }
 
-/// The platform's side of the reconcile loop.
-pub trait Platform: Send {
-    /// Why something could not be done.
+/// Read-only access to a platform. The observe stage and dry runs get nothing more.
+pub trait Observe: Send {
+    /// The error of a failed observation or write.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// What a spec means where it says nothing.
-    const DEFAULTS: Defaults;
-
-    /// What is there now.
+    /// Returns the current state of the cluster's objects, without waiting for any change.
     fn observe(&mut self) -> impl Future<Output = Result<Inventory, Self::Error>> + Send;
 
-    /// Does one thing.
+    /// Returns the operator's client certificate, if the last observation read it.
+    fn certificates(&self) -> Option<ClientTls> {
+        None
+    }
+}
+
+/// Write access to a platform, for the apply stage. Every write is idempotent, and returns before
+/// its effect can be observed.
+pub trait Platform: Observe {
+    /// Performs one action.
     fn apply(&mut self, action: &Action) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Writes one supporting resource. It is called only if [`Inventory::resources`] is set.
+    fn apply_resource(
+        &mut self,
+        _step: ResourceStep,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// Returns the error message of the first write in this reconcile that was rejected without
+    /// failing its step. Such a write is rejected until an administrator intervenes.
+    fn rejected_write(&self) -> Option<&str> {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::platform::{Action, Platform};
 pub struct Applied {
     failures: Vec<String>,
     waiting: Vec<String>,
+    rejected_write: Option<String>,
     look: Option<Look>,
 }
 
@@ -31,6 +32,7 @@ impl Applied {
         Self {
             failures: Vec::new(),
             waiting: Vec::new(),
+            rejected_write: None,
             look: Some(look),
         }
     }
@@ -52,6 +54,12 @@ impl Applied {
     pub fn failures(&self) -> &[String] {
         &self.failures
     }
+
+    /// See [`Platform::rejected_write`].
+    #[must_use]
+    pub fn rejected_write(&self) -> Option<&str> {
+        self.rejected_write.as_deref()
+    }
 }
 
 /// How a task ended.
@@ -66,18 +74,42 @@ enum End {
     },
 }
 
-/// Does the tasks in order. A node that can't be prepared or does not start keeps no other from starting; any other failure ends the round,
-/// since what follows relies on it. What the metadata leader refuses for now, with a reason, is no failure: it is waited for.
+/// Applies the resource steps and the tasks.
+///
+/// # Errors
+/// A resource step failed. The failure of a task is no error; it is recorded in [`Applied`].
 pub async fn apply<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
     built: Built,
-) -> Applied {
+) -> Result<Applied, P::Error> {
     let Built {
+        before,
         tasks,
+        after,
         addresses,
         error,
     } = built;
+    for step in before {
+        platform.apply_resource(step).await?;
+    }
+    let mut applied = run_all(platform, dataplane, &addresses, tasks).await;
+    applied.failures.extend(error.map(|error| chain(&error)));
+    if let Some(step) = after {
+        platform.apply_resource(step).await?;
+    }
+    applied.rejected_write = platform.rejected_write().map(str::to_owned);
+    Ok(applied)
+}
+
+/// Does the tasks in order. A node that can't be prepared or does not start keeps no other from starting; any other failure ends the round,
+/// since what follows relies on it. What the metadata leader refuses for now, with a reason, is no failure: it is waited for.
+async fn run_all<P: Platform, D: DataPlane>(
+    platform: &mut P,
+    dataplane: &mut D,
+    addresses: &[String],
+    tasks: Vec<Task>,
+) -> Applied {
     let mut applied = Applied::default();
     let mut unprepared: Vec<NodeId> = Vec::new();
     for task in tasks {
@@ -86,7 +118,7 @@ pub async fn apply<P: Platform, D: DataPlane>(
         {
             continue;
         }
-        match run(platform, dataplane, &addresses, &task).await {
+        match run(platform, dataplane, addresses, &task).await {
             End::Done => {}
             End::Wait(why) => applied.waiting.push(why),
             End::Failed { why, is_alone } => {
@@ -101,7 +133,6 @@ pub async fn apply<P: Platform, D: DataPlane>(
             }
         }
     }
-    applied.failures.extend(error.map(|error| chain(&error)));
     applied
 }
 

@@ -13,6 +13,7 @@ use super::observe::Observed;
 use super::plan::Plan;
 use super::validate::Cluster;
 use crate::dataplane::Call;
+use crate::model::resources::ResourceStep;
 use crate::plan::tokens::RingChange;
 use crate::plan::{Step, seats, tokens};
 use crate::platform::Action;
@@ -60,7 +61,11 @@ pub enum Error {
 /// Tasks in order.
 #[derive(Debug)]
 pub struct Built {
+    /// The resource steps that precede the tasks.
+    pub(super) before: Vec<ResourceStep>,
     pub(super) tasks: Vec<Task>,
+    /// The resource step that follows the tasks, even if one of them fails.
+    pub(super) after: Option<ResourceStep>,
     /// Admin services of members that answered just now.
     pub(super) addresses: Vec<String>,
     pub(super) error: Option<Error>,
@@ -73,7 +78,14 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
     let members = observed.view().members();
     let addresses = members.filter_map(|(id, _)| Some(objects.get(&id)?.addresses.peer.clone()));
     let mut built = Built {
+        before: plan.resources().steps.clone(),
         tasks: Vec::new(),
+        after: plan
+            .resources()
+            .budget
+            .map(|budget| ResourceStep::ApplyBudget {
+                min_available: budget.min_available,
+            }),
         addresses: addresses.collect(),
         error: None,
     };

@@ -1,7 +1,7 @@
-//! First stage: what is there, as the platform and the nodes see it.
+//! Second stage: what is there, as the platform and the nodes see it.
 
-use crate::dataplane::{ClusterView, DataPlane, Targets};
-use crate::platform::{Inventory, NodeObject, Platform, Presence};
+use crate::dataplane::{ClusterView, ObserveNodes, Targets};
+use crate::platform::{Inventory, NodeObject, Observe, Presence};
 
 /// What is there.
 #[derive(Clone, Debug)]
@@ -28,11 +28,14 @@ impl Observed {
 ///
 /// # Errors
 /// What the platform says. Nodes that do not answer are no error.
-pub async fn observe<P: Platform, D: DataPlane>(
+pub async fn observe<P: Observe, D: ObserveNodes>(
     platform: &mut P,
     dataplane: &mut D,
 ) -> Result<Observed, P::Error> {
     let inventory = platform.observe().await?;
+    if let Some(certificates) = platform.certificates() {
+        dataplane.set_certificates(certificates);
+    }
     let mut targets = Targets::default();
     if let Some(identity) = &inventory.identity {
         targets.cluster_id.clone_from(&identity.cluster_id);

@@ -8,16 +8,26 @@ use super::validate::Cluster;
 use crate::crd::KvClusterStatus;
 use crate::plan as pure;
 use crate::plan::orders::Orders;
+use crate::plan::resources::ResourcePlan;
 
 /// A plan for what was observed.
 #[derive(Clone, Debug)]
-pub struct Plan(pure::Plan);
+pub struct Plan {
+    nodes: pure::Plan,
+    resources: ResourcePlan,
+}
 
 impl Plan {
     /// The steps and what stands in their way.
     #[must_use]
     pub const fn get(&self) -> &pure::Plan {
-        &self.0
+        &self.nodes
+    }
+
+    /// Returns the plan for the supporting resources.
+    #[must_use]
+    pub const fn resources(&self) -> &ResourcePlan {
+        &self.resources
     }
 }
 
@@ -33,7 +43,7 @@ pub fn plan(
     let fresh_id = Uuid::new_v4().to_string();
     let ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     let upgrade = before.and_then(|status| status.upgrade.as_ref());
-    Plan(pure::plan(&pure::World {
+    let world = pure::World {
         cluster,
         inventory: observed.inventory(),
         view: observed.view(),
@@ -41,5 +51,9 @@ pub fn plan(
         now_ms: ms(now),
         fresh_id: &fresh_id,
         soaking: upgrade.map(|upgrade| (upgrade.version, ms(upgrade.since.0))),
-    }))
+    };
+    Plan {
+        nodes: pure::plan(&world),
+        resources: pure::resources::plan(&world),
+    }
 }

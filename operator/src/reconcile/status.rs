@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::ResourceExt;
 use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use super::apply::{Applied, Look};
 use super::observe::Observed;
 use super::plan::Plan;
-use super::progress;
+use super::restart_pending::restart_pending;
+use super::{Cluster, progress};
 use crate::crd::condition::{self, ConditionType, Reason, Verdict};
 use crate::crd::{Endpoint, KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
 use crate::dataplane::NodeView;
+use crate::model::volume;
 use crate::plan::{Activity, Blocked, space};
 use crate::platform::{NodeObject, Presence};
 
@@ -30,7 +31,9 @@ pub struct Refused {
 /// All that a status is made of.
 #[derive(Debug)]
 pub struct Inputs<'a> {
-    /// The spec in force, and the status before.
+    /// The validated spec.
+    pub cluster: &'a Cluster,
+    /// The object, for its generation and its previous status.
     pub object: &'a KvCluster,
     /// What is there.
     pub observed: &'a Observed,
@@ -75,6 +78,7 @@ impl Inputs<'_> {
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
     let Inputs {
+        cluster,
         object,
         observed,
         plan,
@@ -93,7 +97,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
     let count = |state| all.iter().filter(|node| node.state == state).count();
     let shown = |node: &&NodeStatus| node.state != NodeState::Removed;
     let facts = Facts {
-        wanted: usize::try_from(object.spec.nodes).unwrap_or(0),
+        wanted: usize::try_from(cluster.nodes).unwrap_or(0),
         up: count(NodeState::Up),
         serving: count(NodeState::Up) + count(NodeState::Joining) + count(NodeState::Draining),
         nodes: &all,
@@ -104,11 +108,17 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         .collect();
     let zones = all.iter().filter(shown).map(|node| node.zone.as_str());
     let zones = zones.collect::<BTreeSet<_>>().len();
-    let endpoints = all
-        .iter()
-        .take(STATUS_NODES_MAX)
-        .flat_map(|node| endpoints(node, observed))
-        .collect();
+    let (endpoints, selector) = match &inventory.resources {
+        Some(resources) => (
+            resources.endpoints.clone(),
+            Some(resources.selector.clone()),
+        ),
+        None => {
+            let listed = all.iter().take(STATUS_NODES_MAX);
+            let endpoints = listed.flat_map(|node| endpoints(node, observed));
+            (endpoints.collect(), before.selector.clone())
+        }
+    };
     KvClusterStatus {
         observed_generation: Some(generation),
         cluster_id: inventory
@@ -121,7 +131,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
             .map(|cluster| cluster.cluster_version)
             .or(before.cluster_version),
         replicas: i32::try_from(all.iter().filter(shown).count()).unwrap_or(i32::MAX),
-        selector: before.selector.clone(),
+        selector,
         nodes_up: i32::try_from(facts.serving).unwrap_or(i32::MAX),
         nodes_ready: format!("{}/{}", facts.serving, facts.wanted),
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
@@ -131,6 +141,46 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         conditions,
         nodes: { all }.into_iter().take(STATUS_NODES_MAX).collect(),
     }
+}
+
+/// Returns the previous status with a condition that reports an invalid spec.
+#[must_use]
+pub fn invalid_spec(
+    object: &KvCluster,
+    error: &super::validate::Error,
+    now: Timestamp,
+) -> KvClusterStatus {
+    let message = error.to_string();
+    let verdict = Verdict::no(ConditionType::Progressing, Reason::InvalidSpec, message);
+    KvClusterStatus {
+        observed_generation: object.metadata.generation,
+        ..with_condition(object, verdict, now)
+    }
+}
+
+/// Returns the previous status with a condition that reports a failed reconcile.
+#[must_use]
+pub fn failed(
+    object: &KvCluster,
+    error: &dyn std::error::Error,
+    now: Timestamp,
+) -> KvClusterStatus {
+    let message = format!("{}; tried again", super::apply::chain(error));
+    let verdict = Verdict::yes(ConditionType::Degraded, Reason::StepFailed, message);
+    with_condition(object, verdict, now)
+}
+
+/// Returns the previous status with one condition replaced or added.
+fn with_condition(object: &KvCluster, verdict: Verdict, now: Timestamp) -> KvClusterStatus {
+    let mut status = object.status.clone().unwrap_or_default();
+    let generation = object.metadata.generation.unwrap_or(1);
+    let condition = verdict.into_condition(&status.conditions, generation, now);
+    let mut conditions = status.conditions.iter_mut();
+    match conditions.find(|other| other.type_ == condition.type_) {
+        Some(previous) => *previous = condition,
+        None => status.conditions.push(condition),
+    }
+    status
 }
 
 fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterStatus) -> NodeStatus {
@@ -252,7 +302,8 @@ impl Facts<'_> {
 fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<Verdict> {
     let ready = ready(inputs, facts);
     let progressing = progressing(inputs, &ready, before);
-    let degraded = degraded(inputs, facts, before);
+    let ready = with_pod_readiness(inputs, ready, before);
+    let degraded = with_resource_fault(degraded(inputs, facts, before), resource_fault(inputs));
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => Verdict::yes(
             ConditionType::DataLost,
@@ -264,13 +315,67 @@ fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec
         ),
         _ => Verdict::no(ConditionType::DataLost, Reason::DataPresent, ""),
     };
-    vec![
-        ready,
-        progressing,
-        degraded,
-        lost,
-        progress::hot_key(inputs.observed.view()),
-    ]
+    let hot_key = progress::hot_key(inputs.observed.view());
+    let mut verdicts = vec![ready, progressing, degraded, lost, hot_key];
+    let inventory = inputs.observed.inventory();
+    if let Some(resources) = &inventory.resources {
+        verdicts.push(restart_pending(inputs.cluster, inventory, resources));
+    }
+    verdicts
+}
+
+/// Keeps `Ready` from becoming true until the Service routes to every node that is up, because a
+/// client that waits for the condition uses the Service next. Once the cluster is ready, the
+/// readiness probes no longer affect the condition.
+fn with_pod_readiness(inputs: &Inputs<'_>, ready: Verdict, before: &[Condition]) -> Verdict {
+    let Some(resources) = &inputs.observed.inventory().resources else {
+        return ready;
+    };
+    if !ready.holds || condition::holds(before, ConditionType::Ready) {
+        return ready;
+    }
+    // Other members do not count: their pods may be on a Kubernetes node that no longer exists.
+    let known = inputs.observed.view().cluster.iter();
+    let members = known.flat_map(|known| &known.nodes);
+    let up = members.filter(|member| member.state == "Up");
+    let is_ready = |member: &&Node| resources.ready_pods.contains(&NodeId(member.id));
+    let (ready_pods, pods) = (up.clone().filter(is_ready).count(), up.count());
+    if ready_pods == pods {
+        return ready;
+    }
+    let message = format!("{ready_pods} of {pods} pods are ready");
+    Verdict::no(ConditionType::Ready, Reason::NodesNotUp, message)
+}
+
+/// Reports a rejected write, or else volumes that have reached their size limit.
+fn resource_fault(inputs: &Inputs<'_>) -> Option<Verdict> {
+    use ConditionType::Degraded;
+    if let Some(message) = inputs.applied.rejected_write() {
+        return Some(Verdict::yes(Degraded, Reason::StepFailed, message));
+    }
+    let at_limit = &inputs.plan.resources().volumes_at_limit;
+    let growth = inputs.cluster.workload.growth;
+    let growth = growth.filter(|_| !at_limit.is_empty())?;
+    let message = format!(
+        "the volume of {} is nearly full and as large as it may become by itself; raise spec.storage.growth.limit ({}) or \
+         spec.storage.size, add nodes, or delete data",
+        names_of(&inputs.observed.inventory().nodes, at_limit),
+        volume::quantity(growth.limit)
+    );
+    Some(Verdict::yes(Degraded, Reason::VolumesAtLimit, message))
+}
+
+/// Reports a resource fault only if nothing else is wrong. The exception is a full disk, whose
+/// message also says why the volume does not grow.
+fn with_resource_fault(degraded: Verdict, fault: Option<Verdict>) -> Verdict {
+    match fault {
+        Some(fault) if !degraded.holds => fault,
+        Some(fault) if degraded.reason == Reason::WritesRefused => Verdict {
+            message: format!("{}; {}", degraded.message, fault.message),
+            ..degraded
+        },
+        _ => degraded,
+    }
 }
 
 fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
@@ -453,7 +558,7 @@ fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Ver
         let message = format!(
             "nodes have data, but the cluster's identity is missing; nothing is started. Put it back from a backup: the Secret \
              {}-identity, on a laptop the file cluster.json",
-            inputs.object.name_any()
+            inputs.cluster.name
         );
         return Verdict::yes(Degraded, Reason::IdentityMissing, message);
     }
@@ -623,4 +728,31 @@ fn name_of(nodes: &BTreeMap<NodeId, NodeObject>, id: NodeId) -> String {
     nodes
         .get(&id)
         .map_or_else(|| format!("node {}", id.0), |node| node.name.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resource_faults_rank_last_but_explain_full_disks() {
+        use ConditionType::Degraded;
+        let combine = |degraded| {
+            let fault = Verdict::yes(Degraded, Reason::VolumesAtLimit, "limit");
+            let combined = with_resource_fault(degraded, Some(fault));
+            (combined.reason, combined.message)
+        };
+        assert_eq!(
+            combine(Verdict::no(Degraded, Reason::AsExpected, "")),
+            (Reason::VolumesAtLimit, "limit".into())
+        );
+        assert_eq!(
+            combine(Verdict::yes(Degraded, Reason::WritesRefused, "full")),
+            (Reason::WritesRefused, "full; limit".into())
+        );
+        assert_eq!(
+            combine(Verdict::yes(Degraded, Reason::NodesDown, "down")),
+            (Reason::NodesDown, "down".into())
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! Second stage: the spec as a type that can't be wrong. Later stages never look at the raw spec again.
+//! First stage: the spec as a type that can't be wrong. Later stages never look at the raw spec again.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use kv_ring::Token;
 
 use crate::crd::rules::{self, Violation};
 use crate::crd::{AuthMode, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
+use crate::model::workload::Workload;
 use crate::plan::windows::{self, Window};
 use crate::platform::Defaults;
 use crate::platform::authorities::Policy;
@@ -49,6 +50,8 @@ pub struct Cluster {
     pub tls: Policy,
     /// When planned work that disrupts may begin; none: at any time.
     pub windows: Vec<Window>,
+    /// The settings for pods, volumes and Services.
+    pub workload: Workload,
 }
 
 /// Nodes of one kind.
@@ -161,6 +164,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
         ),
         tls: Policy::of(spec),
         windows: windows::windows(spec),
+        workload: Workload::of(object),
     })
 }
 
@@ -252,8 +256,8 @@ fn revision(spec: &KvClusterSpec, group: &NodeGroup, defaults: Defaults) -> Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::platform::kubernetes::KubernetesPlatform;
-    use crate::platform::{Platform as _, local};
+    use crate::platform::kubernetes;
+    use crate::platform::local;
 
     fn valid(spec: &str, defaults: Defaults) -> Cluster {
         let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
@@ -263,7 +267,7 @@ mod tests {
     /// What a spec that says nothing means. Released: a cluster that was made by it must not change with the operator.
     #[test]
     fn released_defaults_stay_as_they_are() {
-        let kubernetes = KubernetesPlatform::DEFAULTS;
+        let kubernetes = kubernetes::DEFAULTS;
         for (defaults, zones) in [
             (kubernetes, vec!["default"]),
             (local::DEFAULTS, vec!["a", "b", "c"]),
@@ -283,6 +287,7 @@ mod tests {
                 soak,
                 tls,
                 windows,
+                workload,
             } = valid("nodes: 5", defaults);
             assert_eq!(
                 (nodes, given, names_zones),
@@ -314,6 +319,7 @@ mod tests {
             );
             assert_eq!((tls.rotated_at, tls.secret_name), (None, None));
             assert_eq!(windows, []);
+            assert_eq!((workload.size.as_str(), workload.growth), ("10Gi", None));
         }
         assert_eq!(valid("nodes: 2", kubernetes).replication_factor(), 2);
         assert_eq!((kubernetes.is_open, local::DEFAULTS.is_open), (false, true));
@@ -321,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_node_is_outdated_by_what_takes_a_restart_and_nothing_else() {
-        let defaults = KubernetesPlatform::DEFAULTS;
+        let defaults = kubernetes::DEFAULTS;
         let revision = |spec: &str| valid(spec, defaults).groups[0].revision.clone();
         let plain = revision("nodes: 3");
         for same in [
@@ -357,12 +363,7 @@ mod tests {
 
     #[test]
     fn revisions_of_releases_stay_as_they_are() {
-        let revision = |spec| {
-            valid(spec, KubernetesPlatform::DEFAULTS)
-                .groups
-                .remove(0)
-                .revision
-        };
+        let revision = |spec| valid(spec, kubernetes::DEFAULTS).groups.remove(0).revision;
         assert_eq!(
             [
                 revision("nodes: 3"),

@@ -21,10 +21,10 @@ use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
     rules,
 };
-use kv_operator::dataplane::{self, Call, ClusterView, DataPlane, NodeView, Targets};
+use kv_operator::dataplane::{self, Call, ClusterView, DataPlane, NodeView, ObserveNodes, Targets};
 use kv_operator::plan::orders::Orders;
 use kv_operator::platform::{
-    Action, Addresses, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Platform, Presence,
+    Action, Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Observe, Platform, Presence,
     Trouble,
 };
 use kv_operator::reconcile;
@@ -249,15 +249,15 @@ impl Shared {
     }
 }
 
-impl Platform for Shared {
+impl Observe for Shared {
     type Error = Refused;
-
-    const DEFAULTS: Defaults = kv_operator::platform::local::DEFAULTS;
 
     async fn observe(&mut self) -> Result<Inventory, Refused> {
         Ok(self.get().inventory.clone())
     }
+}
 
+impl Platform for Shared {
     async fn apply(&mut self, action: &Action) -> Result<(), Refused> {
         let mut world = self.get();
         let fate = world.fate();
@@ -280,7 +280,7 @@ fn lost(address: &str) -> dataplane::Error {
     }
 }
 
-impl DataPlane for Shared {
+impl ObserveNodes for Shared {
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
         let mut world = self.get();
         if world.model.is_made() {
@@ -334,7 +334,9 @@ impl DataPlane for Shared {
             progress: None,
         }
     }
+}
 
+impl DataPlane for Shared {
     async fn bootstrap(
         &mut self,
         address: &str,
@@ -415,7 +417,10 @@ impl Run {
             .build()
             .expect("runtime");
         let now_ms = i64::try_from(self.shared.get().now_ms).expect("small");
+        let defaults = kv_operator::platform::local::DEFAULTS;
+        let cluster = reconcile::validate::validate(&self.object, defaults).expect("a valid spec");
         let request = reconcile::Request {
+            cluster: &cluster,
             object: &self.object,
             orders: &self.orders,
             refused: None,

@@ -3,7 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use kv_operator::dataplane::{Call, ClusterView, DataPlane, Error, NodeView, Targets};
+use kv_operator::dataplane::{
+    Call, ClusterView, DataPlane, Error, NodeView, ObserveNodes, Targets,
+};
 use kv_proto::admin::{
     AskPermitReply, AskPermitRequest, BootstrapRequest, GetIdentityReply, GetNodeStatusReply,
 };
@@ -107,7 +109,7 @@ fn lost() -> Error {
     }
 }
 
-impl DataPlane for Nodes {
+impl ObserveNodes for Nodes {
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
         self.on_its_way().await;
         let mut state = self.shared.get();
@@ -153,7 +155,9 @@ impl DataPlane for Nodes {
         }
         view
     }
+}
 
+impl DataPlane for Nodes {
     async fn bootstrap(&mut self, _address: &str, request: BootstrapRequest) -> Result<(), Error> {
         let bootstrap = |model: &mut Model, _: &Around| {
             model.bootstrap(&request);

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_operator::crd::KvCluster;
-use kv_operator::platform::Platform as _;
-use kv_operator::platform::kubernetes::KubernetesPlatform;
+use kv_operator::platform::kubernetes;
 use kv_operator::reconcile::validate::validate;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -155,7 +154,7 @@ pub fn revision_of(pod: &Value) -> &str {
 
 /// The revisions that a spec asks for.
 pub fn revisions(cluster: &KvCluster) -> BTreeSet<String> {
-    let valid = validate(cluster, KubernetesPlatform::DEFAULTS);
+    let valid = validate(cluster, kubernetes::DEFAULTS);
     valid.map_or_else(
         |_| BTreeSet::new(),
         |valid| {

@@ -72,17 +72,17 @@ struct Shut {
 
 impl Tended {
     /// How soon the table is to be looked at again after a failure.
-    pub fn failed(&mut self, error: &Error) -> Option<Duration> {
+    pub fn failed(&mut self, error: &Error) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let is_lasting = match error {
             Error::Table(error) => error.is_refusal(),
             Error::Kubernetes(error) => error.class() == Class::Refused,
         };
         if is_lasting {
-            return Some(BACKOFF_MAX);
+            return BACKOFF_MAX;
         }
         let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1).min(10));
-        Some((BUSY * factor).min(BACKOFF_MAX))
+        (BUSY * factor).min(BACKOFF_MAX)
     }
 
     /// One look; answers how soon the next one is due, if one is.

@@ -15,6 +15,7 @@ mod status;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use kube::runtime::controller::{Action, Config as ControllerConfig, Controller};
@@ -23,12 +24,11 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, ResourceExt};
 use tokio::sync::Mutex;
 
-use super::Never;
 use super::ways::Ways;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Listed;
-use look::Tended;
+use look::{Error, Tended};
 
 /// How many tables are worked on at a time.
 const CONCURRENCY: u16 = 32;
@@ -49,6 +49,14 @@ pub struct Means {
     pub clusters_listed: Listed,
 }
 
+/// A failed reconcile.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+struct Failure {
+    error: Error,
+    backoff: Duration,
+}
+
 struct Context {
     means: Means,
     all: Store<KvTable>,
@@ -64,7 +72,7 @@ pub async fn tend(queue: Controller<KvTable>, means: Means) {
         tended: Mutex::default(),
     });
     controller
-        .run(reconcile, |_, error, _| match *error {}, context)
+        .run(reconcile, error_policy, context)
         .for_each(|result| {
             if let Err(error) = result {
                 // Watches that break are taken up again; objects that are gone need nothing.
@@ -75,7 +83,7 @@ pub async fn tend(queue: Controller<KvTable>, means: Means) {
         .await;
 }
 
-async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Never> {
+async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Failure> {
     let means = &context.means;
     // Before the watch of clusters has shown what is there, what is missing may be there.
     means.clusters_listed.wait().await;
@@ -99,23 +107,27 @@ async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action
     };
     let mut tended = tended.lock().await;
     let elder = elder(&context.all, &object);
-    let pause = match tended.look(means, &object, elder.as_deref()).await {
-        Ok(pause) => {
-            means.metrics.table_reconciled("done");
-            pause
-        }
-        Err(error) => {
-            means.metrics.table_reconciled("failed");
-            tracing::warn!(
-                table = object.name_any(),
-                namespace = object.namespace().unwrap_or_default(),
-                error = &error as &dyn std::error::Error,
-                "a look at a table failed; it is tried again"
-            );
-            tended.failed(&error)
-        }
-    };
-    Ok(pause.map_or_else(Action::await_change, Action::requeue))
+    let result = tended.look(means, &object, elder.as_deref()).await;
+    let outcome = if result.is_ok() { "done" } else { "failed" };
+    means.metrics.table_reconciled(outcome);
+    match result {
+        Ok(interval) => Ok(interval.map_or_else(Action::await_change, Action::requeue)),
+        Err(error) => Err(Failure {
+            backoff: tended.failed(&error),
+            error,
+        }),
+    }
+}
+
+/// Logs a failure and backs off. Each table has its own backoff.
+fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Action {
+    tracing::warn!(
+        table = object.name_any(),
+        namespace = object.namespace().unwrap_or_default(),
+        error = &failure.error as &dyn std::error::Error,
+        "a look at a table failed; it is tried again"
+    );
+    Action::requeue(failure.backoff)
 }
 
 /// An older `KvTable` that declares the same table. The older one counts; of one second, the one whose name comes first.

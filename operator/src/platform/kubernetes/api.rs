@@ -38,6 +38,39 @@ pub async fn connect() -> Result<Client, kube::Error> {
     Client::try_from(config)
 }
 
+/// Read-only access to one namespace, for the objects that no watch covers.
+#[derive(Clone)]
+pub struct Reader {
+    secrets: Api<Secret>,
+    metrics: Metrics,
+}
+
+impl Debug for Reader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reader").finish_non_exhaustive()
+    }
+}
+
+impl Reader {
+    /// Creates a reader that counts its requests in `metrics`.
+    #[must_use]
+    pub fn new(client: Client, namespace: &str, metrics: Metrics) -> Self {
+        Self {
+            secrets: Api::namespaced(client, namespace),
+            metrics,
+        }
+    }
+
+    /// Gets a Secret by name. The operator never lists or watches Secrets.
+    ///
+    /// # Errors
+    /// The request failed or timed out.
+    pub async fn secret(&self, name: &str) -> Result<Option<Secret>, Error> {
+        let request = self.secrets.get_opt(name);
+        call(&self.metrics, "get", "Secret", name, request).await
+    }
+}
+
 /// One namespace of the API server, as one cluster's objects are written to it.
 pub struct Writer {
     client: Client,
@@ -109,6 +142,12 @@ impl Writer {
         &self.namespace
     }
 
+    /// Returns read-only access to the same namespace.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        Reader::new(self.client.clone(), &self.namespace, self.metrics.clone())
+    }
+
     fn api<K: Kind>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
@@ -126,15 +165,6 @@ impl Writer {
             self.writes.fetch_add(1, Ordering::Relaxed);
         }
         result
-    }
-
-    /// A Secret by its name. Secrets are never listed or watched.
-    ///
-    /// # Errors
-    /// What the API server says.
-    pub async fn secret(&self, name: &str) -> Result<Option<Secret>, Error> {
-        let api = self.api::<Secret>();
-        self.call("get", "Secret", name, api.get_opt(name)).await
     }
 
     /// Makes an object so, unless `there` is so already; whether it was sent.

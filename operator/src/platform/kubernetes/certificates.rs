@@ -1,28 +1,19 @@
-//! Certificates on Kubernetes: CAs in the Secret of the identity, what a node should have loaded in the Secret of the node.
-//!
-//! A mounted Secret changes in a pod at the kubelet's next look at it, a minute or so later; any change of the pod makes that
-//! seconds, so the pod is annotated with what was put before it.
+//! Reads the CA that `spec.tls.secretName` supplies, and builds the files of a node's Secret.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{Pod, Secret};
-use kv_ring::NodeId;
+use k8s_openapi::api::core::v1::Secret;
 use tokio::time::Instant;
 
 use super::identity::Kept;
-use super::objects::{self, NodeSeat};
-use super::{Error, KubernetesPlatform, names, running_as};
+use super::objects::NodeSeat;
+use super::observer::IDENTITY_KEPT;
+use super::wanted::Wanted;
+use super::{Error, Observer};
 use crate::platform::authorities::Offered;
-use crate::platform::{Certify, pki};
-
-/// For so long nothing is put before a node that was put before it already: it takes a while to load.
-const GIVEN_KEPT: Duration = Duration::from_secs(10);
-
-/// What was put before nodes, and when.
-pub(super) type Given = BTreeMap<NodeId, (String, Instant)>;
+use crate::platform::pki;
 
 /// A text of a Secret.
 pub(super) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
@@ -38,7 +29,7 @@ pub(super) fn files(
     kept: &Kept,
     there: Option<&Secret>,
     seat: &NodeSeat,
-    wanted: &super::Wanted,
+    wanted: &Wanted,
     config: String,
 ) -> Result<BTreeMap<String, ByteString>, Error> {
     let pair = text(there, "tls.crt").zip(text(there, "tls.key"));
@@ -80,7 +71,7 @@ fn judge(name: &str, secret: Option<&Secret>) -> Result<pki::Pair, String> {
         .map_err(|why| format!("the Secret {name} {why}"))
 }
 
-impl KubernetesPlatform {
+impl Observer {
     /// Reads the Secret that offers a CA, if the spec names one and it is time.
     ///
     /// # Errors
@@ -90,11 +81,10 @@ impl KubernetesPlatform {
             self.offer = None;
             return Ok(());
         };
-        let is_fresh = |offer: &Offer| {
-            offer.secret_name == name && offer.read.elapsed() < super::IDENTITY_KEPT
-        };
+        let is_fresh =
+            |offer: &Offer| offer.secret_name == name && offer.read.elapsed() < IDENTITY_KEPT;
         if !self.offer.as_ref().is_some_and(is_fresh) {
-            let secret = self.writer.secret(&name).await?;
+            let secret = self.reader.secret(&name).await?;
             self.offer = Some(Offer {
                 pair: judge(&name, secret.as_ref()),
                 secret_name: name,
@@ -118,100 +108,5 @@ impl KubernetesPlatform {
         };
         let refused = |why: &String| Offered::Refused(why.clone());
         Some(offer.pair.as_ref().map_or_else(refused, fingerprint))
-    }
-
-    /// Takes a step of a rotation.
-    ///
-    /// # Errors
-    /// What the API server says.
-    pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
-        let after = match step {
-            Certify::Give(ids) => return self.give(ids).await,
-            step => {
-                let offered = self.offered_pair();
-                // Where a Secret is named none is made in its place.
-                let is_named = self.wanted.tls.secret_name.is_some();
-                if *step == Certify::TrustNext && is_named && offered.is_none() {
-                    return Ok(());
-                }
-                self.own()?.certified(step, &self.wanted, offered)?
-            }
-        };
-        let Some(secret) = after else {
-            return Ok(());
-        };
-        // In the place of the very one that was looked at: who has taken another step meanwhile is not overtaken.
-        match self.writer.replace(&secret).await {
-            Ok(replaced) => {
-                self.note_identity(Some(Kept::read(replaced)?));
-                Ok(())
-            }
-            Err(error) => {
-                self.identity = None;
-                Err(error)
-            }
-        }
-    }
-
-    async fn give(&mut self, ids: &BTreeSet<NodeId>) -> Result<(), Error> {
-        let mark = self.own()?.issue_mark();
-        self.given.retain(|_, (_, at)| at.elapsed() < GIVEN_KEPT);
-        let is_new = |id: &NodeId| self.given.get(id).is_none_or(|(given, _)| *given != mark);
-        let due: Vec<NodeId> = ids.iter().copied().filter(is_new).collect();
-        if due.is_empty() {
-            return Ok(());
-        }
-        // Nodes must not be given what another operator has gone on from.
-        self.read_identity().await?;
-        let mark = self.own()?.issue_mark();
-        let mut seats = self.seats();
-        for id in due {
-            if let Some(seat) = seats.remove(&id) {
-                self.give_one(&seat, &mark).await?;
-            }
-            self.given.insert(id, (mark.clone(), Instant::now()));
-        }
-        Ok(())
-    }
-
-    async fn give_one(&mut self, seat: &NodeSeat, mark: &str) -> Result<(), Error> {
-        let there = self.writer.secret(&seat.name).await?;
-        let there = there.filter(|there| self.is_of_node(there, seat));
-        if let Some(config) = text(there.as_ref(), "node.json") {
-            let files = files(self.own()?, there.as_ref(), seat, &self.wanted, config)?;
-            let secret = objects::node_secret(&self.wanted, seat, files);
-            self.writer.apply(&secret, there.as_ref()).await?;
-        } else {
-            let set = self.cached(&self.caches.stateful_sets, &seat.name);
-            let (replicas, noted, drain) = running_as(set.as_deref());
-            if replicas == 0 {
-                // It was never started, and gets all of it when it is.
-                return Ok(());
-            }
-            // Somebody has deleted it.
-            let revision = self.revision_of(&noted);
-            let drain = drain.unwrap_or(self.wanted.drain_seconds);
-            self.apply_secret(seat, &revision, drain).await?;
-        }
-        let pod = names::pod(&seat.name);
-        let annotated = self
-            .cached(&self.caches.pods, &pod)
-            .is_none_or(|pod| names::annotation(&pod.metadata, names::CERTIFICATES) == Some(mark));
-        if annotated {
-            return Ok(());
-        }
-        let annotations = [(names::CERTIFICATES, mark)];
-        match self.writer.annotate::<Pod>(&pod, &annotations).await {
-            // It loads them all the same, a little later.
-            Err(error) => {
-                tracing::debug!(
-                    pod,
-                    error = &error as &dyn std::error::Error,
-                    "not annotated"
-                );
-                Ok(())
-            }
-            done => done,
-        }
     }
 }

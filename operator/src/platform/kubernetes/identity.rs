@@ -367,7 +367,11 @@ mod tests {
     use crate::crd::{KvCluster, KvClusterSpec};
 
     fn wanted(uid: &str) -> Wanted {
-        let mut object = KvCluster::new("rides", KvClusterSpec::default());
+        let spec = KvClusterSpec {
+            nodes: 3,
+            ..KvClusterSpec::default()
+        };
+        let mut object = KvCluster::new("rides", spec);
         object.metadata.namespace = Some("there".into());
         object.metadata.uid = Some(uid.into());
         Wanted::of(&object, "image")

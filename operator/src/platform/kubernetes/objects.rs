@@ -19,8 +19,9 @@ use kv_ring::Token;
 
 use super::affinity::affinity;
 use super::names::{self, port};
-use super::wanted::{Auth, Wanted};
+use super::wanted::Wanted;
 use crate::crd::ServiceType;
+use crate::model::workload::Auth;
 
 /// Who the processes are: nobody that a system knows.
 const USER: i64 = 65532;

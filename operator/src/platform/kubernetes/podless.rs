@@ -1,15 +1,14 @@
 //! Nodes whose `StatefulSet` makes no pod, for one since a quota is used up or a service account is missing. Whose pod is refused only the controller
 //! knows. It tries again later and later, up to 16 min after a person has corrected what is wrong; any change of the `StatefulSet` has it try at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kv_ring::NodeId;
 
 use super::objects::NodeSeat;
-use super::{KubernetesPlatform, names, presence};
+use super::{Observer, presence};
 
 /// How soon a controller is asked to try again.
 const ASKED_EVERY: SignedDuration = SignedDuration::from_secs(30);
@@ -22,10 +21,10 @@ const PART: i32 = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Podless {
     /// Its `StatefulSet`.
-    name: String,
+    pub name: String,
     pub since: Timestamp,
     /// When the controller was asked last to try again.
-    asked: Timestamp,
+    pub asked: Timestamp,
 }
 
 impl Podless {
@@ -36,7 +35,7 @@ impl Podless {
     }
 }
 
-impl KubernetesPlatform {
+impl Observer {
     /// Takes note of who has no pod.
     pub(super) fn note_podless(&mut self, seats: &BTreeMap<NodeId, NodeSeat>) {
         let is_podless = |seat: &NodeSeat| {
@@ -57,6 +56,13 @@ impl KubernetesPlatform {
         self.podless = noted.collect();
     }
 
+    /// Returns the nodes for which another attempt to create the pod is due.
+    pub(super) fn pod_retries_due(&self) -> BTreeSet<NodeId> {
+        let podless = self.podless.iter();
+        let due = podless.filter(|(_, node)| !node.due_in(self.now).is_positive());
+        due.map(|(&id, _)| id).collect()
+    }
+
     /// Whether it is to be told before long that a node gets no pod.
     #[must_use]
     pub fn waits_for_pods(&self) -> bool {
@@ -70,26 +76,5 @@ impl KubernetesPlatform {
         let due = self.podless.values().map(|node| node.due_in(self.now));
         let next = due.min()?.max(SignedDuration::ZERO);
         Some(next.unsigned_abs())
-    }
-
-    /// Has controllers try again where that is due.
-    pub(super) async fn ask_for_pods(&mut self) {
-        let now = self.now;
-        let due = self.podless.values_mut();
-        for node in due.filter(|node| !node.due_in(now).is_positive()) {
-            node.asked = now;
-            let text = now.to_string();
-            let annotations = [(names::ASKED, text.as_str())];
-            let asked = self
-                .writer
-                .annotate::<StatefulSet>(&node.name, &annotations);
-            if let Err(error) = asked.await {
-                tracing::debug!(
-                    node = node.name,
-                    error = &error as &dyn std::error::Error,
-                    "no pod is asked for again"
-                );
-            }
-        }
     }
 }

@@ -1,29 +1,32 @@
-//! What a valid spec says about pods and volumes, with the operator's own defaults filled in.
+//! The desired state of a cluster's objects: the validated spec plus the operator's own defaults.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Resource, ResourceExt};
 
-use super::growth::Growth;
-use crate::crd::{AuthMode, Bytes, KvCluster, Pod, Service, StoragePolicy};
+use crate::crd::{Pod, PullSecret, Service};
+use crate::model::workload::{Auth, Workload};
+use crate::platform::Defaults;
 use crate::platform::authorities::Policy;
+use crate::reconcile::Cluster;
 
-/// How large a volume is where the spec says nothing.
-const SIZE_DEFAULT: &str = "10Gi";
 /// The zone of all nodes where the spec names none.
 pub const ZONE_DEFAULT: &str = "default";
 
-/// Whom the API serves.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Auth {
-    /// Everyone.
-    Open,
-    /// Who has the keys of a Secret that the operator makes.
-    Made,
-    /// Who has the keys of this Secret.
-    Named(String),
+/// The defaults of a spec on Kubernetes. Without `spec.zones`, all nodes count as one zone.
+pub const DEFAULTS: Defaults = Defaults {
+    zones: &[ZONE_DEFAULT],
+    is_open: false,
+};
+
+/// Settings from the operator's command line that apply where a spec sets none.
+#[derive(Clone, Debug, Default)]
+pub struct NodeDefaults {
+    /// The node image.
+    pub image: String,
+    /// The names of the image pull Secrets.
+    pub pull_secrets: Vec<String>,
 }
 
 /// A cluster as its objects show it.
@@ -52,8 +55,6 @@ pub struct Wanted {
     pub is_annotated: bool,
     /// How large volumes are, a quantity.
     pub size: String,
-    /// When and how far they grow by themselves.
-    pub growth: Option<Growth>,
     /// Their class.
     pub class_name: Option<String>,
     /// Whether volumes go with the `KvCluster`.
@@ -69,53 +70,60 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Reads a spec that was validated.
+    /// Derives the desired state from a validated cluster.
     #[must_use]
-    pub fn of(object: &KvCluster, image_default: &str) -> Self {
-        let spec = &object.spec;
-        let storage = spec.storage.clone().unwrap_or_default();
-        let groups = spec.node_groups.iter().flatten();
-        let resources = groups
-            .filter_map(|group| Some((group.name.clone(), group.resources.clone()?)))
-            .collect();
-        let auth = match &spec.auth {
-            None => Auth::Made,
-            Some(auth) if auth.mode == AuthMode::None => Auth::Open,
-            Some(auth) => Auth::Named(auth.secret_name.clone().unwrap_or_default()),
-        };
-        Self {
-            name: object.name_any(),
-            namespace: object.namespace().unwrap_or_default(),
-            uid: object.uid().unwrap_or_default(),
-            owner: object.controller_owner_ref(&()).unwrap_or_default(),
-            image: spec
-                .image
-                .clone()
-                .unwrap_or_else(|| image_default.to_owned()),
+    pub fn new(cluster: &Cluster, defaults: &NodeDefaults) -> Self {
+        let Workload {
+            namespace,
+            uid,
+            owner,
+            image,
             auth,
             resources,
-            resources_default: spec.resources.clone(),
-            pod: spec.pod.clone().unwrap_or_default(),
-            service: spec.service.clone().unwrap_or_default(),
-            is_annotated: spec
-                .monitoring
-                .as_ref()
-                .and_then(|monitoring| monitoring.annotations)
-                .unwrap_or(false),
-            size: storage
-                .size
-                .map_or_else(|| SIZE_DEFAULT.to_owned(), |size| quantity(&size)),
-            growth: storage.growth.as_ref().map(Growth::of),
-            class_name: storage.class_name,
-            deletes_volumes: storage.policy == Some(StoragePolicy::Delete),
-            adopt: storage.adopt,
-            zones: spec.zones.clone(),
-            tls: Policy::of(spec),
-            drain_seconds: spec
-                .drain_seconds
-                .and_then(|seconds| u32::try_from(seconds).ok())
-                .unwrap_or(crate::reconcile::validate::DRAIN_SECONDS_DEFAULT),
+            resources_default,
+            mut pod,
+            service,
+            is_annotated,
+            size,
+            growth: _,
+            class_name,
+            adopt,
+        } = cluster.workload.clone();
+        if pod.image_pull_secrets.is_none() && !defaults.pull_secrets.is_empty() {
+            let names = defaults.pull_secrets.iter().cloned();
+            pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
         }
+        Self {
+            name: cluster.name.clone(),
+            namespace,
+            uid,
+            owner,
+            image: image.unwrap_or_else(|| defaults.image.clone()),
+            auth,
+            resources,
+            resources_default,
+            pod,
+            service,
+            is_annotated,
+            size,
+            class_name,
+            deletes_volumes: cluster.deletes_disks,
+            adopt,
+            zones: cluster.names_zones.then(|| cluster.zones.clone()),
+            drain_seconds: cluster.drain_seconds,
+            tls: cluster.tls.clone(),
+        }
+    }
+
+    /// Validates an object and derives its desired state.
+    #[cfg(test)]
+    pub(super) fn of(object: &crate::crd::KvCluster, image: &str) -> Self {
+        let cluster = crate::reconcile::validate::validate(object, super::DEFAULTS);
+        let defaults = NodeDefaults {
+            image: image.to_owned(),
+            pull_secrets: Vec::new(),
+        };
+        Self::new(&cluster.expect("a valid spec"), &defaults)
     }
 
     /// Whether a node's zone is one of workers. Where the spec named none when the node was made, its zone is only a word.
@@ -132,12 +140,5 @@ impl Wanted {
         self.resources
             .get(group)
             .or(self.resources_default.as_ref())
-    }
-}
-
-fn quantity(bytes: &Bytes) -> String {
-    match bytes {
-        Bytes::Number(number) => number.to_string(),
-        Bytes::Text(text) => text.clone(),
     }
 }

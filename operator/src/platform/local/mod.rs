@@ -31,8 +31,8 @@ pub use slot::Event;
 use super::authorities::Policy;
 use super::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use super::{
-    Action, Addresses, Certify, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Platform,
-    Presence,
+    Action, Addresses, Certify, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Observe,
+    Platform, Presence,
 };
 use crate::plan::seats::Seat;
 use dir::Dir;
@@ -469,10 +469,8 @@ impl LocalPlatform {
     }
 }
 
-impl Platform for LocalPlatform {
+impl Observe for LocalPlatform {
     type Error = Error;
-
-    const DEFAULTS: Defaults = DEFAULTS;
 
     async fn observe(&mut self) -> Result<Inventory, Error> {
         let identity = identity::read(&self.dir.identity())?;
@@ -496,6 +494,7 @@ impl Platform for LocalPlatform {
             refused: BTreeSet::new(),
             doomed: BTreeSet::new(),
             other_image: BTreeSet::new(),
+            resources: None,
         };
         for (id, config) in self.configs()? {
             let node = self.dir.node(&config.name);
@@ -512,7 +511,9 @@ impl Platform for LocalPlatform {
         self.hurry(Instant::now());
         Ok(inventory)
     }
+}
 
+impl Platform for LocalPlatform {
     async fn apply(&mut self, action: &Action) -> Result<(), Error> {
         let Some(options) = self.options.clone() else {
             return Ok(());

@@ -9,49 +9,9 @@
 //! Invariants: a volume is never asked to shrink. It grows by itself only while nothing of an earlier growth is under way, by what its
 //! disk said after that had ended, and never beyond the limit. Whoever asks twice, by whatever old cache, asks for the same size.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kv_proto::admin::GetNodeStatusReply;
 
-use super::names;
-use crate::crd::{self, Bytes};
-
-/// How full a disk is when its volume grows, where the spec says nothing, percent.
-const AT_PERCENT_DEFAULT: u64 = 80;
-/// By how much a volume grows where the spec says nothing.
-const STEP_DEFAULT: Step = Step::Percent(25);
-const MEBIBYTE: u64 = 1 << 20;
-
-/// When and how far volumes grow by themselves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Growth {
-    /// No volume is asked to be larger, bytes.
-    pub limit: u64,
-    /// How full a disk is when its volume grows, percent.
-    pub at_percent: u64,
-    /// By how much.
-    pub step: Step,
-}
-
-/// By how much a volume grows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// A part of what it is.
-    Percent(u64),
-    /// So many bytes.
-    Bytes(u64),
-}
-
-/// A volume as its claim has it; two that are equal have the same file system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
-    /// Bytes asked for.
-    pub request: u64,
-    /// Bytes there, by who made it: below `request` while it grows. 0 while there is no volume.
-    pub capacity: u64,
-}
+use crate::model::volume::{Claim, Growth};
 
 /// What a node says of its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,62 +31,6 @@ pub struct Aim {
     pub bytes: u64,
     /// It should grow and may not.
     pub is_at_limit: bool,
-}
-
-impl Growth {
-    /// Reads what was validated.
-    #[must_use]
-    pub fn of(spec: &crd::Growth) -> Self {
-        let at = spec.at.and_then(|at| u64::try_from(at).ok());
-        let step = spec.step.as_deref().and_then(Step::read);
-        Self {
-            limit: spec.limit.get().unwrap_or(0),
-            at_percent: at.unwrap_or(AT_PERCENT_DEFAULT),
-            step: step.unwrap_or(STEP_DEFAULT),
-        }
-    }
-
-    /// Whether a volume grows by itself when its disk fills. One that is on its way to an earlier size may hang there; where there is none yet, no disk
-    /// fills.
-    #[must_use]
-    pub const fn grows(&self, claim: Claim) -> bool {
-        claim.capacity == 0 || (claim.capacity >= claim.request && claim.capacity < self.limit)
-    }
-
-    /// The size after this one: more, in whole mebibytes, and within the limit.
-    fn after(&self, size: u64) -> u64 {
-        let more = match self.step {
-            Step::Percent(percent) => size / 100 * percent,
-            Step::Bytes(bytes) => bytes,
-        };
-        let next = size.saturating_add(more.max(1));
-        next.div_ceil(MEBIBYTE)
-            .saturating_mul(MEBIBYTE)
-            .min(self.limit)
-    }
-}
-
-impl Step {
-    fn read(text: &str) -> Option<Self> {
-        match text.strip_suffix('%') {
-            Some(percent) => percent.parse().ok().map(Self::Percent),
-            None => Bytes::Text(text.to_owned()).get().map(Self::Bytes),
-        }
-    }
-}
-
-impl Claim {
-    /// As the API server has it.
-    #[must_use]
-    pub fn of(volume: &PersistentVolumeClaim) -> Self {
-        let (spec, status) = (volume.spec.as_ref(), volume.status.as_ref());
-        let request = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
-        let capacity = status.and_then(|status| status.capacity.as_ref());
-        Self {
-            request: storage(request),
-            capacity: storage(capacity),
-        }
-    }
 }
 
 impl Fill {
@@ -178,51 +82,12 @@ pub fn aim(size: u64, growth: Option<&Growth>, claim: Claim, fill: Option<Fill>)
     }
 }
 
-fn storage(quantities: Option<&BTreeMap<String, Quantity>>) -> u64 {
-    let size = quantities.and_then(|all| all.get("storage"));
-    size.map_or(0, |size| bytes(&size.0))
-}
-
-/// Bytes of a quantity, as far as volumes have them.
-#[must_use]
-pub fn bytes(quantity: &str) -> u64 {
-    Bytes::Text(quantity.to_owned()).get().unwrap_or(0)
-}
-
-/// A number of bytes as people write it, if it is a round one.
-#[must_use]
-pub fn quantity(bytes: u64) -> String {
-    let units = [("Gi", 1_u64 << 30), ("Mi", MEBIBYTE)];
-    let unit = units.iter().find(|(_, unit)| bytes.is_multiple_of(*unit));
-    unit.map_or_else(
-        || bytes.to_string(),
-        |(name, unit)| format!("{}{name}", bytes / unit),
-    )
-}
-
-/// What a pod is to be told of its volume: the kubelet grows a file system when it next looks at the pod, which is at once when that
-/// changes and else within a minute or two.
-#[must_use]
-pub fn news(volume: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
-    let conditions = volume.status.as_ref()?.conditions.as_ref()?;
-    let waits = |name: &str| {
-        conditions
-            .iter()
-            .any(|condition| condition.type_ == name && condition.status == "True")
-    };
-    if pod.metadata.deletion_timestamp.is_some() || !waits("FileSystemResizePending") {
-        return None;
-    }
-    let size = Claim::of(volume).request.to_string();
-    let is_told = names::annotation(&pod.metadata, names::VOLUME_BYTES) == Some(&size);
-    (!is_told).then_some(size)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::model::volume::{MEBIBYTE, Step, quantity};
 
     const GIBIBYTE: u64 = 1 << 30;
 
@@ -416,28 +281,5 @@ mod tests {
             [2560 * MEBIBYTE, 3 * GIBIBYTE, 20_000_000].map(quantity),
             ["2560Mi", "3Gi", "20000000"]
         );
-    }
-
-    #[test]
-    fn a_pod_is_told_once_that_its_file_system_may_grow() {
-        let volume = |conditions| -> PersistentVolumeClaim {
-            serde_json::from_value(json!({
-                "metadata": {"name": "data-rides-1"}, "spec": {"resources": {"requests": {"storage": "2Gi"}}},
-                "status": {"capacity": {"storage": "1Gi"}, "conditions": conditions}
-            }))
-            .expect("a claim")
-        };
-        let pod = |told: Option<&str>| -> Pod {
-            let annotations = told.map(|told| json!({names::VOLUME_BYTES: told}));
-            serde_json::from_value(json!({"metadata": {"annotations": annotations}}))
-                .expect("a pod")
-        };
-        let pending = volume(json!([{"type": "FileSystemResizePending", "status": "True"}]));
-        let size = (2 * GIBIBYTE).to_string();
-        assert_eq!(Claim::of(&pending).capacity, GIBIBYTE);
-        assert_eq!(news(&pending, &pod(None)), Some(size.clone()));
-        assert_eq!(news(&pending, &pod(Some("1"))), Some(size.clone()));
-        assert_eq!(news(&pending, &pod(Some(&size))), None);
-        assert_eq!(news(&volume(json!([])), &pod(None)), None);
     }
 }

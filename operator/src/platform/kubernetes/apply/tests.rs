@@ -1,10 +1,24 @@
-use k8s_openapi::ByteString;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::ResourceExt;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
 use crate::crd::{KvCluster, KvClusterSpec};
+use crate::model::resources::ResourceStep;
 use crate::plan::seats::Seat;
+use crate::platform::kubernetes::identity::{self, Kept};
+use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::wanted::Wanted;
+use crate::platform::kubernetes::{ACCOUNT, Caches, Shown, certificates, names, recorder};
 use crate::platform::node_config::{AccessKey, AuthConfig, NodeConfig};
+use crate::platform::{Action, Observe, Platform, Presence};
 
 fn wanted(size: &str) -> Wanted {
     let spec = format!("{{nodes: 3, storage: {{size: {size}}}}}");
@@ -27,6 +41,11 @@ fn seat() -> NodeSeat {
     }
 }
 
+const GROW: ResourceStep = ResourceStep::ApplyVolume {
+    id: NodeId(1),
+    bytes: 2 << 30,
+};
+
 #[tokio::test]
 async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched() {
     let (before, now) = (wanted("1Gi"), wanted("2Gi"));
@@ -43,12 +62,14 @@ async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched(
     let identity = identity::make(&before, "c-1", None).expect("made");
     let path = "/api/v1/namespaces/there/secrets/rides-identity".to_owned();
     let identity = serde_json::to_value(identity).expect("JSON");
-    let (writer, heard) = super::recorder::writer([(path, identity)].into());
+    let (writer, heard) = recorder::writer([(path, identity)].into());
     let mut platform = KubernetesPlatform::new(caches, writer, before);
-    platform
-        .refresh(now, Timestamp::UNIX_EPOCH)
-        .await
-        .expect("done");
+    platform.set_desired(now, Timestamp::UNIX_EPOCH);
+    let inventory = platform.observe().await.expect("observed");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    let claims = inventory.resources.expect("resources").claims;
+    assert_eq!(claims[&NodeId(1)].request, 1 << 30);
+    platform.apply_resource(GROW).await.expect("done");
     let sent = heard.take();
     let writes = sent.iter().filter(|sent| sent.method != "GET");
     let (volumes, others): (Vec<_>, Vec<_>) =
@@ -65,10 +86,7 @@ async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched(
         grown.body["metadata"]["resourceVersion"], "7",
         "as it was seen"
     );
-    assert!(
-        others.iter().all(|sent| sent.uri.contains("/services/")),
-        "{others:?}"
-    );
+    assert!(others.is_empty(), "{others:?}");
 }
 
 /// A node that is started, or restarted.
@@ -123,10 +141,8 @@ async fn begin(
         (path("keys"), keys),
     ]);
     stored.extend(before.map(|before| (path("rides-1"), before.secret.clone())));
-    let (writer, heard) = super::recorder::writer(stored);
-    let mut platform = KubernetesPlatform::new(caches, writer, wanted.clone());
-    let now = Timestamp::UNIX_EPOCH;
-    platform.refresh(wanted, now).await.expect("looked");
+    let (writer, heard) = recorder::writer(stored);
+    let mut platform = KubernetesPlatform::new(caches, writer, wanted);
     let seen = platform.observe().await.expect("looked");
     let start = Action::Restart {
         id: NodeId(1),
@@ -136,8 +152,7 @@ async fn begin(
     platform.apply(&start).await.expect("done");
     let sent = heard.take();
     let last = |what: &str| {
-        let of_it =
-            |sent: &&super::recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
+        let of_it = |sent: &&recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
         sent.iter().rfind(of_it).map(|sent| sent.body.clone())
     };
     let secret = last("/secrets/rides-1?").or(before.map(|before| before.secret.clone()));
@@ -187,7 +202,7 @@ async fn changed_keys_restart_a_node_and_those_before_are_accepted_until_the_nex
 }
 
 /// A cluster that was made: its one node runs, and its objects are there but for some Secrets.
-async fn running(replicas: i32) -> (KubernetesPlatform, super::recorder::Heard) {
+async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
     let wanted = wanted("1Gi");
     let kept = Kept::read(identity::make(&wanted, "c-1", None).expect("made")).expect("read");
     let formed = kept.formed(&wanted, [1].into()).expect("made");
@@ -205,22 +220,22 @@ async fn running(replicas: i32) -> (KubernetesPlatform, super::recorder::Heard) 
             account: ACCOUNT.into(),
         }],
     };
-    let mut platform =
-        KubernetesPlatform::new(caches, super::recorder::writer([].into()).0, wanted);
+    let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, wanted);
     let kept = Kept::read(formed).expect("read");
-    platform.identity = Some((Instant::now(), Some(kept.clone())));
-    platform.remembered = Some(kept);
+    platform.observer.identity = Some((Instant::now(), Some(kept.clone())));
+    platform.observer.remembered = Some(kept);
     let mut config = platform.node_config("c-1", &seat(), Vec::new(), 10);
     config.auth = auth;
     let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
     let secret = objects::node_secret(
-        &platform.wanted,
+        &platform.observer.wanted,
         &seat(),
         [("node.json".to_owned(), config)].into(),
     );
     let path = "/api/v1/namespaces/there/secrets/rides-1".to_owned();
     let (writer, heard) =
-        super::recorder::writer([(path, serde_json::to_value(secret).expect("JSON"))].into());
+        recorder::writer([(path, serde_json::to_value(secret).expect("JSON"))].into());
+    platform.observer.reader = writer.reader();
     platform.writer = writer;
     (platform, heard)
 }
@@ -228,13 +243,15 @@ async fn running(replicas: i32) -> (KubernetesPlatform, super::recorder::Heard) 
 #[tokio::test]
 async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
     let (mut platform, heard) = running(1).await;
-    let fresh = identity::make(&platform.wanted, "c-1", None).expect("made");
-    platform.note_identity(Some(Kept::read(fresh).expect("read")));
+    let fresh = identity::make(&platform.observer.wanted, "c-1", None).expect("made");
+    platform
+        .observer
+        .note_identity(Some(Kept::read(fresh).expect("read")));
     let founders = [NodeId(1)].into();
     platform.mark_formed(&founders).await.expect("marked");
     heard.take();
-    platform.read_identity().await.expect("made");
-    let kept = platform.own().expect("kept");
+    platform.reload_identity().await.expect("made");
+    let kept = platform.observer.own().expect("kept");
     assert!(kept.file.is_formed, "as it was last");
     let sent = heard.take();
     let made = sent
@@ -244,9 +261,9 @@ async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
     assert_eq!(made.body["metadata"]["name"], "rides-identity");
     // Another KvCluster of the name has nothing to do with it.
     let (mut platform, heard) = running(1).await;
-    platform.wanted.uid = "uid-2".into();
-    platform.read_identity().await.expect("looked");
-    assert!(platform.kept().is_none());
+    platform.observer.wanted.uid = "uid-2".into();
+    platform.reload_identity().await.expect("looked");
+    assert!(platform.observer.kept().is_none());
     assert!(heard.take().iter().all(|sent| sent.method == "GET"));
 }
 
@@ -270,7 +287,7 @@ async fn credentials_that_somebody_deletes_are_those_that_nodes_accept() {
 async fn a_node_has_one_pod_whatever_its_stateful_set_is_asked_for() {
     for (replicas, expected) in [(0, None), (1, None), (2, Some(1))] {
         let (mut platform, heard) = running(replicas).await;
-        platform.keep_single().await.expect("done");
+        platform.scale_to_one(NodeId(1)).await.expect("done");
         let sent = heard.take();
         let set = sent.iter().find(|sent| sent.method == "PATCH");
         let found = set.map(|set| set.body["spec"]["replicas"].clone());
@@ -286,12 +303,19 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
         name: "rides-2".into(),
         ..seat()
     };
-    let mut volume = objects::volume(&platform.wanted, &left, "c-1", true, None, "1Gi".into());
+    let mut volume = objects::volume(
+        &platform.observer.wanted,
+        &left,
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
     let retired = (names::RETIRED.to_owned(), "c-1".to_owned());
     volume.labels_mut().extend([retired]);
     let used = (names::USED.to_owned(), "true".to_owned());
     volume.annotations_mut().extend([used]);
-    platform.caches.volumes = Shown::of([volume]);
+    platform.observer.caches.volumes = Shown::of([volume]);
     let seats = [2, 3].map(|id| Seat {
         id: NodeId(id),
         name: format!("rides-{id}"),
@@ -305,7 +329,7 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
     assert!(platform.apply(&prepare).await.is_err());
     let seen = platform.observe().await.expect("looked");
     assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
-    platform.caches.volumes = Shown::of([]);
+    platform.observer.caches.volumes = Shown::of([]);
     platform.apply(&prepare).await.expect("made");
     let seen = platform.observe().await.expect("looked");
     assert_eq!(seen.refused, BTreeSet::new());
@@ -314,8 +338,15 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
 #[tokio::test]
 async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
     let (mut platform, _) = running(1).await;
-    let mut volume = objects::volume(&platform.wanted, &seat(), "c-1", true, None, "1Gi".into());
-    let sets = platform.caches.stateful_sets.clone();
+    let mut volume = objects::volume(
+        &platform.observer.wanted,
+        &seat(),
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
+    let sets = platform.observer.caches.stateful_sets.clone();
     let pod = Pod {
         metadata: ObjectMeta {
             name: Some(names::pod("rides-1")),
@@ -332,8 +363,11 @@ async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
         (true, none(), 0),
     ] {
         volume.metadata.deletion_timestamp = is_going.then_some(Time(Timestamp::UNIX_EPOCH));
-        platform.caches.volumes = Shown::of([volume.clone()]);
-        (platform.caches.stateful_sets, platform.caches.pods) = (sets, pods);
+        platform.observer.caches.volumes = Shown::of([volume.clone()]);
+        (
+            platform.observer.caches.stateful_sets,
+            platform.observer.caches.pods,
+        ) = (sets, pods);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.nodes.len(), expected, "{is_going}");
     }
@@ -343,9 +377,16 @@ async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
 #[tokio::test]
 async fn a_pod_without_a_stateful_set_is_ended_by_another_one() {
     let (mut platform, heard) = running(1).await;
-    let volume = objects::volume(&platform.wanted, &seat(), "c-1", true, None, "1Gi".into());
-    platform.caches.volumes = Shown::of([volume]);
-    platform.caches.stateful_sets = Shown::of([]);
+    let volume = objects::volume(
+        &platform.observer.wanted,
+        &seat(),
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
+    platform.observer.caches.volumes = Shown::of([volume]);
+    platform.observer.caches.stateful_sets = Shown::of([]);
     platform
         .apply(&Action::Stop(NodeId(1)))
         .await
@@ -381,11 +422,11 @@ fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet
         name: format!("rides-{id}"),
         ..seat()
     };
-    objects::stateful_set(&platform.wanted, &seat, revision, 10, 1)
+    objects::stateful_set(&platform.observer.wanted, &seat, revision, 10, 1)
 }
 
 /// Whether a node's `StatefulSet` was written since this was asked last.
-fn is_changed_in(heard: &super::recorder::Heard, id: u64) -> bool {
+fn is_changed_in(heard: &recorder::Heard, id: u64) -> bool {
     let set = format!("/statefulsets/rides-{id}?");
     let mut sent = heard.take().into_iter();
     sent.any(|sent| sent.method == "PATCH" && sent.uri.contains(&set))
@@ -420,14 +461,14 @@ async fn a_template_that_does_not_run_is_given_to_no_node_that_comes_back_by_its
     ] {
         let (mut platform, heard) = running(1).await;
         let before = set_of(&platform, 2, "r1");
-        platform.wanted.image = "ringkv/kv-node:nowhere".into();
+        platform.observer.wanted.image = "ringkv/kv-node:nowhere".into();
         let now = set_of(&platform, 1, "r2");
         let pods = [
             Some(pod_of(&now, first)),
             second.map(|state| pod_of(&before, state)),
         ];
-        platform.caches.pods = Shown::of(pods.into_iter().flatten());
-        platform.caches.stateful_sets = Shown::of([now, before]);
+        platform.observer.caches.pods = Shown::of(pods.into_iter().flatten());
+        platform.observer.caches.stateful_sets = Shown::of([now, before]);
         platform.observe().await.expect("looked");
         platform.apply(&start(2)).await.expect("done");
         assert_eq!(is_changed_in(&heard, 2), is_changed, "{first} {second:?}");
@@ -451,10 +492,10 @@ async fn a_node_of_another_image_is_known_and_not_by_what_admission_makes_of_it(
         (&of_before, "ringkv/kv-node:1", 10, vec![]),
         (&of_before, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
     ] {
-        platform.caches.pods = Shown::of([pod.clone()]);
-        platform.wanted.image = image.into();
-        platform.wanted.drain_seconds = drain_seconds;
-        platform.digests.clear();
+        platform.observer.caches.pods = Shown::of([pod.clone()]);
+        platform.observer.wanted.image = image.into();
+        platform.observer.wanted.drain_seconds = drain_seconds;
+        platform.observer.digests.clear();
         let seen = platform.observe().await.expect("looked");
         let expected = BTreeSet::from_iter(expected);
         assert_eq!(seen.other_image, expected, "{image}, {drain_seconds} s");
@@ -462,18 +503,49 @@ async fn a_node_of_another_image_is_known_and_not_by_what_admission_makes_of_it(
 }
 
 #[tokio::test]
-async fn volumes_that_may_not_grow_are_not_counted_on() {
-    let (mut platform, _) = running(1).await;
-    let spec = "{nodes: 1, storage: {growth: {limit: 20Gi}}}";
-    platform.wanted = of_spec(serde_yaml::from_str(spec).expect("a spec"));
-    assert!(platform.volumes_grow());
-    let refused = Error::Foreign {
-        kind: "PersistentVolumeClaim",
-        name: "data-rides-1".into(),
+async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
+    let (mut platform, heard) = running(1).await;
+    let wanted = platform.observer.wanted.clone();
+    let at_version = |version: &str| {
+        let mut volume = objects::volume(&wanted, &seat(), "c-1", true, None, "1Gi".into());
+        volume.metadata.resource_version = Some(version.into());
+        Shown::of([volume])
     };
-    let goes_on = platform.go_on_if_refused::<()>(Err(refused));
-    goes_on.expect("told with the status");
-    assert!(!platform.volumes_grow());
+    platform.observer.caches.volumes = at_version("7");
+    platform.observe().await.expect("observed");
+    platform.observer.caches.volumes = at_version("8");
+    platform.apply_resource(GROW).await.expect("skipped");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+}
+
+#[tokio::test]
+async fn observing_reports_what_needs_repair_and_writes_nothing() {
+    let (mut platform, heard) = running(2).await;
+    platform.observer.identity = None;
+    let inventory = platform.observe().await.expect("observed");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    assert!(inventory.identity.is_some(), "the remembered copy counts");
+    let resources = inventory.resources.expect("resources");
+    assert!(resources.identity_needs_repair && resources.credentials_need_repair);
+    assert_eq!(resources.overscaled, [NodeId(1)].into());
+    let steps = [
+        ResourceStep::RepairIdentity,
+        ResourceStep::RepairCredentials,
+    ];
+    for step in steps {
+        platform.apply_resource(step).await.expect("repaired");
+    }
+    let created = heard
+        .take()
+        .into_iter()
+        .filter(|sent| sent.method == "POST");
+    let created: Vec<_> = created
+        .map(|sent| sent.body["metadata"]["name"].clone())
+        .collect();
+    assert_eq!(created, ["rides-identity", "rides-credentials"]);
+    let inventory = platform.observe().await.expect("observed");
+    let resources = inventory.resources.expect("resources");
+    assert!(!resources.identity_needs_repair && !resources.credentials_need_repair);
 }
 
 /// The watches show none of what is written meanwhile.
@@ -482,9 +554,9 @@ async fn of_nodes_that_are_down_together_one_tries_what_is_new() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2, 3].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
-    platform.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
-    platform.caches.stateful_sets = Shown::of(sets);
-    platform.wanted.image = "ringkv/kv-node:nowhere".into();
+    platform.observer.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Shown::of(sets);
+    platform.observer.wanted.image = "ringkv/kv-node:nowhere".into();
     platform.observe().await.expect("looked");
     for (id, expected) in [(1, true), (2, false), (3, false)] {
         platform.apply(&start(id)).await.expect("done");
@@ -498,8 +570,8 @@ async fn who_was_made_as_of_an_earlier_revision_keeps_no_other_from_the_next() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
-    platform.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
-    platform.caches.stateful_sets = Shown::of(sets);
+    platform.observer.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Shown::of(sets);
     platform.observe().await.expect("looked");
     platform.apply(&start(2)).await.expect("done");
     assert!(is_changed_in(&heard, 2));
@@ -514,12 +586,18 @@ async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
         let mut pod = pod_of(&newcomer, &ended);
         let conditions = serde_json::json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
         pod.status = serde_json::from_value(conditions).expect("a status");
-        let mut volume =
-            objects::volume(&platform.wanted, &seat(), "c-1", true, None, "1Gi".into());
+        let mut volume = objects::volume(
+            &platform.observer.wanted,
+            &seat(),
+            "c-1",
+            true,
+            None,
+            "1Gi".into(),
+        );
         volume.status.get_or_insert_default().phase = Some(phase.into());
-        platform.caches.volumes = Shown::of([volume]);
-        platform.caches.pods = Shown::of([pod, pod_of(&other, &ended)]);
-        platform.caches.stateful_sets = Shown::of([newcomer, other]);
+        platform.observer.caches.volumes = Shown::of([volume]);
+        platform.observer.caches.pods = Shown::of([pod, pod_of(&other, &ended)]);
+        platform.observer.caches.stateful_sets = Shown::of([newcomer, other]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.refused.contains(&NodeId(1)), finds_no_room, "{phase}");
         platform.apply(&start(2)).await.expect("done");
@@ -531,13 +609,19 @@ async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
 async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
     for is_deleted in [false, true] {
         let (mut platform, heard) = running(1).await;
-        let set = objects::stateful_set(&platform.wanted, &seat(), "r1", 10, 1);
+        let set = objects::stateful_set(&platform.observer.wanted, &seat(), "r1", 10, 1);
         let ended = serde_json::json!({"terminated": {"exitCode": 1}});
-        platform.caches.pods = Shown::of([pod_of(&set, &ended)]);
-        let mut volume =
-            objects::volume(&platform.wanted, &seat(), "c-1", true, None, "1Gi".into());
+        platform.observer.caches.pods = Shown::of([pod_of(&set, &ended)]);
+        let mut volume = objects::volume(
+            &platform.observer.wanted,
+            &seat(),
+            "c-1",
+            true,
+            None,
+            "1Gi".into(),
+        );
         volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
-        platform.caches.volumes = Shown::of([volume]);
+        platform.observer.caches.volumes = Shown::of([volume]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
         platform.apply(&start(1)).await.expect("done");
@@ -545,7 +629,7 @@ async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
         let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
         assert_eq!(is_taken, !is_deleted);
         // Somebody takes the pod away, and the volume goes with it.
-        platform.caches.volumes = Shown::of([]);
+        platform.observer.caches.volumes = Shown::of([]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
     }
@@ -554,7 +638,8 @@ async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
 #[tokio::test]
 async fn a_nodes_secret_that_somebody_deletes_is_made_again() {
     let (mut platform, _) = running(1).await;
-    let (writer, heard) = super::recorder::writer([].into());
+    let (writer, heard) = recorder::writer([].into());
+    platform.observer.reader = writer.reader();
     platform.writer = writer;
     platform.observe().await.expect("looked");
     let give = crate::platform::Certify::Give([NodeId(1)].into());
@@ -575,15 +660,17 @@ async fn who_makes_a_cluster_is_told_of_a_pod_that_hangs_and_what_to_do() {
     for is_formed in [false, true] {
         let (mut platform, _) = running(1).await;
         if !is_formed {
-            let fresh = identity::make(&platform.wanted, "c-1", None).expect("made");
-            platform.note_identity(Some(Kept::read(fresh).expect("read")));
+            let fresh = identity::make(&platform.observer.wanted, "c-1", None).expect("made");
+            platform
+                .observer
+                .note_identity(Some(Kept::read(fresh).expect("read")));
         }
-        let set = objects::stateful_set(&platform.wanted, &seat(), "r1", 10, 1);
+        let set = objects::stateful_set(&platform.observer.wanted, &seat(), "r1", 10, 1);
         let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
         pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         pod.spec.get_or_insert_default().node_name = Some("worker-2".into());
-        platform.caches.pods = Shown::of([pod]);
-        platform.now = Timestamp::from_second(60).expect("in range");
+        platform.observer.caches.pods = Shown::of([pod]);
+        platform.observer.now = Timestamp::from_second(60).expect("in range");
         let seen = platform.observe().await.expect("looked");
         let node = &seen.nodes[&NodeId(1)];
         assert_eq!(node.presence, Presence::Unknown);

@@ -6,15 +6,17 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kv_ring::NodeId;
 
-use super::objects::NodeSeat;
-use super::{KubernetesPlatform, api, names, objects, presence, running_as};
+use super::KubernetesPlatform;
 use crate::crd::condition::Reason;
 use crate::platform::Presence;
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::{api, names, presence};
 
 impl KubernetesPlatform {
     /// Whether a node that doesn't run is left to come back as it was, rather than be started as this revision.
     pub(super) fn is_left_alone(&self, id: NodeId, revision: &str) -> bool {
-        let mut seats = self.seats();
+        let mut seats = self.observer.seats();
         let Some(own) = seats.remove(&id) else {
             return false;
         };
@@ -29,9 +31,13 @@ impl KubernetesPlatform {
     /// Whether Kubernetes brings a node back that ran before: its pod was taken away, or its process ended after it had run for a while. One that ends
     /// soon after each start, or again and again, or can't be started, has nothing to come back to.
     fn comes_back(&self, id: NodeId, seat: NodeSeat) -> bool {
-        let set = self.cached(&self.caches.stateful_sets, &seat.name);
-        let pod = self.cached(&self.caches.pods, &seat.name_of_pod());
-        let trouble = self.object(id, seat).0.trouble;
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        let pod = self
+            .observer
+            .cached(&self.observer.caches.pods, &seat.name_of_pod());
+        let trouble = self.observer.object(id, seat).0.trouble;
         running_as(set.as_deref()).0 > 0
             && pod.is_none_or(|pod| presence::comes_back(&pod))
             && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
@@ -40,9 +46,11 @@ impl KubernetesPlatform {
     /// Whether a node should run, is made as it would be now, and has not shown yet that it runs so. Its revision counts where it is known: in the
     /// group of the node that is to start.
     fn is_on_trial(&self, id: NodeId, seat: &NodeSeat, revision: Option<&str>) -> bool {
-        let set = self.cached(&self.caches.stateful_sets, &seat.name);
-        let object = self.object(id, seat.clone()).0;
-        if running_as(set.as_deref()).0 == 0 || self.finds_no_room(&object) {
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        let object = self.observer.object(id, seat.clone()).0;
+        if running_as(set.as_deref()).0 == 0 || self.observer.finds_no_room(&object) {
             return false;
         }
         // What was written just now no watch need show yet.
@@ -53,13 +61,19 @@ impl KubernetesPlatform {
         if object.presence == Presence::Running {
             return false;
         }
-        let digest = objects::template_digest(&self.wanted, seat, self.wanted.drain_seconds);
+        let digest = objects::template_digest(
+            &self.observer.wanted,
+            seat,
+            self.observer.wanted.drain_seconds,
+        );
         let is_new = |meta: &ObjectMeta| {
             let noted = names::annotation(meta, names::REVISION).unwrap_or_default();
             names::annotation(meta, names::TEMPLATE) == Some(&digest)
-                && revision.is_none_or(|revision| self.revision_of(noted) == revision)
+                && revision.is_none_or(|revision| self.observer.revision_of(noted) == revision)
         };
-        let pod = self.cached(&self.caches.pods, &seat.name_of_pod());
+        let pod = self
+            .observer
+            .cached(&self.observer.caches.pods, &seat.name_of_pod());
         let of_pod = pod.as_ref().map(|pod| &pod.metadata);
         let template = set.as_ref().map(|set| &set.spec.template);
         let of_set = template.and_then(|template| template.metadata.as_ref());

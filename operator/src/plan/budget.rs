@@ -1,15 +1,12 @@
-//! The PodDisruptionBudget: how many pods evictions must leave.
+//! The `PodDisruptionBudget`: how many pods evictions must leave running.
 
-use jiff::Timestamp;
 use kv_proto::admin::{GetClusterReply, Node};
 
-use crate::crd::KvCluster;
+use super::World;
 use crate::platform::{NodeObject, Presence};
-use crate::reconcile::observe::Observed;
 
 /// Whether somebody has the permit for the end of the very process that runs.
-fn is_to_end(known: &GetClusterReply, now: Timestamp) -> bool {
-    let now_ms = u64::try_from(now.as_millisecond()).unwrap_or_default();
+fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
     known.permit.as_ref().is_some_and(|permit| {
         let mut nodes = known.nodes.iter();
         permit.expires_ms > now_ms
@@ -45,23 +42,24 @@ pub struct Budget {
 
 impl Budget {
     /// By what was observed in this round.
-    pub fn of(observed: &Observed, object: &KvCluster, now: Timestamp) -> Self {
-        let known = observed.view().cluster.as_ref();
+    #[must_use]
+    pub fn of(world: &World<'_>) -> Self {
+        let known = world.view.cluster.as_ref();
         let members = known.map_or(&[][..], |known| &known.nodes);
         let member = |id| members.iter().find(|member| member.id == id);
-        let nodes = observed.inventory().nodes.values();
+        let nodes = world.inventory.nodes.values();
         let there = nodes.filter(|object| counts(object, member(object.id.0)));
-        let there = i32::try_from(there.count()).unwrap_or(i32::MAX);
-        let there = if there == 0 { object.spec.nodes } else { there };
-        let disruption = object.spec.disruption.as_ref();
-        let may_stop =
-            disruption.is_some_and(|disruption| disruption.allow_unavailable == Some(true));
-        Self::of_nodes(there, known, may_stop.then_some(now))
+        let there = match there.count() {
+            0 => i32::try_from(world.cluster.nodes),
+            count => i32::try_from(count),
+        };
+        let may_stop = world.cluster.allow_unavailable.then_some(world.now_ms);
+        Self::of_nodes(there.unwrap_or(i32::MAX), known, may_stop)
     }
 
     /// Of so many nodes, by what the metadata leader says of their groups, if it says anything. `may_stop`: now, if a person allowed that partitions
     /// are away while a node is restarted; then the budget lets the one go that has the permit, and where copies never suffice to spare one, any.
-    fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<Timestamp>) -> Self {
+    fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
         let can_spare = known.is_some_and(|known| {
             known.is_informed
                 && known.weakened == 0
@@ -71,7 +69,7 @@ impl Budget {
         let copies = known.map_or(0, |known| known.replication_factor);
         let is_let_go = may_stop
             .zip(known)
-            .is_some_and(|(now, known)| is_to_end(known, now));
+            .is_some_and(|(now_ms, known)| is_to_end(known, now_ms));
         let is_never_spared = (1..3).contains(&copies);
         Self {
             min_available: if can_spare || is_let_go || (is_never_spared && may_stop.is_some()) {
@@ -165,14 +163,14 @@ mod tests {
             assert_eq!(with(change), expected);
         }
         assert_eq!(
-            Budget::of_nodes(3, None, Some(Timestamp::UNIX_EPOCH)),
+            Budget::of_nodes(3, None, Some(0)),
             budget(3, false),
             "nobody says so"
         );
         let mut known = fine;
         for copies in [1, 2] {
             known.replication_factor = copies;
-            let allowed = Budget::of_nodes(3, Some(&known), Some(Timestamp::UNIX_EPOCH));
+            let allowed = Budget::of_nodes(3, Some(&known), Some(0));
             assert_eq!(allowed, budget(2, false), "a worker can be drained");
         }
         (known.replication_factor, known.weakened) = (3, 1);
@@ -181,8 +179,7 @@ mod tests {
             incarnation: 3,
             ..Node::default()
         }];
-        let weak =
-            |known: &GetClusterReply| Budget::of_nodes(3, Some(known), Some(Timestamp::UNIX_EPOCH));
+        let weak = |known: &GetClusterReply| Budget::of_nodes(3, Some(known), Some(0));
         assert_eq!(weak(&known), budget(3, true), "nobody is restarted");
         let permit = |incarnation, expires_ms| Permit {
             node_id: 1,

@@ -1,0 +1,174 @@
+//! The `kube` controller for `KvCluster`s: [`Context`], [`reconcile`] and [`error_policy`].
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt};
+use jiff::Timestamp;
+use kube::runtime::controller::{Action, Config, Controller, Error as ControllerError};
+use kube::runtime::events::Recorder;
+use kube::runtime::reflector::ObjectRef;
+use kube::{Client, ResourceExt};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::reconciler::{ClusterReconciler, Failure};
+use super::requeue;
+use crate::controller::ways::Ways;
+use crate::crd::KvCluster;
+use crate::dataplane::DataPlane;
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::Caches;
+use crate::platform::kubernetes::wanted::NodeDefaults;
+
+/// The maximum number of clusters that are reconciled at a time.
+const CONCURRENCY: u16 = 64;
+/// The requeue interval after a panic.
+const AFTER_PANIC: Duration = Duration::from_secs(30);
+
+type Reconcilers<D> = HashMap<ObjectRef<KvCluster>, Arc<Mutex<ClusterReconciler<D>>>>;
+
+/// The state that the reconciles of all clusters share.
+pub struct Context<D> {
+    pub client: Client,
+    pub caches: Caches,
+    pub metrics: Metrics,
+    pub recorder: Recorder,
+    pub node_defaults: NodeDefaults,
+    /// The wall clock.
+    pub now: fn() -> Timestamp,
+    /// Creates the admin client of a cluster.
+    pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
+    /// Receives each cluster's client certificate, for the other controllers.
+    pub ways: Ways,
+    pub reconcilers: std::sync::Mutex<Reconcilers<D>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("{}", .0.error)]
+    Failed(Failure),
+    #[error("the reconcile panicked")]
+    Panicked,
+}
+
+/// Runs the controller until its watches end.
+pub async fn run<D: DataPlane + 'static>(controller: Controller<KvCluster>, context: Context<D>) {
+    let context = Arc::new(context);
+    controller
+        .with_config(Config::default().concurrency(CONCURRENCY))
+        .run(reconcile, error_policy, Arc::clone(&context))
+        .for_each(|result| {
+            match result {
+                // `error_policy` has logged the failure.
+                Ok(_) | Err(ControllerError::ReconcilerFailed(..)) => {}
+                Err(ControllerError::ObjectNotFound(gone)) => {
+                    context.forget(&gone.name, gone.namespace.as_deref().unwrap_or_default());
+                }
+                // The operator misses changes until the watch recovers, so this is a warning.
+                Err(error @ ControllerError::QueueError(_)) => tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "a watch has failed; it is taken up again"
+                ),
+                Err(error) => {
+                    tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
+                }
+            }
+            std::future::ready(())
+        })
+        .await;
+}
+
+async fn reconcile<D: DataPlane>(
+    object: Arc<KvCluster>,
+    context: Arc<Context<D>>,
+) -> Result<Action, Error> {
+    let key = ObjectRef::from_obj(&*object);
+    let metrics = &context.metrics;
+    metrics.begun(&key);
+    let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+    if object.metadata.deletion_timestamp.is_some() {
+        context.forget(&name, &namespace);
+        return Ok(Action::await_change());
+    }
+    context.caches.wait_until_shown().await;
+
+    let new_reconciler = || ClusterReconciler::new(&object, (context.dataplane)());
+    let reconciler = Arc::clone(context.reconcilers().entry(key.clone()).or_insert_with(|| {
+        metrics.add_clusters(1);
+        Arc::new(Mutex::new(new_reconciler()))
+    }));
+    let mut reconciler = reconciler.lock().await;
+    // The object may have been deleted and created again between two reconciles.
+    if !reconciler.belongs_to(&object) {
+        *reconciler = new_reconciler();
+    }
+
+    let start = Instant::now();
+    // A bug that one cluster triggers must not stop the others.
+    let future = AssertUnwindSafe(reconciler.reconcile(&context, &object));
+    let Ok(result) = future.catch_unwind().await else {
+        *reconciler = new_reconciler();
+        metrics.panicked(start.elapsed());
+        return Err(Error::Panicked);
+    };
+    context.ways.note(key, reconciler.certificates());
+    let outcome = if result.is_ok() { "done" } else { "failed" };
+    metrics.reconciled(outcome, start.elapsed());
+    metrics.set_conditions(&namespace, &name, reconciler.conditions());
+    metrics.set_growing(&namespace, &name, reconciler.volumes_grow());
+    Ok(context.requeue(&object, result.map_err(Error::Failed)?))
+}
+
+/// Logs a failure and backs off. Each cluster has its own backoff.
+fn error_policy<D>(object: Arc<KvCluster>, error: &Error, context: Arc<Context<D>>) -> Action {
+    let (cluster, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+    let interval = match error {
+        Error::Failed(Failure { error, count }) => {
+            tracing::warn!(
+                cluster,
+                namespace,
+                error = error as &dyn std::error::Error,
+                "a round failed; it is tried again"
+            );
+            requeue::backoff(error.class(), *count)
+        }
+        Error::Panicked => {
+            tracing::error!(
+                cluster,
+                namespace,
+                "a round ended by a bug, which was printed before; the next one begins anew"
+            );
+            AFTER_PANIC
+        }
+    };
+    context.requeue(&object, interval)
+}
+
+impl<D> Context<D> {
+    /// Requeues a cluster, and records the due time for the queue metrics.
+    fn requeue(&self, object: &KvCluster, interval: Duration) -> Action {
+        let key = ObjectRef::from_obj(object);
+        self.metrics.queue().ask(key, Instant::now() + interval);
+        Action::requeue(interval)
+    }
+
+    /// Drops the state and the metrics of a deleted cluster.
+    fn forget(&self, name: &str, namespace: &str) {
+        let key = ObjectRef::new(name).within(namespace);
+        self.metrics.queue().take(&key, Instant::now());
+        if self.reconcilers().remove(&key).is_some() {
+            self.metrics.add_clusters(-1);
+        }
+        self.ways.forget(&key);
+        self.metrics.forget_cluster(namespace, name);
+    }
+
+    fn reconcilers(&self) -> MutexGuard<'_, Reconcilers<D>> {
+        self.reconcilers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,21 @@
+//! The controller for `KvCluster`s.
+//!
+//! ```text
+//! watches ──► queue ──► ClusterReconciler ──► the stages of `reconcile` ──► status, events
+//!               ▲                                                                │
+//!               └──────────── requeue after 250 ms (busy) to 1 h (dormant) ◄─────┘
+//! ```
+//!
+//! - `controller`: the `kube` controller, with `Context`, `reconcile` and `error_policy`.
+//! - `reconciler`: one reconcile of one cluster, and the state that is kept between reconciles.
+//! - `requeue`: the requeue interval and the backoff.
+//! - `events`: Kubernetes events for changed conditions.
+//!
+//! Clusters share only the watches, the API client and the queue.
+
+mod controller;
+mod events;
+mod reconciler;
+mod requeue;
+
+pub use controller::{Context, run};

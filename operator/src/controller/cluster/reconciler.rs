@@ -1,0 +1,202 @@
+//! Reconciles one `KvCluster` and stores its status.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt;
+use kv_proto::client::ClientTls;
+
+use super::requeue::{BACKOFF_MAX, Requeue};
+use super::{Context, events};
+use crate::controller::status::Written;
+use crate::crd::{KvCluster, KvClusterStatus};
+use crate::dataplane::DataPlane;
+use crate::plan::orders::Orders;
+use crate::platform::Observe;
+use crate::platform::kubernetes::api::Writer;
+use crate::platform::kubernetes::error::Class;
+use crate::platform::kubernetes::wanted::Wanted;
+use crate::platform::kubernetes::{self, KubernetesPlatform, names};
+use crate::reconcile::validate::validate;
+use crate::reconcile::{self, Request, status};
+
+/// The minimum interval between status writes that change no condition.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A failed reconcile.
+#[derive(Debug)]
+pub struct Failure {
+    /// The cause.
+    pub error: kubernetes::Error,
+    /// The number of consecutive failures, including this one.
+    pub count: u32,
+}
+
+/// The state that the operator keeps for one cluster between reconciles. It may be lost at any time.
+pub struct ClusterReconciler<D> {
+    uid: Option<String>,
+    /// `None` until a spec has passed validation.
+    platform: Option<KubernetesPlatform>,
+    dataplane: D,
+    written: Written<KvClusterStatus>,
+    requeue: Requeue,
+    volumes_grow: bool,
+    failures: u32,
+}
+
+impl<D: DataPlane> ClusterReconciler<D> {
+    pub fn new(object: &KvCluster, dataplane: D) -> Self {
+        Self {
+            uid: object.uid(),
+            platform: None,
+            dataplane,
+            written: Written::default(),
+            requeue: Requeue::default(),
+            volumes_grow: false,
+            failures: 0,
+        }
+    }
+
+    /// Whether this state belongs to `object`, and not to a deleted object of the same name.
+    pub fn belongs_to(&self, object: &KvCluster) -> bool {
+        self.uid == object.uid()
+    }
+
+    /// Returns the operator's client certificate, once the cluster has an identity.
+    pub fn certificates(&self) -> Option<ClientTls> {
+        self.platform.as_ref()?.certificates()
+    }
+
+    /// Returns the conditions that were last written.
+    pub fn conditions(&self) -> &[Condition] {
+        let written = self.written.get();
+        written.map_or(&[], |status| &status.conditions)
+    }
+
+    /// Whether every volume grows automatically when its disk fills.
+    pub const fn volumes_grow(&self) -> bool {
+        self.volumes_grow
+    }
+
+    /// Reconciles the cluster once, and returns the requeue interval.
+    ///
+    /// # Errors
+    /// The cluster could not be observed, a resource step failed, or the status was not written.
+    pub async fn reconcile(
+        &mut self,
+        context: &Context<D>,
+        object: &KvCluster,
+    ) -> Result<Duration, Failure> {
+        let result = self.try_reconcile(context, object).await;
+        self.failures = match result {
+            Ok(_) => 0,
+            Err(_) => self.failures.saturating_add(1),
+        };
+        let count = self.failures;
+        result.map_err(|error| Failure { error, count })
+    }
+
+    async fn try_reconcile(
+        &mut self,
+        context: &Context<D>,
+        object: &KvCluster,
+    ) -> Result<Duration, kubernetes::Error> {
+        let now = whole_seconds((context.now)());
+        // The watch may not show the last status write yet.
+        let mut latest = object.clone();
+        if let Some(written) = self.written.get() {
+            latest.status = Some(written.clone());
+        }
+
+        let cluster = match validate(object, kubernetes::DEFAULTS) {
+            Ok(cluster) => cluster,
+            // Admission should have rejected the spec. Only the status is written.
+            Err(error) => {
+                let status = status::invalid_spec(&latest, &error, now);
+                self.write_status(context, object, &status).await?;
+                return Ok(BACKOFF_MAX);
+            }
+        };
+        let wanted = Wanted::new(&cluster, &context.node_defaults);
+        let platform = self.platform.get_or_insert_with(|| {
+            let (client, metrics) = (context.client.clone(), context.metrics.clone());
+            let writer = Writer::new(client, &wanted.namespace, metrics);
+            KubernetesPlatform::new(context.caches.clone(), writer, wanted.clone())
+        });
+        platform.set_desired(wanted, now);
+        let request = Request {
+            cluster: &cluster,
+            object: &latest,
+            orders: &orders(object),
+            refused: None,
+            now,
+        };
+        let outcome = match reconcile::round(platform, &mut self.dataplane, &request).await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                // This error lasts until an administrator intervenes, so the log is not enough.
+                if error.class() == Class::Refused {
+                    let status = status::failed(&latest, &error, now);
+                    if let Err(error) = self.write_status(context, object, &status).await {
+                        let error = &error as &dyn std::error::Error;
+                        tracing::debug!(error, "that is not told");
+                    }
+                }
+                return Err(error);
+            }
+        };
+        self.volumes_grow = outcome.volumes_grow;
+        let interval = self.requeue.after(&outcome, platform, object);
+        let is_written = self.write_status(context, object, &outcome.status).await?;
+        Ok(if is_written {
+            interval
+        } else {
+            interval.min(PROGRESS_INTERVAL)
+        })
+    }
+
+    /// Writes the status if it has changed, and publishes events. Returns `false` if the write was
+    /// postponed because of [`PROGRESS_INTERVAL`].
+    async fn write_status(
+        &mut self,
+        context: &Context<D>,
+        object: &KvCluster,
+        status: &KvClusterStatus,
+    ) -> Result<bool, kubernetes::Error> {
+        let previous = self.written.get().or(object.status.as_ref());
+        let previous = previous.cloned().unwrap_or_default();
+        let is_only_progress = *status != previous
+            && status.conditions == previous.conditions
+            && status.observed_generation == previous.observed_generation;
+        if is_only_progress && self.written.is_younger_than(PROGRESS_INTERVAL) {
+            return Ok(false);
+        }
+        self.written
+            .write(&context.client, &context.metrics, object, status)
+            .await?;
+        events::publish(&context.recorder, object, &previous, status).await;
+        Ok(true)
+    }
+}
+
+/// Reads the operation requests. An unreadable annotation is logged and ignored.
+fn orders(object: &KvCluster) -> Orders {
+    let Some(text) = names::annotation(&object.metadata, names::ORDERS) else {
+        return Orders::default();
+    };
+    serde_json::from_str(text).unwrap_or_else(|error| {
+        tracing::warn!(
+            cluster = object.name_any(),
+            %error,
+            "the annotation {} can't be read",
+            names::ORDERS
+        );
+        Orders::default()
+    })
+}
+
+/// Truncates a time to the precision of a condition.
+fn whole_seconds(now: Timestamp) -> Timestamp {
+    Timestamp::from_second(now.as_second()).unwrap_or(now)
+}

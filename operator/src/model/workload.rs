@@ -1,0 +1,103 @@
+//! The validated settings for pods, volumes and Services.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Resource, ResourceExt};
+
+use super::volume::Growth;
+use crate::crd::{AuthMode, Bytes, KvCluster, Pod, Service};
+
+/// How large a volume is where the spec says nothing.
+const SIZE_DEFAULT: &str = "10Gi";
+
+/// Whom the API serves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Auth {
+    /// Everyone.
+    Open,
+    /// Who has the keys of a Secret that the operator makes.
+    Made,
+    /// Who has the keys of this Secret.
+    Named(String),
+}
+
+/// The part of a validated `KvCluster` from which the Kubernetes objects are built.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Workload {
+    /// The namespace of the `KvCluster`.
+    pub namespace: String,
+    /// The UID of the `KvCluster`.
+    pub uid: String,
+    /// The owner reference for objects that are deleted with the `KvCluster`.
+    pub owner: OwnerReference,
+    /// The node image, if the spec names one.
+    pub image: Option<String>,
+    /// The source of the access keys.
+    pub auth: Auth,
+    /// Compute resources by node group, for the groups that set their own.
+    pub resources: BTreeMap<String, ResourceRequirements>,
+    /// Compute resources of all other groups.
+    pub resources_default: Option<ResourceRequirements>,
+    /// Additions to the pod template.
+    pub pod: Pod,
+    /// Settings of the client Service.
+    pub service: Service,
+    /// Whether the headless Service has the annotations by which Prometheus discovers nodes.
+    pub is_annotated: bool,
+    /// The minimum size of each volume, as a Kubernetes quantity.
+    pub size: String,
+    /// The policy for automatic volume growth.
+    pub growth: Option<Growth>,
+    /// The storage class of new volumes.
+    pub class_name: Option<String>,
+    /// The ID of an earlier cluster whose volumes this cluster adopts.
+    pub adopt: Option<String>,
+}
+
+impl Workload {
+    /// Reads an object that has passed validation.
+    pub(crate) fn of(object: &KvCluster) -> Self {
+        let spec = &object.spec;
+        let storage = spec.storage.clone().unwrap_or_default();
+        let groups = spec.node_groups.iter().flatten();
+        let resources = groups
+            .filter_map(|group| Some((group.name.clone(), group.resources.clone()?)))
+            .collect();
+        let auth = match &spec.auth {
+            None => Auth::Made,
+            Some(auth) if auth.mode == AuthMode::None => Auth::Open,
+            Some(auth) => Auth::Named(auth.secret_name.clone().unwrap_or_default()),
+        };
+        Self {
+            namespace: object.namespace().unwrap_or_default(),
+            uid: object.uid().unwrap_or_default(),
+            owner: object.controller_owner_ref(&()).unwrap_or_default(),
+            image: spec.image.clone(),
+            auth,
+            resources,
+            resources_default: spec.resources.clone(),
+            pod: spec.pod.clone().unwrap_or_default(),
+            service: spec.service.clone().unwrap_or_default(),
+            is_annotated: spec
+                .monitoring
+                .as_ref()
+                .and_then(|monitoring| monitoring.annotations)
+                .unwrap_or(false),
+            size: storage
+                .size
+                .map_or_else(|| SIZE_DEFAULT.to_owned(), |size| quantity(&size)),
+            growth: storage.growth.as_ref().map(Growth::of),
+            class_name: storage.class_name,
+            adopt: storage.adopt,
+        }
+    }
+}
+
+fn quantity(bytes: &Bytes) -> String {
+    match bytes {
+        Bytes::Number(number) => number.to_string(),
+        Bytes::Text(text) => text.clone(),
+    }
+}

@@ -1,0 +1,134 @@
+//! The steps of a certificate rotation. The identity Secret holds the CAs, and each node's Secret
+//! holds the certificates that the node should load.
+//!
+//! The kubelet refreshes a mounted Secret about once a minute, or within seconds after any change
+//! to the pod. The operator therefore annotates the pod after it has written the Secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
+use crate::platform::Certify;
+use crate::platform::kubernetes::certificates::{files, text};
+use crate::platform::kubernetes::identity::Kept;
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::{Error, names};
+
+/// For so long nothing is put before a node that was put before it already: it takes a while to load.
+const GIVEN_KEPT: Duration = Duration::from_secs(10);
+
+/// What was put before nodes, and when.
+pub(super) type Given = BTreeMap<NodeId, (String, Instant)>;
+
+impl KubernetesPlatform {
+    /// Takes a step of a rotation.
+    ///
+    /// # Errors
+    /// What the API server says.
+    pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
+        let after = match step {
+            Certify::Give(ids) => return self.give(ids).await,
+            step => {
+                let offered = self.observer.offered_pair();
+                // Where a Secret is named none is made in its place.
+                let is_named = self.observer.wanted.tls.secret_name.is_some();
+                if *step == Certify::TrustNext && is_named && offered.is_none() {
+                    return Ok(());
+                }
+                self.observer
+                    .own()?
+                    .certified(step, &self.observer.wanted, offered)?
+            }
+        };
+        let Some(secret) = after else {
+            return Ok(());
+        };
+        // In the place of the very one that was looked at: who has taken another step meanwhile is not overtaken.
+        match self.writer.replace(&secret).await {
+            Ok(replaced) => {
+                self.observer.note_identity(Some(Kept::read(replaced)?));
+                Ok(())
+            }
+            Err(error) => {
+                self.observer.identity = None;
+                Err(error)
+            }
+        }
+    }
+
+    async fn give(&mut self, ids: &BTreeSet<NodeId>) -> Result<(), Error> {
+        let mark = self.observer.own()?.issue_mark();
+        self.given.retain(|_, (_, at)| at.elapsed() < GIVEN_KEPT);
+        let is_new = |id: &NodeId| self.given.get(id).is_none_or(|(given, _)| *given != mark);
+        let due: Vec<NodeId> = ids.iter().copied().filter(is_new).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        // Nodes must not be given what another operator has gone on from.
+        self.reload_identity().await?;
+        let mark = self.observer.own()?.issue_mark();
+        let mut seats = self.observer.seats();
+        for id in due {
+            if let Some(seat) = seats.remove(&id) {
+                self.give_one(&seat, &mark).await?;
+            }
+            self.given.insert(id, (mark.clone(), Instant::now()));
+        }
+        Ok(())
+    }
+
+    async fn give_one(&mut self, seat: &NodeSeat, mark: &str) -> Result<(), Error> {
+        let there = self.observer.reader.secret(&seat.name).await?;
+        let there = there.filter(|there| self.observer.is_of_node(there, seat));
+        if let Some(config) = text(there.as_ref(), "node.json") {
+            let files = files(
+                self.observer.own()?,
+                there.as_ref(),
+                seat,
+                &self.observer.wanted,
+                config,
+            )?;
+            let secret = objects::node_secret(&self.observer.wanted, seat, files);
+            self.writer.apply(&secret, there.as_ref()).await?;
+        } else {
+            let set = self
+                .observer
+                .cached(&self.observer.caches.stateful_sets, &seat.name);
+            let (replicas, noted, drain) = running_as(set.as_deref());
+            if replicas == 0 {
+                // It was never started, and gets all of it when it is.
+                return Ok(());
+            }
+            // Somebody has deleted it.
+            let revision = self.observer.revision_of(&noted);
+            let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
+            self.apply_secret(seat, &revision, drain).await?;
+        }
+        let pod = names::pod(&seat.name);
+        let annotated = self
+            .observer
+            .cached(&self.observer.caches.pods, &pod)
+            .is_none_or(|pod| names::annotation(&pod.metadata, names::CERTIFICATES) == Some(mark));
+        if annotated {
+            return Ok(());
+        }
+        let annotations = [(names::CERTIFICATES, mark)];
+        match self.writer.annotate::<Pod>(&pod, &annotations).await {
+            // It loads them all the same, a little later.
+            Err(error) => {
+                tracing::debug!(
+                    pod,
+                    error = &error as &dyn std::error::Error,
+                    "not annotated"
+                );
+                Ok(())
+            }
+            done => done,
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Creates, restores, adopts and replaces the identity Secret.
+
+use std::collections::BTreeSet;
+
+use kube::ResourceExt;
+use kv_ring::NodeId;
+
+use super::KubernetesPlatform;
+use crate::platform::kubernetes::identity::{self, Kept};
+use crate::platform::kubernetes::{Error, names};
+
+impl KubernetesPlatform {
+    /// Restores the observed identity if its Secret was deleted, and sets the Secret's owner.
+    ///
+    /// # Errors
+    /// A request failed. The error is a conflict if the Secret changed after it was observed.
+    pub(super) async fn repair_identity(&mut self) -> Result<(), Error> {
+        if self.observer.is_identity_deleted {
+            let secret = self.observer.own()?.anew();
+            let name = secret.name_any();
+            let Some(created) = self.writer.create(&secret).await? else {
+                // Another operator or an administrator restored it first.
+                return Err(Error::Changed { name });
+            };
+            tracing::warn!(
+                secret = name,
+                "the cluster's identity was deleted, and is made again as it was"
+            );
+            self.observer.note_identity(Some(Kept::read(created)?));
+        }
+        let own = self.observer.own().ok();
+        if let Some(secret) = own.and_then(|kept| kept.adopted(&self.observer.wanted)) {
+            let replaced = self.writer.replace(&secret).await?;
+            self.observer.note_identity(Some(Kept::read(replaced)?));
+        }
+        Ok(())
+    }
+
+    /// Reads the identity again and repairs it, for steps that must not rely on the cached copy.
+    pub(super) async fn reload_identity(&mut self) -> Result<(), Error> {
+        self.observer.read_identity().await?;
+        self.repair_identity().await
+    }
+
+    pub(super) async fn keep_identity(&mut self, cluster_id: &str) -> Result<(), Error> {
+        if let Some(kept) = self.observer.kept() {
+            return if kept.file.cluster_id == cluster_id {
+                Ok(())
+            } else {
+                Err(Error::IdentityTaken {
+                    name: names::identity(&self.observer.wanted.name),
+                })
+            };
+        }
+        let secret = identity::make(
+            &self.observer.wanted,
+            cluster_id,
+            self.observer.offered_pair(),
+        )?;
+        let is_made = self.writer.create(&secret).await?.is_some();
+        // Who else made one first: its id counts, and the next round goes on with it.
+        self.reload_identity().await?;
+        if is_made
+            || self
+                .observer
+                .kept()
+                .is_some_and(|kept| kept.file.cluster_id == cluster_id)
+        {
+            Ok(())
+        } else {
+            Err(Error::IdentityTaken {
+                name: secret.name_any(),
+            })
+        }
+    }
+
+    pub(super) async fn mark_formed(&mut self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
+        // From now on there may be data: volumes stay if the policy says so, and before that is noted.
+        let cluster_id = self.observer.own()?.file.cluster_id.clone();
+        for seat in self.observer.seats().into_values() {
+            self.write_volume(&cluster_id, &seat, true).await?;
+        }
+        let founders = founders.iter().map(|id| id.0).collect();
+        let secret = self
+            .observer
+            .own()?
+            .formed(&self.observer.wanted, founders)?;
+        let replaced = self.writer.replace(&secret).await;
+        if replaced.is_err() {
+            self.observer.identity = None;
+        }
+        self.observer.note_identity(Some(Kept::read(replaced?)?));
+        // Credentials stay as well from now on: they are looked at anew.
+        self.observer.keys = None;
+        Ok(())
+    }
+
+    /// Puts aside what is left of a lost cluster. The identity goes last: until then all of this is done again.
+    pub(super) async fn renew(&mut self, old_id: &str, cluster_id: &str) -> Result<(), Error> {
+        let kept = self.observer.own()?;
+        if kept.file.cluster_id != old_id {
+            return Err(Error::IdentityTaken {
+                name: names::identity(&self.observer.wanted.name),
+            });
+        }
+        let secret = kept.renewed(
+            &self.observer.wanted,
+            cluster_id,
+            self.observer.offered_pair(),
+        )?;
+        let ids: Vec<NodeId> = self.observer.seats().into_keys().collect();
+        for id in ids {
+            self.forget(id, false).await?;
+        }
+        let replaced = self.writer.replace(&secret).await?;
+        self.observer.note_identity(Some(Kept::read(replaced)?));
+        Ok(())
+    }
+}

@@ -1,0 +1,23 @@
+//! The write side of the platform. Only this module holds a [`Writer`](super::api::Writer).
+//!
+//! | Module | Writes |
+//! | --- | --- |
+//! | `platform` | Dispatches the steps; the Services and the `PodDisruptionBudget`. |
+//! | `nodes` | The `StatefulSet`, Secret and pod of a node, including restarts. |
+//! | `trial` | Nothing; it keeps an unproven pod template from reaching a second node. |
+//! | `volumes` | `PersistentVolumeClaim`s. |
+//! | `identity` | The identity Secret. |
+//! | `credentials` | The generated access keys. |
+//! | `certificates` | The steps of a certificate rotation. |
+
+mod certificates;
+mod credentials;
+mod identity;
+mod nodes;
+mod platform;
+#[cfg(test)]
+mod tests;
+mod trial;
+mod volumes;
+
+pub use platform::KubernetesPlatform;

@@ -1,0 +1,358 @@
+//! Prepares, starts, restarts, stops and deletes nodes.
+
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
+use crate::plan::seats::Seat;
+use crate::platform::Presence;
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::names::{self, port};
+use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::{Error, api, certificates, error, presence};
+use crate::platform::node_config::{
+    AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
+};
+
+/// For so long a budget may hold an eviction before that is told: one that was loosened counts only once its controller has seen that.
+const HELD_PATIENCE: Duration = Duration::from_secs(30);
+
+/// An eviction that a budget holds: since when, and when that was seen last.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Held {
+    id: NodeId,
+    first: Instant,
+    last: Instant,
+}
+
+impl KubernetesPlatform {
+    /// What can't be prepared, for one since a quota is used up, keeps no other node from being so.
+    pub(super) async fn prepare(&mut self, cluster_id: &str, seats: &[Seat]) -> Result<(), Error> {
+        let mut all = Ok(());
+        for seat in seats {
+            let seat = NodeSeat {
+                id: seat.id.0,
+                name: seat.name.clone(),
+                zone: seat.zone.clone(),
+                group: seat.group.clone(),
+            };
+            let done = self.prepare_one(cluster_id, &seat).await;
+            self.note_refusal(NodeId(seat.id), &done);
+            all = all.and(done);
+        }
+        all
+    }
+
+    async fn prepare_one(&mut self, cluster_id: &str, seat: &NodeSeat) -> Result<(), Error> {
+        let peer = names::addresses(
+            &self.observer.wanted.namespace,
+            &self.observer.wanted.name,
+            &seat.name,
+        )
+        .peer;
+        self.observer.seeds.insert(seat.id, peer);
+        self.set_up.remove(&NodeId(seat.id));
+        let is_formed = self.observer.is_formed();
+        self.apply_volume(cluster_id, seat, is_formed).await?;
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        // One that runs goes on as what it runs as.
+        let (replicas, revision, drain) = running_as(there.as_deref());
+        let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
+        let set = objects::stateful_set(&self.observer.wanted, seat, &revision, drain, replicas);
+        self.writer.apply(&set, there.as_deref()).await?;
+        Ok(())
+    }
+
+    pub(super) async fn apply_secret(
+        &mut self,
+        seat: &NodeSeat,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        let there = self.observer.reader.secret(&seat.name).await?;
+        // A node must not start with what another operator has gone on from, nor on an empty disk once there may have been data.
+        self.reload_identity().await?;
+        let file = &self.observer.own()?.file;
+        let seen = self.observer.seen.as_ref();
+        if seen.is_some_and(|seen| seen.cluster_id != file.cluster_id)
+            || seen.is_some_and(|seen| seen.is_formed) != file.is_formed
+        {
+            return Err(Error::Changed {
+                name: names::identity(&self.observer.wanted.name),
+            });
+        }
+        let cluster_id = file.cluster_id.clone();
+        let now = self.access_keys().await?;
+        let access_keys = self.observer.accepted(seat, revision, there.as_ref(), now);
+        let config = self.node_config(&cluster_id, seat, access_keys, drain_seconds);
+        let config = serde_json::to_string_pretty(&config).map_err(|source| Error::Json {
+            kind: "Secret",
+            source,
+        })?;
+        let files = certificates::files(
+            self.observer.own()?,
+            there.as_ref(),
+            seat,
+            &self.observer.wanted,
+            config,
+        )?;
+        let secret = objects::node_secret(&self.observer.wanted, seat, files);
+        self.writer.apply(&secret, there.as_ref()).await?;
+        Ok(())
+    }
+
+    pub(super) fn node_config(
+        &self,
+        cluster_id: &str,
+        seat: &NodeSeat,
+        access_keys: Vec<AccessKey>,
+        drain_seconds: u32,
+    ) -> NodeConfig {
+        let (namespace, name) = (&self.observer.wanted.namespace, &self.observer.wanted.name);
+        let own = names::addresses(namespace, name, &seat.name);
+        let mut seeds = self.observer.seeds.clone();
+        seeds.insert(seat.id, own.peer.clone());
+        let listen = |port: i32| format!("0.0.0.0:{port}");
+        let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
+        NodeConfig {
+            cluster_id: cluster_id.to_owned(),
+            node_id: seat.id,
+            name: seat.name.clone(),
+            zone: seat.zone.clone(),
+            host: names::pod(&seat.name),
+            data_dir: format!("{}/node", objects::DATA_DIR).into(),
+            listen: Listen {
+                dynamo: listen(port::DYNAMO),
+                kv: listen(port::KV),
+                peer: listen(port::PEER),
+                metrics: listen(port::METRICS),
+            },
+            advertise: Advertise {
+                dynamo: own.dynamo,
+                kv: own.kv,
+                peer: own.peer,
+            },
+            tls: Tls {
+                ca: file("ca.crt"),
+                cert: file("tls.crt"),
+                key: file("tls.key"),
+            },
+            seeds: seeds
+                .into_iter()
+                .map(|(id, address)| Seed { id, address })
+                .collect(),
+            auth: AuthConfig { access_keys },
+            drain_seconds: u64::from(drain_seconds),
+        }
+    }
+
+    /// All that a node takes to run, the pod itself left alone. What was done just now is not looked at again.
+    pub(super) async fn set_up(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<Option<NodeSeat>, Error> {
+        let Some(seat) = self.observer.seats().remove(&id) else {
+            return Ok(None);
+        };
+        self.set_up
+            .retain(|_, (_, at)| at.elapsed() < api::SENT_KEPT);
+        let as_what = |noted: &str| format!("{noted}/{drain_seconds}");
+        let before = self.set_up.get(&id).map(|(as_what, _)| as_what);
+        if before == Some(&as_what(&self.observer.noted(revision))) {
+            return Ok(Some(seat));
+        }
+        let cluster_id = self.observer.own()?.file.cluster_id.clone();
+        self.apply_secret(&seat, revision, drain_seconds).await?;
+        let noted = self.observer.noted(revision);
+        // Before the pod: a node that was started may hold data, whatever becomes of the operator.
+        let is_formed = self.observer.is_formed();
+        self.apply_volume(&cluster_id, &seat, is_formed).await?;
+        self.mark_used(&seat).await?;
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        let set = objects::stateful_set(&self.observer.wanted, &seat, &noted, drain_seconds, 1);
+        self.writer.apply(&set, there.as_deref()).await?;
+        self.set_up.insert(id, (as_what(&noted), Instant::now()));
+        Ok(Some(seat))
+    }
+
+    pub(super) async fn start(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        if self.is_left_alone(id, revision) {
+            return Ok(());
+        }
+        let Some(seat) = self.set_up(id, revision, drain_seconds).await? else {
+            return Ok(());
+        };
+        let Some(pod) = self
+            .observer
+            .cached(&self.observer.caches.pods, &seat.name_of_pod())
+        else {
+            return Ok(());
+        };
+        let is_running = presence::presence(Some(&pod), self.observer.now).0 == Presence::Running;
+        let is_outdated = presence::revision(&pod) != Some(self.observer.noted(revision))
+            || self
+                .observer
+                .cached(&self.observer.caches.stateful_sets, &seat.name)
+                .is_some_and(|set| presence::is_of_an_older_template(&pod, &set));
+        // A volume that somebody has deleted goes with the pod: that one is left as it is, and its node replaced.
+        if !is_running && is_outdated && !self.observer.is_doomed(id, &seat) {
+            self.writer.delete(&*pod).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restart(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        let Some(seat) = self.set_up(id, revision, drain_seconds).await? else {
+            return Ok(());
+        };
+        let Some(pod) = self
+            .observer
+            .cached(&self.observer.caches.pods, &seat.name_of_pod())
+        else {
+            return Ok(());
+        };
+        match self.writer.evict(&pod).await {
+            // The budget may follow the permit a moment later, at the end of this round.
+            Err(Error::Held { .. }) if self.is_held_for_now(id) => {
+                self.overtaken += 1;
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Whether a budget has held a node's eviction for no longer than it takes to see a change of it.
+    fn is_held_for_now(&mut self, id: NodeId) -> bool {
+        let before = self
+            .held
+            .filter(|held| held.id == id && held.last.elapsed() < HELD_PATIENCE);
+        let now = Instant::now();
+        let first = before.map_or(now, |held| held.first);
+        self.held = Some(Held {
+            id,
+            first,
+            last: now,
+        });
+        first.elapsed() < HELD_PATIENCE
+    }
+
+    pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Error> {
+        self.set_up.remove(&id);
+        let Some(seat) = self.observer.seats().remove(&id) else {
+            return Ok(());
+        };
+        // Where somebody took the `StatefulSet` from its pod, another one takes the pod over and ends it.
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        self.scale(&seat, there.as_deref(), 0).await
+    }
+
+    /// Scales a node's `StatefulSet` back to one pod. A second pod cannot join the cluster.
+    pub(super) async fn scale_to_one(&mut self, id: NodeId) -> Result<(), Error> {
+        let Some(seat) = self.observer.seats().remove(&id) else {
+            return Ok(());
+        };
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name);
+        match there.filter(|there| running_as(Some(there)).0 > 1) {
+            Some(there) => self.scale(&seat, Some(&there), 1).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Annotates a node's `StatefulSet`, which makes its controller retry the pod at once.
+    pub(super) async fn retry_pod(&mut self, id: NodeId) {
+        let Some(node) = self.observer.podless.get_mut(&id) else {
+            return;
+        };
+        node.asked = self.observer.now;
+        let time = node.asked.to_string();
+        let annotations = [(names::ASKED, time.as_str())];
+        let asked = self
+            .writer
+            .annotate::<StatefulSet>(&node.name, &annotations);
+        if let Err(error) = asked.await {
+            tracing::debug!(
+                node = node.name,
+                error = &error as &dyn std::error::Error,
+                "no pod is asked for again"
+            );
+        }
+    }
+
+    /// Takes note of how it ended to make or start a node.
+    pub(super) fn note_refusal(&mut self, id: NodeId, result: &Result<(), Error>) {
+        let class = result.as_ref().err().map(Error::class);
+        if class == Some(error::Class::Refused) {
+            self.observer.refused_nodes.insert(id);
+        } else {
+            self.observer.refused_nodes.remove(&id);
+        }
+    }
+
+    async fn scale(
+        &mut self,
+        seat: &NodeSeat,
+        there: Option<&StatefulSet>,
+        replicas: i32,
+    ) -> Result<(), Error> {
+        let (_, revision, drain) = running_as(there);
+        let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
+        let set = objects::stateful_set(&self.observer.wanted, seat, &revision, drain, replicas);
+        self.writer.apply(&set, there).await?;
+        Ok(())
+    }
+
+    /// The volume first: without it the rest is nobody's, and is not taken for a node.
+    pub(super) async fn forget(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
+        let Some(seat) = self.observer.seats().remove(&id) else {
+            return Ok(());
+        };
+        if let Some(volume) = self
+            .observer
+            .cached(&self.observer.caches.volumes, &names::volume(&seat.name))
+        {
+            if deletes_disk {
+                self.writer.delete(&*volume).await?;
+            } else {
+                self.retire(&volume).await?;
+            }
+        }
+        // Others' that bears the name stays: their labels are not a node's of ours.
+        let secret = self.observer.reader.secret(&seat.name).await?;
+        if let Some(secret) = secret.filter(|secret| self.observer.is_of_node(secret, &seat)) {
+            self.writer.delete(&secret).await?;
+        }
+        if let Some(set) = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &seat.name)
+        {
+            self.writer.delete(&*set).await?;
+        }
+        self.observer.hosts.remove(&id);
+        self.observer.refused_nodes.remove(&id);
+        self.observer.seeds.remove(&id.0);
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! [`KubernetesPlatform`]: dispatches each step to the code that writes it.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+use kv_proto::client::ClientTls;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::certificates::Given;
+use super::nodes::Held;
+use crate::model::resources::ResourceStep;
+use crate::platform::kubernetes::api::Writer;
+use crate::platform::kubernetes::wanted::Wanted;
+use crate::platform::kubernetes::{Caches, Error, Observer, error, objects};
+use crate::platform::{Action, Inventory, Observe, Platform};
+
+/// Observes and changes the objects of one cluster.
+#[derive(Debug)]
+pub struct KubernetesPlatform {
+    pub(super) observer: Observer,
+    pub(super) writer: Writer,
+    /// The number of steps that were dropped because their observation was stale.
+    pub(super) overtaken: u64,
+    pub(super) held: Option<Held>,
+    /// The first write of this reconcile that was rejected without failing its step.
+    refused: Option<String>,
+    pub(super) given: Given,
+    /// The revision and the drain time that were last written for each node, and when.
+    pub(super) set_up: BTreeMap<NodeId, (String, Instant)>,
+}
+
+impl KubernetesPlatform {
+    /// Creates the platform of a cluster that has not been observed yet.
+    #[must_use]
+    pub fn new(caches: Caches, writer: Writer, wanted: Wanted) -> Self {
+        Self {
+            observer: Observer::new(caches, writer.reader(), wanted),
+            writer,
+            overtaken: 0,
+            held: None,
+            refused: None,
+            given: Given::new(),
+            set_up: BTreeMap::new(),
+        }
+    }
+
+    /// Sets the desired state and the time for the next reconcile. It sends no request.
+    pub fn set_desired(&mut self, wanted: Wanted, now: Timestamp) {
+        self.refused = None;
+        let observer = &mut self.observer;
+        observer.now = now;
+        if observer.wanted != wanted {
+            observer.wanted = wanted;
+            observer.identity = None;
+            observer.keys = None;
+            observer.digests.clear();
+            self.set_up.clear();
+        }
+    }
+
+    /// Returns the read side of the platform.
+    #[must_use]
+    pub const fn observer(&self) -> &Observer {
+        &self.observer
+    }
+
+    /// How often something was to be changed so far, done or not, unless it was refused.
+    #[must_use]
+    pub fn writes(&self) -> u64 {
+        self.writer.writes() + self.overtaken
+    }
+
+    /// What is refused until somebody changes something is told, and keeps nothing else from being done.
+    pub(super) fn go_on_if_refused<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
+        match result {
+            Err(error) if error.class() == error::Class::Refused => {
+                self.refused.get_or_insert_with(|| error.to_string());
+                Ok(())
+            }
+            result => result.map(|_| ()),
+        }
+    }
+
+    async fn apply_services(&mut self) -> Result<(), Error> {
+        let wanted = &self.observer.wanted;
+        for service in [
+            objects::nodes_service(wanted),
+            objects::client_service(wanted),
+        ] {
+            let observer = &self.observer;
+            let there = observer.cached(&observer.caches.services, &service.name_any());
+            let applied = self.writer.apply(&service, there.as_deref()).await;
+            self.go_on_if_refused(applied)?;
+        }
+        Ok(())
+    }
+
+    async fn apply_budget(&mut self, min_available: i32) -> Result<(), Error> {
+        let observer = &self.observer;
+        let budget = objects::budget(&observer.wanted, min_available);
+        let there = observer.cached(&observer.caches.budgets, &budget.name_any());
+        let applied = self.writer.apply(&budget, there.as_deref()).await;
+        self.go_on_if_refused(applied)
+    }
+}
+
+impl Observe for KubernetesPlatform {
+    type Error = Error;
+
+    async fn observe(&mut self) -> Result<Inventory, Error> {
+        self.observer.observe().await
+    }
+
+    fn certificates(&self) -> Option<ClientTls> {
+        self.observer.certificates()
+    }
+}
+
+impl Platform for KubernetesPlatform {
+    async fn apply(&mut self, action: &Action) -> Result<(), Error> {
+        let result = match action {
+            Action::KeepIdentity { cluster_id } => self.keep_identity(cluster_id).await,
+            Action::Prepare { cluster_id, seats } => self.prepare(cluster_id, seats).await,
+            Action::Renew { old_id, cluster_id } => self.renew(old_id, cluster_id).await,
+            Action::Start {
+                id,
+                revision,
+                drain_seconds,
+            } => self.start(*id, revision, *drain_seconds).await,
+            Action::Restart {
+                id,
+                revision,
+                drain_seconds,
+            } => self.restart(*id, revision, *drain_seconds).await,
+            Action::Stop(id) => self.stop(*id).await,
+            Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk).await,
+            Action::MarkFormed { founders } => self.mark_formed(founders).await,
+            Action::Certify(step) => self.certify(step).await,
+        };
+        if let Action::Start { id, .. } = action {
+            self.note_refusal(*id, &result);
+        }
+        match result {
+            // What was seen is old: the next round sees better.
+            Err(error) if error.class() == error::Class::Conflict && is_of_a_node(action) => {
+                self.overtaken += 1;
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
+        match step {
+            ResourceStep::RepairIdentity => self.repair_identity().await,
+            ResourceStep::RepairCredentials => self.repair_credentials().await,
+            ResourceStep::ApplyServices => self.apply_services().await,
+            ResourceStep::ScaleToOne(id) => {
+                let scaled = self.scale_to_one(id).await;
+                self.go_on_if_refused(scaled)
+            }
+            ResourceStep::RetryPod(id) => {
+                self.retry_pod(id).await;
+                Ok(())
+            }
+            ResourceStep::ApplyVolume { id, bytes } => self.update_volume(id, bytes).await,
+            ResourceStep::ApplyBudget { min_available } => self.apply_budget(min_available).await,
+        }
+    }
+
+    fn rejected_write(&self) -> Option<&str> {
+        self.refused.as_deref()
+    }
+}
+
+/// Steps on which nothing else in a round relies.
+const fn is_of_a_node(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Start { .. }
+            | Action::Restart { .. }
+            | Action::Stop(_)
+            | Action::Forget { .. }
+            | Action::Certify(_)
+    )
+}

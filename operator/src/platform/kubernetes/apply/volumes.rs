@@ -1,0 +1,206 @@
+//! Creates, grows and retires the `PersistentVolumeClaim`s of nodes.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt;
+use kv_ring::NodeId;
+
+use super::KubernetesPlatform;
+use crate::model::volume;
+use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::{Error, error, names, volumes};
+
+/// Annotation of a volume: its class was named by the spec, not by admission.
+const CLASS_OURS: &str = "ringkv.dev/class-named";
+
+impl KubernetesPlatform {
+    /// Applies the planned size and the owner to a node's volume.
+    ///
+    /// The step is skipped if the volume changed after it was observed, because the plan is stale
+    /// then. The change has already triggered another reconcile.
+    pub(super) async fn update_volume(&mut self, id: NodeId, bytes: u64) -> Result<(), Error> {
+        let observer = &self.observer;
+        let Some((seat, observed)) = observer.seats().remove(&id).zip(observer.volumes.get(&id))
+        else {
+            return Ok(());
+        };
+        let current = observer.cached(&observer.caches.volumes, &observed.name_any());
+        let Some(current) =
+            current.filter(|current| current.resource_version() == observed.resource_version())
+        else {
+            return Ok(());
+        };
+        let file = observer.own()?.file.clone();
+        self.tell_kubelet(&current, &seat).await;
+        let there = Some((current, bytes));
+        let written = self.write_volume_at(&file.cluster_id, &seat, file.is_formed, there);
+        ignore_conflict(written.await)
+    }
+
+    /// Like [`Self::write_volume`], but leaves a conflict to the next reconcile.
+    pub(super) async fn apply_volume(
+        &mut self,
+        cluster_id: &str,
+        seat: &NodeSeat,
+        is_formed: bool,
+    ) -> Result<(), Error> {
+        ignore_conflict(self.write_volume(cluster_id, seat, is_formed).await)
+    }
+
+    /// Creates a node's volume, or updates it to at least the size in the spec.
+    pub(super) async fn write_volume(
+        &mut self,
+        cluster_id: &str,
+        seat: &NodeSeat,
+        is_formed: bool,
+    ) -> Result<(), Error> {
+        let observer = &self.observer;
+        let there = observer.cached(&observer.caches.volumes, &names::volume(&seat.name));
+        let there = there.map(|there| {
+            let bytes = volume::bytes(&observer.wanted.size).max(volumes::claim(&there).request);
+            (there, bytes)
+        });
+        self.write_volume_at(cluster_id, seat, is_formed, there)
+            .await
+    }
+
+    /// A volume that is there keeps its class and is never asked to shrink. It is changed only as it was seen: by an old claim it would be
+    /// asked for a size that it has outgrown. One that may not grow is told of, and good enough to go on with.
+    async fn write_volume_at(
+        &mut self,
+        cluster_id: &str,
+        seat: &NodeSeat,
+        is_formed: bool,
+        there: Option<(Arc<PersistentVolumeClaim>, u64)>,
+    ) -> Result<(), Error> {
+        let (there, aimed) = there.unzip();
+        if let Some(left) = &there
+            && names::label(&left.metadata, names::RETIRED).is_some()
+        {
+            return self.clear_name(left).await;
+        }
+        let spec = there.as_ref().and_then(|volume| volume.spec.as_ref());
+        let class_name = match &there {
+            // Named by admission where nobody else did: then it isn't ours to say.
+            Some(volume) => names::annotation(&volume.metadata, CLASS_OURS)
+                .is_some()
+                .then(|| spec.and_then(|spec| spec.storage_class_name.clone()))
+                .flatten(),
+            None => self.observer.wanted.class_name.clone(),
+        };
+        let asked = spec
+            .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
+            .map(|size| size.0.clone());
+        let same = |size: &String| aimed.is_none_or(|aimed| volume::bytes(size) == aimed);
+        let size = asked
+            .clone()
+            .filter(same)
+            .or_else(|| Some(self.observer.wanted.size.clone()).filter(same))
+            .unwrap_or_else(|| volume::quantity(aimed.unwrap_or_default()));
+        let mut volume = objects::volume(
+            &self.observer.wanted,
+            seat,
+            cluster_id,
+            is_formed,
+            class_name.clone(),
+            size,
+        );
+        if class_name.is_some() {
+            volume
+                .annotations_mut()
+                .insert(CLASS_OURS.to_owned(), "true".to_owned());
+        }
+        let Some(there) = there.as_deref() else {
+            return self.writer.apply(&volume, None).await.map(|_| ());
+        };
+        let applied = self.writer.apply_unchanged(&volume, there).await;
+        let is_refused = applied
+            .as_ref()
+            .is_err_and(|error| error.class() == error::Class::Refused);
+        self.go_on_if_refused(applied)?;
+        // All but the size holds nevertheless.
+        if let Some(asked) = asked.filter(|_| is_refused) {
+            let requests = [("storage".to_owned(), Quantity(asked))].into();
+            let resources = volume
+                .spec
+                .get_or_insert_default()
+                .resources
+                .get_or_insert_default();
+            resources.requests = Some(requests);
+            let applied = self.writer.apply_unchanged(&volume, there).await;
+            self.go_on_if_refused(applied)?;
+        }
+        Ok(())
+    }
+
+    /// What is left of a removed node bears the name that a new one's volume is to have.
+    async fn clear_name(&mut self, left: &PersistentVolumeClaim) -> Result<(), Error> {
+        let is_used = names::annotation(&left.metadata, names::USED).is_some();
+        let phase = left
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
+        if is_used || phase == Some("Bound") {
+            let name = left.name_any();
+            return Err(Error::Retired { name });
+        }
+        // Nothing was ever on it.
+        self.writer.delete(left).await
+    }
+
+    /// Has the kubelet look at a file system that is to grow. Without it that is done too, later.
+    async fn tell_kubelet(&self, volume: &PersistentVolumeClaim, seat: &NodeSeat) {
+        let name = seat.name_of_pod();
+        let Some(pod) = self.observer.cached(&self.observer.caches.pods, &name) else {
+            return;
+        };
+        let Some(size) = volumes::news(volume, &pod) else {
+            return;
+        };
+        let annotations = [(names::VOLUME_BYTES, size.as_str())];
+        if let Err(error) = self.writer.annotate::<Pod>(&name, &annotations).await {
+            tracing::debug!(
+                node = seat.name,
+                error = &error as &dyn std::error::Error,
+                "the kubelet is not told of a volume's new size"
+            );
+        }
+    }
+
+    /// Apart from what is applied: an apply that goes by an old cache must not take the mark away.
+    pub(super) async fn mark_used(&mut self, seat: &NodeSeat) -> Result<(), Error> {
+        let name = names::volume(&seat.name);
+        let there = self.observer.cached(&self.observer.caches.volumes, &name);
+        let is_used =
+            there.is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
+        if is_used {
+            return Ok(());
+        }
+        let annotations = [(names::USED, "true")];
+        self.writer
+            .annotate::<PersistentVolumeClaim>(&name, &annotations)
+            .await
+    }
+
+    /// Marks a volume as one that no node is started on any more.
+    pub(super) async fn retire(&mut self, volume: &PersistentVolumeClaim) -> Result<(), Error> {
+        let cluster_id = names::annotation(&volume.metadata, names::CLUSTER_ID);
+        let mut retired = volume.clone();
+        let label = cluster_id.unwrap_or("unknown").to_owned();
+        retired
+            .labels_mut()
+            .insert(names::RETIRED.to_owned(), label);
+        self.writer.replace(&retired).await?;
+        Ok(())
+    }
+}
+
+/// A conflict means that the cache was stale. The next reconcile sees the newer version.
+fn ignore_conflict(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(error) if error.class() == error::Class::Conflict => Ok(()),
+        result => result,
+    }
+}

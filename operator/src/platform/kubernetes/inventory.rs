@@ -1,0 +1,275 @@
+//! Turns the cached `StatefulSet`s, pods and volumes of a cluster into an [`Inventory`].
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
+use kv_ring::NodeId;
+
+use super::objects::NodeSeat;
+use super::{Observer, names, objects, presence, volumes};
+use crate::crd::Endpoint;
+use crate::crd::condition::Reason;
+use crate::model::resources::Resources;
+use crate::mutants::{Mutant, active};
+use crate::platform::authorities::Trust;
+use crate::platform::{ClusterIdentity, Disk, Inventory, NodeObject, Presence};
+
+impl Observer {
+    /// Builds the inventory from the caches, without a request to the API server.
+    pub fn inventory(&mut self) -> Inventory {
+        let mut inventory = Inventory::default();
+        if let Some(kept) = self.kept() {
+            let file = &kept.file;
+            if self.own().is_err() {
+                inventory.orphaned = Some(file.cluster_id.clone());
+                inventory.resources = Some(self.resources(&inventory));
+                return inventory;
+            }
+            inventory.identity = Some(ClusterIdentity {
+                cluster_id: file.cluster_id.clone(),
+                is_formed: file.is_formed,
+                founders: file.founders.iter().copied().map(NodeId).collect(),
+            });
+            inventory.trust = Some(Trust {
+                offered: self.offered(),
+                ..kept.trust.clone()
+            });
+        }
+        self.seen.clone_from(&inventory.identity);
+        let seats = self.seats();
+        self.note_podless(&seats);
+        for (id, seat) in seats {
+            if self.is_doomed(id, &seat) {
+                inventory.doomed.insert(id);
+            }
+            let (object, worker) = self.object(id, seat);
+            if self.finds_no_room(&object) {
+                inventory.refused.insert(id);
+            }
+            if self.runs_other_image(&object) {
+                inventory.other_image.insert(id);
+            }
+            if let Some(worker) = worker {
+                self.hosts.insert(id, worker);
+            }
+            inventory.nodes.insert(id, object);
+        }
+        let peers = inventory.nodes.values();
+        self.seeds
+            .extend(peers.map(|node| (node.id.0, node.addresses.peer.clone())));
+        inventory.refused.extend(&self.refused_nodes);
+        self.doomed.clone_from(&inventory.doomed);
+        inventory.resources = Some(self.resources(&inventory));
+        inventory
+    }
+
+    /// Observes the supporting resources of the nodes in `inventory`.
+    fn resources(&mut self, inventory: &Inventory) -> Resources {
+        let ids = |is_selected: &dyn Fn(&NodeObject) -> bool| {
+            let nodes = inventory.nodes.values().filter(|node| is_selected(node));
+            nodes.map(|node| node.id).collect()
+        };
+        let overscaled = ids(&|node| {
+            let set = self.cached(&self.caches.stateful_sets, &node.name);
+            running_as(set.as_deref()).0 > 1
+        });
+        let ready_pods = ids(&|node| {
+            let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
+            pod.is_some_and(|pod| presence::is_ready(&pod))
+        });
+        Resources {
+            identity_needs_repair: self.identity_needs_repair(),
+            credentials_need_repair: self.credentials_need_repair(),
+            overscaled,
+            pod_retries_due: self.pod_retries_due(),
+            claims: { self.volumes.iter() }
+                .map(|(&id, volume)| (id, volumes::claim(volume)))
+                .collect(),
+            ready_pods,
+            stale_pods: self.stale_pods(inventory),
+            image: self.wanted.image.clone(),
+            endpoints: self.endpoints(),
+            selector: names::pod_selector_text(&self.wanted.name),
+        }
+    }
+
+    fn endpoints(&self) -> Vec<Endpoint> {
+        let (name, namespace) = (&self.wanted.name, &self.wanted.namespace);
+        let endpoint = |protocol: &str, port: i32| Endpoint {
+            name: protocol.to_owned(),
+            node: String::new(),
+            url: format!("http://{name}.{namespace}.svc:{port}"),
+        };
+        vec![
+            endpoint("dynamodb", names::port::DYNAMO),
+            endpoint("grpc", names::port::KV),
+        ]
+    }
+
+    /// Nodes by what is there of them: a `StatefulSet`, or at least a volume that was not put aside.
+    pub(super) fn seats(&self) -> BTreeMap<NodeId, NodeSeat> {
+        let ours = self.kept().map(|kept| kept.file.cluster_id.as_str());
+        // A volume that is being deleted may take long to go. Nothing comes back on it: alone it is no node any more.
+        let has_more = |meta: &ObjectMeta| {
+            let name = seat_of(meta, "data-").map(|seat| seat.name);
+            name.is_some_and(|name| {
+                let set = self.cached(&self.caches.stateful_sets, &name);
+                set.is_some() || self.cached(&self.caches.pods, &names::pod(&name)).is_some()
+            })
+        };
+        let mut volumes = self.all(&self.caches.volumes);
+        volumes.retain(|volume| {
+            let meta = &volume.metadata;
+            names::label(meta, names::RETIRED).is_none()
+                // What was never made goes with its KvCluster, and is none of a new one's.
+                && (meta.deletion_timestamp.is_none() || (ours.is_some() && has_more(meta)))
+                && (ours.is_none() || names::annotation(meta, names::CLUSTER_ID) == ours)
+        });
+        let mut sets = self.all(&self.caches.stateful_sets);
+        sets.retain(|set| {
+            set.metadata.deletion_timestamp.is_none()
+                // One of a KvCluster of the same name that was deleted just now goes by itself.
+                && set.owner_references().iter().any(|owner| owner.uid == self.wanted.uid)
+        });
+        let metas = volumes
+            .iter()
+            .map(|volume| (&volume.metadata, "data-"))
+            .chain(sets.iter().map(|set| (&set.metadata, "")));
+        metas
+            .filter_map(|(meta, prefix)| Some((NodeId(id_of(meta)?), seat_of(meta, prefix)?)))
+            .collect()
+    }
+
+    /// Whether somebody has deleted a volume that may hold data: it stays for as long as there is a pod that uses it. Once it is gone its node is so
+    /// until there is another.
+    pub(super) fn is_doomed(&self, id: NodeId, seat: &NodeSeat) -> bool {
+        let volume = self.cached(&self.caches.volumes, &names::volume(&seat.name));
+        let is_deleted = volume.map_or_else(
+            || self.doomed.contains(&id),
+            |volume| volume.metadata.deletion_timestamp.is_some(),
+        );
+        is_deleted && self.is_formed()
+    }
+
+    /// Whether a node never found a place to run. As a rule its volume is made there: without one it can't have run, whatever it is made of.
+    pub(super) fn finds_no_room(&self, node: &NodeObject) -> bool {
+        let volume = self.cached(&self.caches.volumes, &names::volume(&node.name));
+        let status = volume.as_ref().and_then(|volume| volume.status.as_ref());
+        let is_unbound = status.is_some_and(|status| status.phase.as_deref() == Some("Pending"));
+        let trouble = node.trouble.as_ref();
+        is_unbound && trouble.is_some_and(|trouble| trouble.reason == Reason::CannotStart)
+    }
+
+    pub(super) fn object(&self, id: NodeId, seat: NodeSeat) -> (NodeObject, Option<String>) {
+        let pod = self.cached(&self.caches.pods, &names::pod(&seat.name));
+        let volume = self.cached(&self.caches.volumes, &names::volume(&seat.name));
+        let set = self.cached(&self.caches.stateful_sets, &seat.name);
+        let template = set
+            .as_ref()
+            .and_then(|set| set.spec.template.metadata.as_ref());
+        let noted = template.and_then(|meta| names::annotation(meta, names::REVISION));
+        let (presence, trouble) = match (&pod, self.podless.get(&id)) {
+            (None, Some(podless)) => presence::podless(&seat.name, podless.since, self.now),
+            _ => presence::presence(pod.as_deref(), self.now),
+        };
+        // Once the cluster is made it goes on without that node.
+        let hanging = pod
+            .as_deref()
+            .filter(|_| presence == Presence::Unknown && !self.is_formed());
+        let trouble = trouble.or_else(|| presence::in_the_way(hanging?));
+        let worker = pod
+            .as_ref()
+            .and_then(|pod| pod.spec.as_ref())
+            .and_then(|spec| spec.node_name.clone());
+        let selected = volume
+            .as_ref()
+            .and_then(|volume| names::annotation(&volume.metadata, names::SELECTED_NODE));
+        let host = worker
+            .clone()
+            .or_else(|| self.hosts.get(&id).cloned())
+            .or_else(|| selected.map(str::to_owned))
+            // Until it has a worker it counts as being on one of its own: a host without a name is none.
+            .unwrap_or_else(|| names::pod(&seat.name));
+        let is_used = volume
+            .as_ref()
+            .is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
+        let is_of_before = |pod: &Pod| {
+            active(Mutant::RollsOnOwnTemplate)
+                && names::annotation(&pod.metadata, names::TEMPLATE)
+                    != Some(&objects::template_digest(
+                        &self.wanted,
+                        &seat,
+                        self.wanted.drain_seconds,
+                    ))
+        };
+        let started_revision = match &pod {
+            Some(pod) if is_of_before(pod) => Some(String::new()),
+            Some(pod) => presence::revision(pod).map(|noted| self.revision_of(&noted)),
+            None => {
+                let noted = noted.filter(|noted| !noted.is_empty());
+                noted.map(|noted| self.revision_of(noted))
+            }
+        };
+        let object = NodeObject {
+            id,
+            addresses: names::addresses(&self.wanted.namespace, &self.wanted.name, &seat.name),
+            name: seat.name,
+            zone: seat.zone,
+            group: seat.group,
+            started_revision,
+            host,
+            presence,
+            disk: if is_used { Disk::Used } else { Disk::Empty },
+            pid: None,
+            runs_for: pod
+                .as_deref()
+                .and_then(|pod| presence::runs_for(pod, self.now)),
+            trouble,
+            is_retired: pod.as_deref().is_some_and(presence::is_retired),
+        };
+        (object, worker)
+    }
+}
+
+impl NodeSeat {
+    pub(super) fn name_of_pod(&self) -> String {
+        names::pod(&self.name)
+    }
+}
+
+pub(super) fn id_of(meta: &ObjectMeta) -> Option<u64> {
+    names::label(meta, names::NODE_ID)?.parse().ok()
+}
+
+fn seat_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeSeat> {
+    let label = |name| names::label(meta, name).map(str::to_owned);
+    Some(NodeSeat {
+        id: id_of(meta)?,
+        name: meta.name.as_deref()?.strip_prefix(prefix)?.to_owned(),
+        zone: label(names::ZONE)?,
+        group: label(names::GROUP)?,
+    })
+}
+
+/// Replicas, revision and seconds of draining of a `StatefulSet`; one that is not there yet has none.
+pub(super) fn running_as(set: Option<&StatefulSet>) -> (i32, String, Option<u32>) {
+    let Some(spec) = set.map(|set| &set.spec) else {
+        return (0, String::new(), None);
+    };
+    let meta = spec.template.metadata.as_ref();
+    let revision = meta.and_then(|meta| names::annotation(meta, names::REVISION));
+    let grace = spec
+        .template
+        .spec
+        .as_ref()
+        .and_then(|pod| pod.termination_grace_period_seconds);
+    let drain = grace.and_then(|grace| u32::try_from(grace - objects::FORCE_AFTER_SECONDS).ok());
+    (
+        spec.replicas.unwrap_or(1),
+        revision.unwrap_or_default().to_owned(),
+        drain,
+    )
+}

@@ -1,0 +1,221 @@
+//! The read side of the platform. It holds no [`Writer`](super::api::Writer), so it cannot write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
+use kv_proto::client::ClientTls;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::api::{Kind, Reader};
+use super::identity::Kept;
+use super::inventory::id_of;
+use super::objects::NodeSeat;
+use super::podless::Podless;
+use super::wanted::Wanted;
+use super::{Caches, Error, Shown, certificates, keys, names};
+use crate::platform::{ClusterIdentity, Inventory};
+
+/// For how long the identity is taken from memory: only the operator changes it, a person may take it away.
+pub(super) const IDENTITY_KEPT: Duration = Duration::from_secs(30);
+
+/// Observes the objects of one cluster, and caches what no watch reports.
+#[derive(Debug)]
+pub struct Observer {
+    pub(super) caches: Caches,
+    pub(super) reader: Reader,
+    pub(super) wanted: Wanted,
+    /// The wall-clock time of this reconcile.
+    pub(super) now: Timestamp,
+    /// The identity Secret and the time at which it was read. `None` forces a read.
+    pub(super) identity: Option<(Instant, Option<Kept>)>,
+    /// The last known identity of this `KvCluster`, from which a deleted Secret is restored.
+    pub(super) remembered: Option<Kept>,
+    /// Whether the Secret was deleted, so that `identity` holds the remembered copy.
+    pub(super) is_identity_deleted: bool,
+    /// The identity on which the plan of this reconcile is based.
+    pub(super) seen: Option<ClusterIdentity>,
+    /// The Kubernetes node on which each pod last ran. It is used while a pod is unscheduled.
+    pub(super) hosts: BTreeMap<NodeId, String>,
+    /// The peer addresses of all observed or prepared nodes. New nodes use them as seeds.
+    pub(super) seeds: BTreeMap<u64, String>,
+    /// Nodes whose `StatefulSet` creates no pod.
+    pub(super) podless: BTreeMap<NodeId, Podless>,
+    /// Nodes whose last creation or start the API server rejected.
+    pub(super) refused_nodes: BTreeSet<NodeId>,
+    /// See [`Inventory::doomed`].
+    pub(super) doomed: BTreeSet<NodeId>,
+    /// The volumes on which the plan of this reconcile is based.
+    pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
+    pub(super) keys: Option<keys::Seen>,
+    pub(super) offer: Option<certificates::Offer>,
+    /// The digests of the desired pod templates, cached until the desired state changes.
+    pub(super) digests: BTreeMap<NodeId, String>,
+}
+
+impl Observer {
+    /// Creates an observer that has read nothing yet.
+    pub(super) const fn new(caches: Caches, reader: Reader, wanted: Wanted) -> Self {
+        Self {
+            caches,
+            reader,
+            wanted,
+            now: Timestamp::UNIX_EPOCH,
+            identity: None,
+            remembered: None,
+            is_identity_deleted: false,
+            seen: None,
+            hosts: BTreeMap::new(),
+            seeds: BTreeMap::new(),
+            podless: BTreeMap::new(),
+            refused_nodes: BTreeSet::new(),
+            doomed: BTreeSet::new(),
+            volumes: BTreeMap::new(),
+            keys: None,
+            offer: None,
+            digests: BTreeMap::new(),
+        }
+    }
+
+    /// Creates an observer for a caller that has already read the identity and only needs
+    /// [`Observer::inventory`].
+    #[must_use]
+    pub fn with_identity(caches: Caches, reader: Reader, wanted: Wanted, kept: Kept) -> Self {
+        Self {
+            now: Timestamp::now(),
+            identity: Some((Instant::now(), Some(kept))),
+            ..Self::new(caches, reader, wanted)
+        }
+    }
+
+    /// Reads the Secrets whose cached copies have expired, and returns the inventory.
+    pub(super) async fn observe(&mut self) -> Result<Inventory, Error> {
+        self.seen = None;
+        self.volumes.clear();
+        // A cached identity is safe to use: it is replaced only at the version that was read, and
+        // it is read again before a node starts.
+        let read_at = self.identity.as_ref().map(|(at, _)| at);
+        let is_fresh = read_at.is_some_and(|at| at.elapsed() < IDENTITY_KEPT);
+        if !is_fresh || self.own().is_err() || self.identity_needs_repair() {
+            self.read_identity().await?;
+        }
+        if self.own().is_ok() {
+            self.read_volumes().await?;
+        }
+        if self.kept().is_none() || self.own().is_ok() {
+            self.read_offer().await?;
+            self.read_keys().await?;
+        }
+        Ok(self.inventory())
+    }
+
+    /// Records the volumes that the plan may change.
+    async fn read_volumes(&mut self) -> Result<(), Error> {
+        let volumes = self.all(&self.caches.volumes);
+        // A volume without an owner shows that another operator has bootstrapped the cluster in
+        // the meantime. A stale identity would make the `KvCluster` its owner again.
+        let is_unowned = |volume: &Arc<PersistentVolumeClaim>| volume.owner_references().is_empty();
+        if !self.is_formed() && volumes.iter().any(is_unowned) {
+            self.read_identity().await?;
+        }
+        if self.own().is_err() {
+            return Ok(());
+        }
+        let mut by_name: BTreeMap<String, _> = volumes
+            .into_iter()
+            .filter(|volume| names::label(&volume.metadata, names::RETIRED).is_none())
+            .map(|volume| (volume.name_any(), volume))
+            .collect();
+        let seats = self.seats().into_iter();
+        self.volumes = seats
+            .filter_map(|(id, seat)| Some((id, by_name.remove(&names::volume(&seat.name))?)))
+            .collect();
+        Ok(())
+    }
+
+    /// Reads the identity Secret. If it was deleted, the remembered copy takes its place until the
+    /// apply stage restores it, because a cluster without an identity cannot be changed.
+    pub(super) async fn read_identity(&mut self) -> Result<(), Error> {
+        let name = names::identity(&self.wanted.name);
+        match self.reader.secret(&name).await? {
+            Some(secret) if secret.metadata.deletion_timestamp.is_none() => {
+                self.note_identity(Some(Kept::read(secret)?));
+            }
+            Some(_) => self.note_identity(None),
+            None => {
+                let remembered = self.remembered.clone();
+                self.note_identity(remembered.filter(|lost| lost.owner_uid == self.wanted.uid));
+                self.is_identity_deleted = self.kept().is_some();
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the identity Secret was deleted, must be adopted, or has the wrong owner.
+    pub(super) fn identity_needs_repair(&self) -> bool {
+        self.own()
+            .is_ok_and(|kept| self.is_identity_deleted || kept.adopted(&self.wanted).is_some())
+    }
+
+    /// Goes on with the identity as it is there now.
+    pub(super) fn note_identity(&mut self, kept: Option<Kept>) {
+        self.identity = Some((Instant::now(), kept));
+        self.is_identity_deleted = false;
+        if let Ok(own) = self.own() {
+            self.remembered = Some(own.clone());
+        }
+    }
+
+    pub(super) fn kept(&self) -> Option<&Kept> {
+        self.identity.as_ref()?.1.as_ref()
+    }
+
+    /// Whether there may be data.
+    pub(super) fn is_formed(&self) -> bool {
+        self.own().is_ok_and(|kept| kept.file.is_formed)
+    }
+
+    /// Returns the identity if it belongs to this `KvCluster` or the spec adopts it.
+    pub(super) fn own(&self) -> Result<&Kept, Error> {
+        let is_ours = |kept: &&Kept| {
+            kept.owner_uid == self.wanted.uid
+                || self.wanted.adopt.as_ref() == Some(&kept.file.cluster_id)
+        };
+        let missing = || Error::IdentityMissing {
+            name: names::identity(&self.wanted.name),
+        };
+        self.kept().filter(is_ours).ok_or_else(missing)
+    }
+
+    /// Returns the operator's client certificate, once the cluster has an identity.
+    pub(super) fn certificates(&self) -> Option<ClientTls> {
+        self.own().ok().map(Kept::operator)
+    }
+
+    pub(super) fn cached<K: Kind>(&self, shown: &Shown<K>, name: &str) -> Option<Arc<K>> {
+        shown.get(&self.wanted.namespace, name)
+    }
+
+    /// What there is of a kind that belongs to the cluster.
+    pub(super) fn all<K: Kind>(&self, shown: &Shown<K>) -> Vec<Arc<K>> {
+        shown.of_cluster(&self.wanted.namespace, &self.wanted.name)
+    }
+
+    fn belongs(&self, meta: &ObjectMeta) -> bool {
+        meta.namespace.as_deref() == Some(&self.wanted.namespace)
+            && names::label(meta, names::CLUSTER) == Some(&self.wanted.name)
+    }
+
+    /// Whether a Secret was made for a node.
+    pub(super) fn is_of_node(&self, secret: &Secret, seat: &NodeSeat) -> bool {
+        let meta = &secret.metadata;
+        self.belongs(meta)
+            && names::label(meta, names::MANAGED_BY) == Some(names::OPERATOR)
+            && id_of(meta) == Some(seat.id)
+    }
+}

@@ -1,0 +1,125 @@
+//! Runs the stages in order.
+
+use jiff::Timestamp;
+use kv_proto::admin::Move;
+
+use super::apply::{self, Applied, Look};
+use super::observe::{self, Observed};
+use super::plan::{self, Plan};
+use super::{Cluster, build, status};
+use crate::crd::{KvCluster, KvClusterStatus};
+use crate::dataplane::{DataPlane, ObserveNodes};
+use crate::plan::Activity;
+use crate::plan::orders::Orders;
+use crate::platform::{Observe, Platform};
+
+/// The input of a reconcile or a dry run.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The validated spec. Requiring it ensures that nothing runs for an invalid one.
+    pub cluster: &'a Cluster,
+    /// The object. Only its generation and its previous status are used.
+    pub object: &'a KvCluster,
+    /// The administrator's operation requests.
+    pub orders: &'a Orders,
+    /// A newer spec that was rejected, on the local platform.
+    pub refused: Option<&'a status::Refused>,
+    /// The wall-clock time.
+    pub now: Timestamp,
+}
+
+/// The result of a reconcile.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The new status, which the caller stores.
+    pub status: KvClusterStatus,
+    /// The replica moves in progress, for display in a terminal.
+    pub moves: Vec<Move>,
+    /// Whether a step was taken or is waiting to be taken.
+    pub is_busy: bool,
+    /// Whether progress depends on a change that no watch may report: a step failed, or an
+    /// administrator must intervene.
+    pub is_stuck: bool,
+    /// Whether the `PodDisruptionBudget` is expected to change soon.
+    pub is_budget_tight: bool,
+    /// Whether every volume grows automatically when its disk fills.
+    pub volumes_grow: bool,
+    /// The state before the steps were applied.
+    pub observed: Observed,
+}
+
+/// Reconciles a cluster once. The future may be dropped at any point.
+///
+/// # Errors
+/// The platform could not be observed, or a resource step failed. The failures of other steps are
+/// reported in the status.
+pub async fn round<P: Platform, D: DataPlane>(
+    platform: &mut P,
+    dataplane: &mut D,
+    request: &Request<'_>,
+) -> Result<Outcome, P::Error> {
+    let observed = observe::observe(platform, dataplane).await?;
+    let plan = request.plan(&observed);
+    let built = build::build(request.cluster, &observed, &plan);
+    let applied = apply::apply(platform, dataplane, built).await?;
+    let status = request.status(&observed, &plan, &applied);
+
+    let (nodes, resources) = (plan.get(), plan.resources());
+    let progress = observed.view().progress.as_ref();
+    Ok(Outcome {
+        status,
+        moves: progress
+            .map(|progress| progress.moves.clone())
+            .unwrap_or_default(),
+        is_busy: is_busy(nodes),
+        is_stuck: !applied.failures().is_empty()
+            || applied.rejected_write().is_some()
+            || nodes.blocked.is_some()
+            || nodes.ca_refused.is_some()
+            || !resources.volumes_at_limit.is_empty(),
+        is_budget_tight: resources.budget.is_some_and(|budget| budget.is_tight),
+        // The rejected write may be the growth of a volume.
+        volumes_grow: resources.volumes_can_grow && applied.rejected_write().is_none(),
+        observed,
+    })
+}
+
+/// Computes the current status without changing anything.
+///
+/// # Errors
+/// The platform could not be observed.
+pub async fn look<P: Observe, D: ObserveNodes>(
+    platform: &mut P,
+    dataplane: &mut D,
+    request: &Request<'_>,
+    look: Look,
+) -> Result<KvClusterStatus, P::Error> {
+    let observed = observe::observe(platform, dataplane).await?;
+    let plan = request.plan(&observed);
+    Ok(request.status(&observed, &plan, &Applied::nothing(look)))
+}
+
+impl Request<'_> {
+    fn plan(&self, observed: &Observed) -> Plan {
+        let previous = self.object.status.as_ref();
+        plan::plan(self.cluster, observed, self.orders, previous, self.now)
+    }
+
+    fn status(&self, observed: &Observed, plan: &Plan, applied: &Applied) -> KvClusterStatus {
+        status::status(&status::Inputs {
+            cluster: self.cluster,
+            object: self.object,
+            observed,
+            plan,
+            applied,
+            refused: self.refused,
+            now: self.now,
+        })
+    }
+}
+
+/// Who waits for a window, or for a newer version to soak, looks as seldom as who has nothing to do.
+fn is_busy(plan: &crate::plan::Plan) -> bool {
+    let is_at_work = |activity| !matches!(activity, Activity::OutsideWindow | Activity::Upgrading);
+    !plan.steps.is_empty() || plan.activity.is_some_and(is_at_work)
+}
