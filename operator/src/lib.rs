@@ -7,6 +7,7 @@ pub mod command;
 pub mod controller;
 pub mod crd;
 pub mod dataplane;
+mod error_chain;
 pub mod exit;
 pub mod kubectl;
 pub mod local;

@@ -11,10 +11,9 @@ use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Options, Outside};
 use kv_operator::crd::condition::{ConditionType, Reason, find};
 use kv_operator::crd::{KvCluster, KvClusterStatus};
-use kv_operator::dataplane::{
-    Call as NodeCall, ClusterView, DataPlane, Error, ObserveNodes, Targets,
-};
+use kv_operator::dataplane::{Call as NodeCall, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::metrics::Metrics;
+use kv_operator::model::ClusterView;
 use kv_operator_sim::api::{Call, Fate, Gate, Key, Open, Refusal, Server, Writer, kinds};
 use kv_operator_sim::clock;
 use kv_proto::admin::{AskPermitReply, AskPermitRequest, BootstrapRequest};

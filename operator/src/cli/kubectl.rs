@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 
 use super::ask::{Anywhere, Ask, Asked, Output, Top};
+use crate::error_chain::chain;
 use crate::exit::Exit;
 use crate::kubectl::{Error, Reach, ask};
-use crate::reconcile::apply::chain;
 
 /// The name under which kubectl finds the program.
 const PLUGIN: &str = "kubectl-ringkv";

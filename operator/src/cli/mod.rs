@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::controller;
+use crate::error_chain::chain;
 use crate::exit::Exit;
 use crate::local::{self, run};
 use crate::platform::local::launch;
 use crate::platform::local::ports::Preference;
-use crate::reconcile::apply::chain;
 use ask::{Ask, Asked, Dir, Output, Top};
 
 /// Runs ringkv clusters.

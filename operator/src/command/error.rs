@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::crd::manifest::Mistake;
 use crate::dataplane;
 use crate::exit::Exit;
-use crate::reconcile::validate;
+use crate::model::validate;
 
 /// Why a command ended.
 #[derive(Debug, thiserror::Error)]

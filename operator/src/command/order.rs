@@ -7,11 +7,10 @@ use kv_ring::NodeId;
 
 use super::{Error, Seen};
 use crate::crd::{KvCluster, NodeState, STATUS_NODES_MAX};
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
+use crate::model::validate::validate;
+use crate::model::{Cluster, Defaults, Disk, NodeObject, Presence};
 use crate::plan::{Plan, Step, plan};
-use crate::platform::{Defaults, Disk, NodeObject, Presence};
-use crate::reconcile::Cluster;
-use crate::reconcile::validate::validate;
 
 /// What a person wants.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,9 @@ use std::fmt::Write as _;
 use super::show::{Format, size};
 use super::{Error, Seen};
 use crate::crd::KvCluster;
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
+use crate::model::{Defaults, validate};
 use crate::plan::preview::{Preview, preview};
-use crate::platform::Defaults;
-use crate::reconcile::validate;
 
 /// The text to print.
 ///

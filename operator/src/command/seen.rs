@@ -5,11 +5,10 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use super::Error;
-use crate::dataplane::{AdminClients, ClusterView};
+use crate::dataplane::AdminClients;
+use crate::model::orders::Orders;
+use crate::model::{Cluster, ClusterView, Inventory};
 use crate::plan::World;
-use crate::plan::orders::Orders;
-use crate::platform::Inventory;
-use crate::reconcile::Cluster;
 
 /// A running cluster as seen by one command.
 #[derive(Debug)]
@@ -114,8 +113,8 @@ pub mod example {
     use kv_ring::Token;
 
     use super::*;
-    use crate::dataplane::{NodeView, TlsSource};
-    use crate::platform::{Addresses, ClusterIdentity, Disk, NodeObject, Presence};
+    use crate::dataplane::TlsSource;
+    use crate::model::{Addresses, ClusterIdentity, Disk, NodeObject, NodeView, Presence};
 
     pub fn object(id: u64, zone: &str, presence: Presence, disk: Disk) -> NodeObject {
         NodeObject {

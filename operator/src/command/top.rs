@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::show::{Format, columns, size};
 use super::{Error, Seen};
-use crate::reconcile::apply::chain;
+use crate::error_chain::chain;
 
 const PACE: Duration = Duration::from_secs(1);
 /// Clears the screen, so that the last look is what stands there.

@@ -18,7 +18,8 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 
 use super::dial::{Way, connect};
-use super::{Call, ClusterView, DataPlane, NodeView, ObserveNodes, Targets};
+use super::{Call, DataPlane, ObserveNodes, Targets};
+use crate::model::{ClusterView, NodeView};
 
 /// How long one look at a node may take: a node that hangs must not hold up the others.
 const OBSERVE_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -15,14 +15,14 @@ use crate::command::Seen;
 use crate::crd::KvCluster;
 use crate::dataplane::dial::Way;
 use crate::dataplane::{AdminClients, ObserveNodes, Targets};
+use crate::error_chain::chain;
 use crate::metrics::Metrics;
+use crate::model::validate::validate;
+use crate::model::{Inventory, NodeObject, Presence};
 use crate::platform::kubernetes::api::{Kind, Reader};
 use crate::platform::kubernetes::identity::Kept;
 use crate::platform::kubernetes::wanted::{NodeDefaults, Wanted};
 use crate::platform::kubernetes::{Caches, DEFAULTS, Observer, Shown, names, presence};
-use crate::platform::{Inventory, NodeObject, Presence};
-use crate::reconcile::apply::chain;
-use crate::reconcile::validate::validate;
 
 /// How many nodes are asked, besides the leader of the metadata, where any of them will do: all know the cluster.
 pub const ANY: usize = 3;
@@ -143,7 +143,7 @@ fn is_running(node: &NodeObject) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::platform::{Addresses, Disk};
+    use crate::model::{Addresses, Disk};
 
     fn node(id: u64, presence: Presence) -> (NodeId, NodeObject) {
         let name = format!("rides-{id}");

@@ -10,7 +10,7 @@ use super::choose::{self, RESOURCE};
 use super::reach::Server;
 use crate::command::order::Ordered;
 use crate::crd::KvCluster;
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
 use crate::platform::kubernetes::names;
 
 /// Who the API server says has written them.

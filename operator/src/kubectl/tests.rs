@@ -20,11 +20,11 @@ use super::{Error, orders};
 use crate::command::Seen;
 use crate::command::order::{self, Order, Ordered};
 use crate::crd::KvCluster;
-use crate::dataplane::{AdminClients, ClusterView, NodeView, TlsSource};
+use crate::dataplane::{AdminClients, TlsSource};
 use crate::exit::Exit;
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
+use crate::model::{ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Presence};
 use crate::platform::kubernetes::{DEFAULTS, names};
-use crate::platform::{ClusterIdentity, Disk, Inventory, NodeObject, Presence};
 
 /// A server whose answers `answer` makes, of method, path and body.
 fn server(

@@ -10,9 +10,10 @@ use crate::command::top::{self, Kind};
 use crate::command::{Seen, manifest_file, plan};
 use crate::crd::KvCluster;
 use crate::dataplane::{AdminClients, ObserveNodes, Targets};
+use crate::model::Presence;
+use crate::platform::Observe;
 use crate::platform::local::dir::Dir;
 use crate::platform::local::{self, LocalPlatform, tls};
-use crate::platform::{Observe, Presence};
 
 /// Looks at the cluster of a directory.
 async fn look(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {

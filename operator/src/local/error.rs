@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use super::program;
 use crate::command;
 use crate::exit::Exit;
+use crate::model::validate;
 use crate::platform::local;
-use crate::reconcile;
 
 /// Why a command ended.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +16,7 @@ pub enum Error {
     Platform(#[from] local::Error),
     /// The stored spec is invalid.
     #[error(transparent)]
-    Invalid(#[from] reconcile::validate::Error),
+    Invalid(#[from] validate::Error),
     /// What does not depend on where the cluster is.
     #[error(transparent)]
     Command(#[from] command::Error),

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::FlockOperation;
 
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
 use crate::platform::local::Error;
 use crate::platform::local::dir::{Dir, read_file, write_file};
 

@@ -26,11 +26,12 @@ use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::Mistake;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
 use crate::dataplane::AdminClients;
+use crate::error_chain::chain;
+use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
 use crate::platform::local::launch::Programs;
 use crate::platform::local::ports::Preference;
 use crate::platform::local::{self, LocalPlatform, Options, identity, tls};
-use crate::reconcile::apply::chain;
 use crate::reconcile::status::Refused;
 use crate::reconcile::{self, Outcome};
 
@@ -236,7 +237,7 @@ impl Operator {
         let Some(object) = self.store.get().cloned() else {
             return Ok(());
         };
-        let cluster = reconcile::validate::validate(&object, local::DEFAULTS)?;
+        let cluster = validate(&object, local::DEFAULTS)?;
         self.platform.set_policy(cluster.tls.clone());
         let request = reconcile::Request {
             cluster: &cluster,

@@ -10,6 +10,7 @@ use crate::command::order;
 use crate::command::show::{self, Format};
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::dataplane::AdminClients;
+use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, NodeDir};
 use crate::platform::local::{self, LocalPlatform, identity, node_config, tls};
 use crate::reconcile;
@@ -102,7 +103,7 @@ pub(super) async fn look(
     let mut platform = LocalPlatform::reader(dir.clone());
     let mut dataplane = AdminClients::patient(tls::operator_paths(dir));
     let request = reconcile::Request {
-        cluster: &reconcile::validate::validate(object, local::DEFAULTS)?,
+        cluster: &validate(object, local::DEFAULTS)?,
         object,
         orders: &orders::read(dir)?,
         refused: None,

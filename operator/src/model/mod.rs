@@ -1,5 +1,30 @@
-//! The values that the planner, the reconcile stages and the platforms share.
+//! The values that the planner, the reconcile stages and the platforms share. This module performs
+//! no I/O and depends only on [`crate::crd`].
+//!
+//! | Kind | Modules |
+//! | --- | --- |
+//! | Desired state | [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy, |
+//! | | [`volume`] policy and maintenance [`windows`]. [`orders`] holds operation requests. |
+//! | Observed state | [`Inventory`] and [`Resources`] from the platform; [`ClusterView`] from nodes. |
+//! | Writes | [`Action`] and [`ResourceStep`], which a platform applies. |
 
-pub mod resources;
+mod action;
+mod cluster;
+mod inventory;
+pub mod orders;
+mod resources;
+pub mod tls;
+pub mod validate;
+mod view;
 pub mod volume;
-pub mod workload;
+pub mod windows;
+mod workload;
+
+pub use action::{Action, Certify};
+pub use cluster::{Cluster, Defaults, GROUP_DEFAULT, Group, Seat, WEIGHT_DEFAULT};
+pub use inventory::{
+    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Presence, RETIRED_STATUS, Trouble,
+};
+pub use resources::{ResourceStep, Resources, Stale};
+pub use view::{ClusterView, NodeView};
+pub use workload::{Auth, Workload};

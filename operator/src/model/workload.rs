@@ -58,7 +58,7 @@ pub struct Workload {
 
 impl Workload {
     /// Reads an object that has passed validation.
-    pub(crate) fn of(object: &KvCluster) -> Self {
+    pub(super) fn of(object: &KvCluster) -> Self {
         let spec = &object.spec;
         let storage = spec.storage.clone().unwrap_or_default();
         let groups = spec.node_groups.iter().flatten();

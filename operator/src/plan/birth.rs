@@ -1,8 +1,8 @@
 //! Until there are metadata to go by: the nodes of a new cluster, and processes that are down.
 
-use super::seats::{self, Seat};
+use super::seats;
 use super::{Plan, Step, World};
-use crate::platform::{Disk, Presence};
+use crate::model::{Disk, Presence, Seat};
 
 /// Plans what is missing of a cluster that is not made yet.
 pub fn birth(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {

@@ -3,7 +3,7 @@
 use kv_proto::admin::{GetClusterReply, Node};
 
 use super::World;
-use crate::platform::{NodeObject, Presence};
+use crate::model::{NodeObject, Presence};
 
 /// Whether somebody has the permit for the end of the very process that runs.
 fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
@@ -88,7 +88,7 @@ mod tests {
     use kv_ring::NodeId;
 
     use super::*;
-    use crate::platform::{Addresses, Disk};
+    use crate::model::{Addresses, Disk};
 
     #[test]
     fn an_empty_node_counts_as_long_as_its_pod_is_there() {

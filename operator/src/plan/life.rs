@@ -18,11 +18,12 @@ use kv_proto::admin::{GetClusterReply, Node, Settings};
 use kv_ring::{NodeId, Ring};
 
 use super::roster::{Have, Place, Roster, roster};
-use super::seats::{self, Seat};
+use super::seats;
 use super::tokens::{self, Wishes};
 use super::{Activity, Plan, Step, World, restart, space};
+use crate::model::WEIGHT_DEFAULT;
+use crate::model::{Disk, NodeObject, Presence, Seat};
 use crate::mutants::{Mutant, active};
-use crate::platform::{Disk, NodeObject, Presence};
 
 /// The most nodes whose weight changes at a time: each takes a plan of its own.
 const REWEIGHTS_MAX: usize = 8;
@@ -133,7 +134,7 @@ impl<'a> Scene<'a> {
         self.world
             .cluster
             .group(group)
-            .map_or(seats::WEIGHT_DEFAULT, |group| group.weight)
+            .map_or(WEIGHT_DEFAULT, |group| group.weight)
     }
 
     fn is_held(&self, id: NodeId) -> bool {

@@ -22,7 +22,6 @@ pub mod birth;
 pub mod budget;
 pub mod growth;
 mod life;
-pub mod orders;
 pub mod preview;
 pub mod resources;
 mod restart;
@@ -32,18 +31,16 @@ pub mod seats;
 pub mod space;
 pub mod table;
 pub mod tokens;
-pub mod windows;
 
 use std::collections::BTreeSet;
 
 use kv_proto::admin::Settings;
 use kv_ring::NodeId;
 
-use crate::dataplane::ClusterView;
-use crate::platform::{Certify, Disk, Inventory, NodeObject, Presence};
-use crate::reconcile::Cluster;
-use orders::Orders;
-use seats::Seat;
+use crate::model::orders::Orders;
+use crate::model::{
+    Certify, Cluster, ClusterView, Disk, Inventory, NodeObject, Presence, Seat, windows,
+};
 use tokens::RingChange;
 
 /// One thing to do.

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use kv_proto::admin::{Arc, GetClusterReply, GetProgressReply};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token};
 
+use super::World;
+use super::life::Scene;
 use super::roster::Place;
-use super::seats::{self, Seat};
+use super::seats;
 use super::tokens::{self, Wishes};
-use super::{World, life::Scene};
+use crate::model::Seat;
+use crate::model::WEIGHT_DEFAULT;
 
 /// What would happen.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
@@ -133,7 +136,7 @@ fn rings(scene: &Scene<'_>, seats: &[Seat]) -> Result<(Ring, Ring), kv_ring::Err
             .world
             .cluster
             .group(group)
-            .map_or(seats::WEIGHT_DEFAULT, |group| group.weight)
+            .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
     let mut ring = before.clone();
     for seat in seats {

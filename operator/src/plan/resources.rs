@@ -8,8 +8,7 @@ use kv_ring::NodeId;
 use super::World;
 use super::budget::Budget;
 use super::growth::{self, Fill};
-use crate::model::resources::{ResourceStep, Resources};
-use crate::model::volume;
+use crate::model::{ResourceStep, Resources, volume};
 
 /// The plan for the supporting resources. It is empty on a platform that has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,11 +77,11 @@ mod tests {
 
     use super::*;
     use crate::crd::KvCluster;
-    use crate::dataplane::{ClusterView, NodeView};
+    use crate::model::orders::Orders;
+    use crate::model::validate::validate;
     use crate::model::volume::Claim;
-    use crate::plan::orders::Orders;
-    use crate::platform::{Inventory, kubernetes};
-    use crate::reconcile::validate::validate;
+    use crate::model::{ClusterView, Inventory, NodeView};
+    use crate::platform::kubernetes;
 
     const GIBIBYTE: u64 = 1 << 30;
     const NODE: NodeId = NodeId(1);

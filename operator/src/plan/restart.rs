@@ -22,7 +22,7 @@ use kv_ring::NodeId;
 
 use super::life::Scene;
 use super::{Activity, Plan, Step};
-use crate::platform::{NodeObject, Presence};
+use crate::model::{NodeObject, Presence};
 
 /// A node that was up and has been missed for so long hangs.
 const SILENT_MS: u64 = 30_000;
@@ -215,11 +215,11 @@ mod tests {
 
     use super::*;
     use crate::crd::{KvCluster, KvClusterSpec};
-    use crate::dataplane::{ClusterView, NodeView};
-    use crate::plan::orders::Orders;
+    use crate::model::orders::Orders;
+    use crate::model::validate::validate;
+    use crate::model::{Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeView};
     use crate::plan::{World, plan};
-    use crate::platform::{Addresses, ClusterIdentity, Disk, Inventory, local};
-    use crate::reconcile::validate::validate;
+    use crate::platform::local;
 
     const NOW_MS: u64 = 1_000_000;
 

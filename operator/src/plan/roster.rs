@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use kv_ring::NodeId;
 
-use crate::reconcile::Cluster;
+use crate::model::Cluster;
 
 /// A node that is there.
 #[derive(Clone, Debug, PartialEq, Eq)]

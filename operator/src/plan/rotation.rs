@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_ring::NodeId;
 
 use super::{Activity, Plan, Step, World};
-use crate::platform::authorities::{Offered, Policy, Trust, is_due};
-use crate::platform::{Certify, Presence};
+use crate::model::tls::{Offered, Policy, Trust, is_due};
+use crate::model::{Certify, Presence};
 
 /// How many nodes a message names.
 const NAMES_MAX: usize = 5;

@@ -3,24 +3,7 @@
 use kv_ring::NodeId;
 
 use super::roster::{self, Roster};
-use crate::platform::{Inventory, NodeObject};
-use crate::reconcile::Cluster;
-
-/// The weight of a node whose group says none.
-pub const WEIGHT_DEFAULT: u32 = 1;
-
-/// A node that should be there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat {
-    /// Its id, from 1.
-    pub id: NodeId,
-    /// `<cluster>-<id>`.
-    pub name: String,
-    /// Its zone.
-    pub zone: String,
-    /// Name of its group.
-    pub group: String,
-}
+use crate::model::{Cluster, Inventory, NodeObject, Seat};
 
 /// The seats of a new cluster: ids 1 to `nodes`.
 #[must_use]

@@ -7,10 +7,11 @@ use super::roster::{Have, roster};
 use super::tokens::{Wishes, change};
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec, NodeGroup};
-use crate::dataplane::NodeView;
-use crate::platform::authorities::Trust;
-use crate::platform::{Addresses, ClusterIdentity, local};
-use crate::reconcile::validate::validate;
+use crate::model::WEIGHT_DEFAULT;
+use crate::model::tls::Trust;
+use crate::model::validate::validate;
+use crate::model::{Addresses, ClusterIdentity, NodeView};
+use crate::platform::local;
 
 fn of_spec(spec: KvClusterSpec) -> Cluster {
     validate(&KvCluster::new("rides", spec), local::DEFAULTS).expect("valid")
@@ -226,7 +227,7 @@ fn fourth(presence: Presence, change: fn(&mut Node)) -> Vec<Step> {
         name: format!("rides-{id}"),
         zone: ["a", "b", "c", "a"][id as usize - 1].into(),
         host: "localhost".into(),
-        weight: seats::WEIGHT_DEFAULT,
+        weight: WEIGHT_DEFAULT,
         state: "Up".into(),
         incarnation: 1,
         replicas: 1,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_proto::admin::{GetClusterReply, Node};
 use kv_ring::{Member, MemberState, NodeId, NodeSpec, Ring, RingDelta, Token};
 
-use super::seats::Seat;
+use crate::model::Seat;
 
 /// Tokens by node. Deterministic: a second `Bootstrap` call says the same as the first.
 ///

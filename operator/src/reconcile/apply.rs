@@ -4,8 +4,10 @@ use kv_ring::NodeId;
 
 use super::build::{Built, Task};
 use crate::dataplane::{Call, DataPlane};
+use crate::error_chain::chain;
+use crate::model::Action;
 use crate::mutants::{Mutant, active};
-use crate::platform::{Action, Platform};
+use crate::platform::Platform;
 
 /// What was done, and what went wrong, in words for a condition.
 #[derive(Debug, Default)]
@@ -202,19 +204,4 @@ fn end<T, E: std::error::Error>(result: Result<T, E>, is_alone: bool) -> End {
             is_alone,
         },
     }
-}
-
-/// An error and its causes in one sentence.
-#[must_use]
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.ends_with(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
 }

@@ -11,12 +11,10 @@ use kv_ring::{NodeId, Token};
 
 use super::observe::Observed;
 use super::plan::Plan;
-use super::validate::Cluster;
 use crate::dataplane::Call;
-use crate::model::resources::ResourceStep;
+use crate::model::{Action, Cluster, ResourceStep, Seat, WEIGHT_DEFAULT};
 use crate::plan::tokens::RingChange;
 use crate::plan::{Step, seats, tokens};
-use crate::platform::Action;
 
 /// How long a permit is good for, beyond the time for which a node serves on.
 const PERMIT: Duration = Duration::from_secs(120);
@@ -237,10 +235,10 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             .map(|node| node.host.clone())
             .unwrap_or_default()
     };
-    let weight = |seat: &seats::Seat| {
+    let weight = |seat: &Seat| {
         cluster
             .group(&seat.group)
-            .map_or(seats::WEIGHT_DEFAULT, |group| group.weight)
+            .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
     let mut tokens = tokens::initial(&seats, host, weight, copies)?;
     let nodes = seats.iter().filter_map(|seat| {

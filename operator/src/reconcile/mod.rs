@@ -5,7 +5,8 @@
 //! Cluster      Observed    Plan     Built     Applied   KvClusterStatus
 //! ```
 //!
-//! Each stage takes the result of the stage before it, so the types enforce the order.
+//! Each stage takes the result of the stage before it, so the types enforce the order. The caller
+//! runs [`validate`](crate::model::validate) and passes the result in the [`Request`].
 //!
 //! - Only [`apply`] writes. The other stages have no access to a [`Platform`] or a [`DataPlane`];
 //!   [`observe`] gets their read-only supertraits.
@@ -22,7 +23,5 @@ pub mod plan;
 pub mod progress;
 mod restart_pending;
 pub mod status;
-pub mod validate;
 
 pub use pipeline::{Outcome, Request, look, round};
-pub use validate::{Cluster, Group};

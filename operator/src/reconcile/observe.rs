@@ -1,7 +1,8 @@
 //! Second stage: what is there, as the platform and the nodes see it.
 
-use crate::dataplane::{ClusterView, ObserveNodes, Targets};
-use crate::platform::{Inventory, NodeObject, Observe, Presence};
+use crate::dataplane::{ObserveNodes, Targets};
+use crate::model::{ClusterView, Inventory, NodeObject, Presence};
+use crate::platform::Observe;
 
 /// What is there.
 #[derive(Clone, Debug)]

@@ -6,11 +6,12 @@ use kv_proto::admin::Move;
 use super::apply::{self, Applied, Look};
 use super::observe::{self, Observed};
 use super::plan::{self, Plan};
-use super::{Cluster, build, status};
+use super::{build, status};
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::dataplane::{DataPlane, ObserveNodes};
+use crate::model::Cluster;
+use crate::model::orders::Orders;
 use crate::plan::Activity;
-use crate::plan::orders::Orders;
 use crate::platform::{Observe, Platform};
 
 /// The input of a reconcile or a dry run.

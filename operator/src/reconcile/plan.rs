@@ -4,10 +4,10 @@ use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::observe::Observed;
-use super::validate::Cluster;
 use crate::crd::KvClusterStatus;
+use crate::model::Cluster;
+use crate::model::orders::Orders;
 use crate::plan as pure;
-use crate::plan::orders::Orders;
 use crate::plan::resources::ResourcePlan;
 
 /// A plan for what was observed.

@@ -7,7 +7,7 @@ use kv_ring::NodeId;
 use super::apply::Applied;
 use crate::crd::condition::{ConditionType, MESSAGE_CHARS_MAX, Reason, Verdict};
 use crate::crd::{PlanStatus, UpgradeStatus};
-use crate::dataplane::ClusterView;
+use crate::model::ClusterView;
 use crate::plan::{Activity, Plan};
 
 /// How many nodes a plan names.

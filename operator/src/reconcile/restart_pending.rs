@@ -4,10 +4,8 @@
 //! the operator, or a change of `drainSeconds` or `imagePullSecrets`. The operator does not restart
 //! such a pod. The condition reports that the next restart will change it.
 
-use super::Cluster;
 use crate::crd::condition::{ConditionType, Reason, Verdict};
-use crate::model::resources::{Resources, Stale};
-use crate::platform::{Inventory, NodeObject};
+use crate::model::{Cluster, Inventory, NodeObject, Resources, Stale};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;

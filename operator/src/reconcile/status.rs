@@ -10,14 +10,13 @@ use kv_ring::NodeId;
 use super::apply::{Applied, Look};
 use super::observe::Observed;
 use super::plan::Plan;
+use super::progress;
 use super::restart_pending::restart_pending;
-use super::{Cluster, progress};
 use crate::crd::condition::{self, ConditionType, Reason, Verdict};
 use crate::crd::{Endpoint, KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
-use crate::dataplane::NodeView;
-use crate::model::volume;
+use crate::error_chain::chain;
+use crate::model::{Cluster, NodeObject, NodeView, Presence, validate, volume};
 use crate::plan::{Activity, Blocked, space};
-use crate::platform::{NodeObject, Presence};
 
 /// A newer spec that was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +146,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
 #[must_use]
 pub fn invalid_spec(
     object: &KvCluster,
-    error: &super::validate::Error,
+    error: &validate::Error,
     now: Timestamp,
 ) -> KvClusterStatus {
     let message = error.to_string();
@@ -165,7 +164,7 @@ pub fn failed(
     error: &dyn std::error::Error,
     now: Timestamp,
 ) -> KvClusterStatus {
-    let message = format!("{}; tried again", super::apply::chain(error));
+    let message = format!("{}; tried again", chain(error));
     let verdict = Verdict::yes(ConditionType::Degraded, Reason::StepFailed, message);
     with_condition(object, verdict, now)
 }

@@ -21,12 +21,14 @@ use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
     rules,
 };
-use kv_operator::dataplane::{self, Call, ClusterView, DataPlane, NodeView, ObserveNodes, Targets};
-use kv_operator::plan::orders::Orders;
-use kv_operator::platform::{
-    Action, Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Observe, Platform, Presence,
-    Trouble,
+use kv_operator::dataplane::{self, Call, DataPlane, ObserveNodes, Targets};
+use kv_operator::model::orders::Orders;
+use kv_operator::model::validate::validate;
+use kv_operator::model::{
+    Action, Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView,
+    Presence, Trouble,
 };
+use kv_operator::platform::{Observe, Platform};
 use kv_operator::reconcile;
 use kv_proto::admin::{
     AskPermitReply, AskPermitRequest, BootstrapRequest, GetClusterReply, GetIdentityReply,
@@ -418,7 +420,7 @@ impl Run {
             .expect("runtime");
         let now_ms = i64::try_from(self.shared.get().now_ms).expect("small");
         let defaults = kv_operator::platform::local::DEFAULTS;
-        let cluster = reconcile::validate::validate(&self.object, defaults).expect("a valid spec");
+        let cluster = validate(&self.object, defaults).expect("a valid spec");
         let request = reconcile::Request {
             cluster: &cluster,
             object: &self.object,

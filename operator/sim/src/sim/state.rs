@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_operator::crd::KvCluster;
+use kv_operator::model::validate::validate;
 use kv_operator::platform::kubernetes;
-use kv_operator::reconcile::validate::validate;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;

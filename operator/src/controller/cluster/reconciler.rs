@@ -12,13 +12,13 @@ use super::{Context, events};
 use crate::controller::status::Written;
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::dataplane::DataPlane;
-use crate::plan::orders::Orders;
+use crate::model::orders::Orders;
+use crate::model::validate::validate;
 use crate::platform::Observe;
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::wanted::Wanted;
 use crate::platform::kubernetes::{self, KubernetesPlatform, names};
-use crate::reconcile::validate::validate;
 use crate::reconcile::{self, Request, status};
 
 /// The minimum interval between status writes that change no condition.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::crd::KvCluster;
 use crate::crd::condition::{self, ConditionType};
-use crate::platform::Presence;
+use crate::model::Presence;
 use crate::platform::kubernetes::KubernetesPlatform;
 use crate::platform::kubernetes::api::SENT_KEPT;
 use crate::platform::kubernetes::error::Class;

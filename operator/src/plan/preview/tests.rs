@@ -5,11 +5,12 @@ use kv_proto::admin::{Node, Permit};
 
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec};
-use crate::dataplane::ClusterView;
-use crate::plan::orders::Orders;
-use crate::platform::{Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Presence, local};
-use crate::reconcile::Cluster;
-use crate::reconcile::validate::validate;
+use crate::model::orders::Orders;
+use crate::model::validate::validate;
+use crate::model::{
+    Addresses, Cluster, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, Presence,
+};
+use crate::platform::local;
 
 fn cluster(spec: &str) -> Cluster {
     let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");

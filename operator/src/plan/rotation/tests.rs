@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::platform::authorities::Ca;
+use crate::model::tls::Ca;
 
 const DAY: i64 = 86_400;
 /// Well within the lives of all that is made at 0.

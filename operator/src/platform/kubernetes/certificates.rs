@@ -12,7 +12,7 @@ use super::objects::NodeSeat;
 use super::observer::IDENTITY_KEPT;
 use super::wanted::Wanted;
 use super::{Error, Observer};
-use crate::platform::authorities::Offered;
+use crate::model::tls::Offered;
 use crate::platform::pki;
 
 /// A text of a Secret.

@@ -12,11 +12,11 @@ use kv_proto::client::ClientTls;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
-use super::names;
-use super::objects;
 use super::wanted::Wanted;
-use crate::platform::Certify;
-use crate::platform::authorities::{Authorities, Ca, Policy, Trust};
+use super::{names, objects};
+use crate::model::Certify;
+use crate::model::tls::{Ca, Policy, Trust};
+use crate::platform::authorities::Authorities;
 use crate::platform::local::identity::{FORMAT, IdentityFile};
 use crate::platform::pki::{Pair, Subject};
 

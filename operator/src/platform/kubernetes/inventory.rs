@@ -12,10 +12,9 @@ use super::objects::NodeSeat;
 use super::{Observer, names, objects, presence, volumes};
 use crate::crd::Endpoint;
 use crate::crd::condition::Reason;
-use crate::model::resources::Resources;
+use crate::model::tls::Trust;
+use crate::model::{ClusterIdentity, Disk, Inventory, NodeObject, Presence, Resources};
 use crate::mutants::{Mutant, active};
-use crate::platform::authorities::Trust;
-use crate::platform::{ClusterIdentity, Disk, Inventory, NodeObject, Presence};
 
 impl Observer {
     /// Builds the inventory from the caches, without a request to the API server.

@@ -16,7 +16,7 @@ use super::error::{Class, Error};
 use super::objects::{self, NodeSeat};
 use super::observer::IDENTITY_KEPT;
 use super::{Observer, certificates, names, presence};
-use crate::model::workload::Auth;
+use crate::model::Auth;
 use crate::platform::node_config::{AccessKey, NodeConfig};
 
 /// The account of the keys of a Secret, and of everybody where there are none: whose tables a cluster's tables are.

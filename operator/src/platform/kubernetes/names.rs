@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::platform::Addresses;
+use crate::model::Addresses;
 
 /// The cluster that an object belongs to.
 pub const CLUSTER: &str = "ringkv.dev/cluster";
@@ -29,7 +29,7 @@ pub const STATUS_MANAGER: &str = "ringkv-operator-status";
 pub const CLUSTER_ID: &str = "ringkv.dev/cluster-id";
 /// Annotation of the identity: UID of the `KvCluster` that it belongs to.
 pub const CLUSTER_UID: &str = "ringkv.dev/cluster-uid";
-/// Annotation of a pod: as what it was started ([`crate::platform::NodeObject::started_revision`]).
+/// Annotation of a pod: as what it was started ([`crate::model::NodeObject::started_revision`]).
 pub const REVISION: &str = "ringkv.dev/revision";
 /// Annotation of a pod: digest of the template that it was made from ([`super::objects::template_digest`]).
 pub const TEMPLATE: &str = "ringkv.dev/template";

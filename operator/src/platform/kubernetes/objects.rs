@@ -21,7 +21,7 @@ use super::affinity::affinity;
 use super::names::{self, port};
 use super::wanted::Wanted;
 use crate::crd::ServiceType;
-use crate::model::workload::Auth;
+use crate::model::Auth;
 
 /// Who the processes are: nobody that a system knows.
 const USER: i64 = 65532;

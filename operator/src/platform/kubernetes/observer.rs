@@ -19,7 +19,7 @@ use super::objects::NodeSeat;
 use super::podless::Podless;
 use super::wanted::Wanted;
 use super::{Caches, Error, Shown, certificates, keys, names};
-use crate::platform::{ClusterIdentity, Inventory};
+use crate::model::{ClusterIdentity, Inventory};
 
 /// For how long the identity is taken from memory: only the operator changes it, a person may take it away.
 pub(super) const IDENTITY_KEPT: Duration = Duration::from_secs(30);

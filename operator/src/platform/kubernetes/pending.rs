@@ -7,8 +7,7 @@ use kv_ring::NodeId;
 
 use super::objects::NodeSeat;
 use super::{Observer, names, objects};
-use crate::model::resources::Stale;
-use crate::platform::{Inventory, NodeObject};
+use crate::model::{Inventory, NodeObject, Stale};
 
 impl Observer {
     /// Returns the nodes whose pods were created from another template and are not terminating.

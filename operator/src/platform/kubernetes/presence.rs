@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Conta
 
 use super::names;
 use crate::crd::condition::Reason;
+use crate::model::{Presence, RETIRED_STATUS, Trouble};
 use crate::mutants::{Mutant, active};
-use crate::platform::{Presence, RETIRED_STATUS, Trouble};
 
 /// For so long a pod may be there after its time, for a kubelet that is busy and clocks that differ.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_secs(30);

@@ -6,10 +6,8 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::crd::{Pod, PullSecret, Service};
-use crate::model::workload::{Auth, Workload};
-use crate::platform::Defaults;
-use crate::platform::authorities::Policy;
-use crate::reconcile::Cluster;
+use crate::model::tls::Policy;
+use crate::model::{Auth, Cluster, Defaults, Workload};
 
 /// The zone of all nodes where the spec names none.
 pub const ZONE_DEFAULT: &str = "default";
@@ -118,7 +116,7 @@ impl Wanted {
     /// Validates an object and derives its desired state.
     #[cfg(test)]
     pub(super) fn of(object: &crate::crd::KvCluster, image: &str) -> Self {
-        let cluster = crate::reconcile::validate::validate(object, super::DEFAULTS);
+        let cluster = crate::model::validate::validate(object, super::DEFAULTS);
         let defaults = NodeDefaults {
             image: image.to_owned(),
             pull_secrets: Vec::new(),

@@ -28,13 +28,13 @@ use rustix::process::Signal;
 pub use error::Error;
 pub use slot::Event;
 
-use super::authorities::Policy;
 use super::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
-use super::{
-    Action, Addresses, Certify, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Observe,
-    Platform, Presence,
+use super::{Observe, Platform};
+use crate::model::tls::Policy;
+use crate::model::{
+    Action, Addresses, Certify, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Presence,
+    Seat,
 };
-use crate::plan::seats::Seat;
 use dir::Dir;
 use identity::IdentityFile;
 use launch::Programs;
@@ -435,9 +435,8 @@ impl LocalPlatform {
                 Ok(())
             }
             Err(error) => {
-                self.events.push(
-                    slot.cannot_start(Instant::now(), &crate::reconcile::apply::chain(&error)),
-                );
+                self.events
+                    .push(slot.cannot_start(Instant::now(), &crate::error_chain::chain(&error)));
                 Err(error)
             }
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::dir::{read_file, write_file};
-use crate::reconcile::validate::GROUP_DEFAULT;
+use crate::model::GROUP_DEFAULT;
 
 /// What is noted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

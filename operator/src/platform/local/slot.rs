@@ -11,7 +11,7 @@ use super::dir::NodeDir;
 use super::process::Process;
 use super::{Error, log};
 use crate::crd::condition::Reason;
-use crate::platform::{Presence, RETIRED_STATUS, Trouble};
+use crate::model::{Presence, RETIRED_STATUS, Trouble};
 
 /// Something that happened, for a terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]

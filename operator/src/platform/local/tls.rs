@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::dir::{Dir, NodeDir, make_dir, read_file, write_file};
 use crate::dataplane::TlsPaths;
-use crate::platform::Certify;
-use crate::platform::authorities::{Authorities, Policy, Trust};
+use crate::model::Certify;
+use crate::model::tls::{Policy, Trust};
+use crate::platform::authorities::Authorities;
 use crate::platform::pki::{self, Pair, Subject};
 
 /// The newest format of `authorities.json` that is known here.

@@ -12,7 +12,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::KubernetesPlatform;
-use crate::platform::Certify;
+use crate::model::Certify;
 use crate::platform::kubernetes::certificates::{files, text};
 use crate::platform::kubernetes::identity::Kept;
 use crate::platform::kubernetes::inventory::running_as;

@@ -4,7 +4,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::KubernetesPlatform;
-use crate::model::workload::Auth;
+use crate::model::Auth;
 use crate::platform::kubernetes::error::{Class, Error};
 use crate::platform::kubernetes::keys::{ACCOUNT, access_key};
 use crate::platform::kubernetes::{certificates, objects};

@@ -7,8 +7,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::KubernetesPlatform;
-use crate::plan::seats::Seat;
-use crate::platform::Presence;
+use crate::model::{Presence, Seat};
 use crate::platform::kubernetes::inventory::running_as;
 use crate::platform::kubernetes::names::{self, port};
 use crate::platform::kubernetes::objects::{self, NodeSeat};

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::certificates::Given;
 use super::nodes::Held;
-use crate::model::resources::ResourceStep;
+use crate::model::{Action, Inventory, ResourceStep};
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::wanted::Wanted;
 use crate::platform::kubernetes::{Caches, Error, Observer, error, objects};
-use crate::platform::{Action, Inventory, Observe, Platform};
+use crate::platform::{Observe, Platform};
 
 /// Observes and changes the objects of one cluster.
 #[derive(Debug)]

@@ -11,14 +11,13 @@ use tokio::time::Instant;
 
 use super::KubernetesPlatform;
 use crate::crd::{KvCluster, KvClusterSpec};
-use crate::model::resources::ResourceStep;
-use crate::plan::seats::Seat;
+use crate::model::{Action, Presence, ResourceStep, Seat};
 use crate::platform::kubernetes::identity::{self, Kept};
 use crate::platform::kubernetes::objects::{self, NodeSeat};
 use crate::platform::kubernetes::wanted::Wanted;
 use crate::platform::kubernetes::{ACCOUNT, Caches, Shown, certificates, names, recorder};
 use crate::platform::node_config::{AccessKey, AuthConfig, NodeConfig};
-use crate::platform::{Action, Observe, Platform, Presence};
+use crate::platform::{Observe, Platform};
 
 fn wanted(size: &str) -> Wanted {
     let spec = format!("{{nodes: 3, storage: {{size: {size}}}}}");
@@ -642,7 +641,7 @@ async fn a_nodes_secret_that_somebody_deletes_is_made_again() {
     platform.observer.reader = writer.reader();
     platform.writer = writer;
     platform.observe().await.expect("looked");
-    let give = crate::platform::Certify::Give([NodeId(1)].into());
+    let give = crate::model::Certify::Give([NodeId(1)].into());
     let give = Action::Certify(give);
     platform.apply(&give).await.expect("given");
     let sent = heard.take();

@@ -8,7 +8,7 @@ use kv_ring::NodeId;
 
 use super::KubernetesPlatform;
 use crate::crd::condition::Reason;
-use crate::platform::Presence;
+use crate::model::Presence;
 use crate::platform::kubernetes::inventory::running_as;
 use crate::platform::kubernetes::objects::{self, NodeSeat};
 use crate::platform::kubernetes::{api, names, presence};
