@@ -16,7 +16,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use kv_operator::dataplane::Call;
+use kv_operator::admin_client::Call;
 use kv_operator::platform::local::node_config::{self, NodeConfig};
 use kv_proto::admin::admin_server::{Admin, AdminServer};
 use kv_proto::admin::*;

@@ -2,15 +2,12 @@
 //!
 //! `operator/DESIGN.md` has the picture; [`reconcile`] is the loop.
 
+pub mod admin_client;
 pub mod cli;
-pub mod command;
 pub mod controller;
 pub mod crd;
-pub mod dataplane;
 mod error_chain;
 pub mod exit;
-pub mod kubectl;
-pub mod local;
 pub mod metrics;
 pub mod model;
 pub mod mutants;

@@ -20,7 +20,7 @@ TARGETS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 OWN = {"operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type"}
 #: Where metrics are registered, by the beginning of their names; the longest that fits. A folder stands for all in it.
 SOURCES = {
-    "ringkv_operator_": ["operator/src/metrics.rs"],
+    "ringkv_operator_": ["operator/src/metrics/registry.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
     "ringkv_kv_": ["node/src/dynamo/metrics.rs"],

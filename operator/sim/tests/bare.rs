@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use kv_operator::admin_client::{Call as NodeCall, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Options, Outside};
 use kv_operator::crd::condition::{ConditionType, Reason, find};
 use kv_operator::crd::{KvCluster, KvClusterStatus};
-use kv_operator::dataplane::{Call as NodeCall, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::metrics::Metrics;
 use kv_operator::model::ClusterView;
 use kv_operator_sim::api::{Call, Fate, Gate, Key, Open, Refusal, Server, Writer, kinds};

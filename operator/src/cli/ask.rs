@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::command::order::Order;
-use crate::command::show::Format;
-use crate::command::split::Where;
-use crate::command::top::Kind;
+use crate::cli::commands::order::Order;
+use crate::cli::commands::show::Format;
+use crate::cli::commands::split::Where;
+use crate::cli::commands::top::Kind;
 
 // Comments here that are no docs: clap would take those for what the command says of itself.
 

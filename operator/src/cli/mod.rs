@@ -1,8 +1,10 @@
 //! The command line.
 
 mod ask;
+pub mod commands;
 mod crds;
-mod kubectl;
+pub mod kubectl;
+pub mod local;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -15,10 +17,10 @@ use clap::{Args, Parser, Subcommand};
 use crate::controller;
 use crate::error_chain::chain;
 use crate::exit::Exit;
-use crate::local::{self, run};
 use crate::platform::local::launch;
 use crate::platform::local::ports::Preference;
 use ask::{Ask, Asked, Dir, Output, Top};
+use local::run;
 
 /// Runs ringkv clusters.
 #[derive(Debug, Parser)]
@@ -35,7 +37,7 @@ enum Command {
     /// Look after the KvClusters of a Kubernetes, from within it or by the kubeconfig at hand.
     Run(Run),
     /// What `kubectl ringkv` does, where this program is in PATH as kubectl-ringkv.
-    Kubectl(kubectl::Kubectl),
+    Kubectl(kubectl::args::Kubectl),
     /// Print the custom resource definitions.
     Crds {
         /// Write them into files of this directory instead.
@@ -189,15 +191,15 @@ pub fn main() -> Exit {
         Command::Run(arguments) => run_controller(arguments),
         Command::Kubectl(arguments) => {
             log_for_people();
-            kubectl::run(arguments)
+            kubectl::args::run(arguments)
         }
     }
 }
 
 /// The command of a command line, whose first word is the program's own name.
 fn parse(arguments: Vec<OsString>) -> Result<Command, clap::Error> {
-    if kubectl::is_plugin(arguments.first().map(OsString::as_os_str)) {
-        let plugin = kubectl::Plugin::try_parse_from(arguments)?;
+    if kubectl::args::is_plugin(arguments.first().map(OsString::as_os_str)) {
+        let plugin = kubectl::args::Plugin::try_parse_from(arguments)?;
         return Ok(Command::Kubectl(plugin.kubectl));
     }
     Ok(Cli::try_parse_from(arguments)?.command)
@@ -341,7 +343,7 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
     };
     std::io::stdout()
         .write_all(text.as_bytes())
-        .map_err(|source| crate::command::Error::Output(source).into())
+        .map_err(|source| crate::cli::commands::Error::Output(source).into())
 }
 
 fn line(text: String) -> String {
@@ -367,13 +369,13 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::command::order::Order;
+    use crate::cli::commands::order::Order;
 
     #[test]
     fn command_lines_are_consistent_and_every_argument_is_explained() {
         Cli::command().debug_assert();
-        kubectl::Plugin::command().debug_assert();
-        let mut plugin = kubectl::Plugin::command();
+        kubectl::args::Plugin::command().debug_assert();
+        let mut plugin = kubectl::args::Plugin::command();
         plugin.build();
         let mut cli = Cli::command();
         cli.build();

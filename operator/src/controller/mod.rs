@@ -8,16 +8,15 @@
 //!              queue, one round a cluster at a time ──► reconcile::round ──► status, events ──► again in 250 ms (busy) to 5 min (asleep)
 //! ```
 //!
-//! `KvTable`s have a watch and a queue of their own ([`tables`]).
+//! `KvTable`s have a watch and a queue of their own ([`table`]).
 //!
 //! Clusters share watches, connections to the API server and the queue, nothing else: one that fails backs off by itself.
 
 mod cluster;
 pub mod http;
 pub mod lease;
-pub mod queue;
 mod status;
-pub mod tables;
+pub mod table;
 pub mod ways;
 
 use std::fmt::Debug;
@@ -39,8 +38,8 @@ use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
+use crate::admin_client::{AdminClients, DataPlane, TlsSource};
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
-use crate::dataplane::{AdminClients, DataPlane, TlsSource};
 use crate::exit::Exit;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::{Kind, connect};
@@ -292,9 +291,9 @@ impl Scope {
             listed: [clusters_listed, _],
         } = self;
         let ways = Ways::default();
-        let tables = tables::tend(
+        let tables = table::tend(
             tables,
-            tables::Means {
+            table::Means {
                 client: client.clone(),
                 metrics: metrics.clone(),
                 recorder: recorder.clone(),

@@ -8,8 +8,8 @@ use kube::runtime::reflector::ObjectRef;
 use kv_proto::client::ClientTls;
 use tokio::sync::Mutex;
 
+use crate::admin_client::{AdminClients, TlsSource};
 use crate::crd::KvCluster;
-use crate::dataplane::{AdminClients, TlsSource};
 
 /// By cluster; as many as there are clusters.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use kv_ring::NodeId;
 
 use super::build::{Built, Task};
-use crate::dataplane::{Call, DataPlane};
+use crate::admin_client::{Call, DataPlane};
 use crate::error_chain::chain;
 use crate::model::Action;
 use crate::mutants::{Mutant, active};

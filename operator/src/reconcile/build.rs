@@ -11,7 +11,7 @@ use kv_ring::{NodeId, Token};
 
 use super::observe::Observed;
 use super::plan::Plan;
-use crate::dataplane::Call;
+use crate::admin_client::Call;
 use crate::model::{Action, Cluster, ResourceStep, Seat, WEIGHT_DEFAULT};
 use crate::plan::tokens::RingChange;
 use crate::plan::{Step, seats, tokens};

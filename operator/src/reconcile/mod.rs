@@ -13,15 +13,13 @@
 //! - Only [`status`] sets conditions. The caller stores the status unchanged.
 //!
 //! [`Platform`]: crate::platform::Platform
-//! [`DataPlane`]: crate::dataplane::DataPlane
+//! [`DataPlane`]: crate::admin_client::DataPlane
 
 pub mod apply;
 pub mod build;
 pub mod observe;
 mod pipeline;
 pub mod plan;
-pub mod progress;
-mod restart_pending;
 pub mod status;
 
 pub use pipeline::{Outcome, Request, look, round};

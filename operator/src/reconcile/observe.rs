@@ -1,6 +1,6 @@
 //! Second stage: what is there, as the platform and the nodes see it.
 
-use crate::dataplane::{ObserveNodes, Targets};
+use crate::admin_client::{ObserveNodes, Targets};
 use crate::model::{ClusterView, Inventory, NodeObject, Presence};
 use crate::platform::Observe;
 

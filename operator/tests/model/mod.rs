@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_operator::dataplane::Call;
+use kv_operator::admin_client::Call;
 use kv_operator::plan::tokens;
 use kv_proto::admin::{
     AskPermitReply, AskPermitRequest, BootstrapRequest, DrainNodeRequest, GetClusterReply, Node,

@@ -16,12 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kv_operator::admin_client::{self, Call, DataPlane, ObserveNodes, Targets};
 use kv_operator::crd::condition::{ConditionType, Reason, find, holds};
 use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
     rules,
 };
-use kv_operator::dataplane::{self, Call, DataPlane, ObserveNodes, Targets};
 use kv_operator::model::orders::Orders;
 use kv_operator::model::validate::validate;
 use kv_operator::model::{
@@ -274,9 +274,9 @@ impl Platform for Shared {
     }
 }
 
-fn lost(address: &str) -> dataplane::Error {
+fn lost(address: &str) -> admin_client::Error {
     let source = Box::new(tonic::Status::unavailable("lost"));
-    dataplane::Error::Call {
+    admin_client::Error::Call {
         address: address.into(),
         source,
     }
@@ -343,7 +343,7 @@ impl DataPlane for Shared {
         &mut self,
         address: &str,
         request: BootstrapRequest,
-    ) -> Result<(), dataplane::Error> {
+    ) -> Result<(), admin_client::Error> {
         assert_eq!(address, "localhost:7001", "the node with the lowest id");
         let mut world = self.get();
         let fate = world.fate();
@@ -357,12 +357,12 @@ impl DataPlane for Shared {
         }
     }
 
-    async fn call(&mut self, addresses: &[String], call: Call) -> Result<(), dataplane::Error> {
+    async fn call(&mut self, addresses: &[String], call: Call) -> Result<(), admin_client::Error> {
         assert!(!addresses.is_empty(), "nobody to call");
         let mut world = self.get();
         let fate = world.fate();
         if fate != Fate::Failed {
-            let refused = |status| dataplane::Error::Call {
+            let refused = |status| admin_client::Error::Call {
                 address: addresses[0].clone(),
                 source: Box::new(status),
             };
@@ -379,7 +379,7 @@ impl DataPlane for Shared {
         &mut self,
         addresses: &[String],
         request: AskPermitRequest,
-    ) -> Result<AskPermitReply, dataplane::Error> {
+    ) -> Result<AskPermitReply, admin_client::Error> {
         let mut world = self.get();
         let (fate, up, now_ms) = (world.fate(), world.up(), world.now_ms);
         if fate == Fate::Failed {

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use kv_operator::dataplane::{Call, DataPlane, Error, ObserveNodes, Targets};
+use kv_operator::admin_client::{Call, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::model::{ClusterView, NodeView};
 use kv_proto::admin::{
     AskPermitReply, AskPermitRequest, BootstrapRequest, GetIdentityReply, GetNodeStatusReply,

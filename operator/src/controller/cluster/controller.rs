@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use super::reconciler::{ClusterReconciler, Failure};
 use super::requeue;
+use crate::admin_client::DataPlane;
 use crate::controller::ways::Ways;
 use crate::crd::KvCluster;
-use crate::dataplane::DataPlane;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::Caches;
 use crate::platform::kubernetes::wanted::NodeDefaults;

@@ -9,9 +9,9 @@ use kv_proto::client::ClientTls;
 
 use super::requeue::{BACKOFF_MAX, Requeue};
 use super::{Context, events};
+use crate::admin_client::DataPlane;
 use crate::controller::status::Written;
 use crate::crd::{KvCluster, KvClusterStatus};
-use crate::dataplane::DataPlane;
 use crate::model::orders::Orders;
 use crate::model::validate::validate;
 use crate::platform::Observe;

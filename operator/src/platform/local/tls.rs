@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::dir::{Dir, NodeDir, make_dir, read_file, write_file};
-use crate::dataplane::TlsPaths;
+use crate::admin_client::TlsPaths;
 use crate::model::Certify;
 use crate::model::tls::{Policy, Trust};
 use crate::platform::authorities::Authorities;

@@ -6,10 +6,10 @@ use jiff::Timestamp;
 
 use super::object::{Store, seconds};
 use super::{Error, orders, program};
-use crate::command::order;
-use crate::command::show::{self, Format};
+use crate::admin_client::AdminClients;
+use crate::cli::commands::order;
+use crate::cli::commands::show::{self, Format};
 use crate::crd::{KvCluster, KvClusterStatus};
-use crate::dataplane::AdminClients;
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, NodeDir};
 use crate::platform::local::{self, LocalPlatform, identity, node_config, tls};

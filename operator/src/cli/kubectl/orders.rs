@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Error;
 use super::choose::{self, RESOURCE};
 use super::reach::Server;
-use crate::command::order::Ordered;
+use crate::cli::commands::order::Ordered;
 use crate::crd::KvCluster;
 use crate::model::orders::Orders;
 use crate::platform::kubernetes::names;

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::{Error, orders, program, run, status};
-use crate::command::order::{self, Order};
-use crate::command::show::Format;
-use crate::command::split::{self, Where};
-use crate::command::top::{self, Kind};
-use crate::command::{Seen, manifest_file, plan};
+use crate::admin_client::{AdminClients, ObserveNodes, Targets};
+use crate::cli::commands::order::{self, Order};
+use crate::cli::commands::show::Format;
+use crate::cli::commands::split::{self, Where};
+use crate::cli::commands::top::{self, Kind};
+use crate::cli::commands::{Seen, manifest_file, plan};
 use crate::crd::KvCluster;
-use crate::dataplane::{AdminClients, ObserveNodes, Targets};
 use crate::model::Presence;
 use crate::platform::Observe;
 use crate::platform::local::dir::Dir;

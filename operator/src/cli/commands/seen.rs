@@ -5,7 +5,7 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use super::Error;
-use crate::dataplane::AdminClients;
+use crate::admin_client::AdminClients;
 use crate::model::orders::Orders;
 use crate::model::{Cluster, ClusterView, Inventory};
 use crate::plan::World;
@@ -113,7 +113,7 @@ pub mod example {
     use kv_ring::Token;
 
     use super::*;
-    use crate::dataplane::TlsSource;
+    use crate::admin_client::TlsSource;
     use crate::model::{Addresses, ClusterIdentity, Disk, NodeObject, NodeView, Presence};
 
     pub fn object(id: u64, zone: &str, presence: Presence, disk: Disk) -> NodeObject {

@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
 use super::{Error, shutdown, status};
-use crate::command;
+use crate::cli::commands;
 use crate::platform::local;
 
 /// Deletes the cluster of a directory, and the directory unless others have files in it. Asks first in a terminal, unless `yes`.
@@ -22,7 +22,7 @@ pub fn delete(root: &Path, yes: bool) -> Result<(), Error> {
         }
         .into());
     }
-    if !yes && !ask(&name, dir.root()).map_err(command::Error::Output)? {
+    if !yes && !ask(&name, dir.root()).map_err(commands::Error::Output)? {
         return Err(Error::NotConfirmed {
             dir: dir.root().to_owned(),
         });

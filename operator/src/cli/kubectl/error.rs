@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kube::config::{InClusterError, KubeconfigError};
 
-use crate::command;
+use crate::cli::commands;
 use crate::exit::Exit;
 use crate::platform::kubernetes;
 
@@ -13,7 +13,7 @@ use crate::platform::kubernetes;
 pub enum Error {
     /// What does not depend on where the cluster is.
     #[error(transparent)]
-    Command(#[from] command::Error),
+    Command(#[from] commands::Error),
     /// The identity is damaged, or objects are not as they should be.
     #[error(transparent)]
     Platform(#[from] kubernetes::Error),

@@ -13,11 +13,11 @@ use super::error::listed;
 use super::look::{ALL, ANY, look, stored};
 use super::reach::Server;
 use super::{Error, Reach, orders};
-use crate::command::order::{self, Order};
-use crate::command::show::{self, Format};
-use crate::command::split::{self, Where};
-use crate::command::top::{self, Kind};
-use crate::command::{Seen, manifest_file, plan};
+use crate::cli::commands::order::{self, Order};
+use crate::cli::commands::show::{self, Format};
+use crate::cli::commands::split::{self, Where};
+use crate::cli::commands::top::{self, Kind};
+use crate::cli::commands::{Seen, manifest_file, plan};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
 use crate::platform::kubernetes::{DEFAULTS, names};
 

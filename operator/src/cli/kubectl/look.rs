@@ -11,10 +11,10 @@ use kv_ring::NodeId;
 use super::Error;
 use super::forward::Forward;
 use super::reach::Server;
-use crate::command::Seen;
+use crate::admin_client::dial::Way;
+use crate::admin_client::{AdminClients, ObserveNodes, Targets};
+use crate::cli::commands::Seen;
 use crate::crd::KvCluster;
-use crate::dataplane::dial::Way;
-use crate::dataplane::{AdminClients, ObserveNodes, Targets};
 use crate::error_chain::chain;
 use crate::metrics::Metrics;
 use crate::model::validate::validate;
@@ -52,7 +52,7 @@ pub async fn look(server: &Server, object: &KvCluster, asked_max: usize) -> Resu
         budgets: Shown::of([]),
     };
     let reader = Reader::new(server.client.clone(), &server.namespace, Metrics::default());
-    let cluster = validate(object, DEFAULTS).map_err(crate::command::Error::from)?;
+    let cluster = validate(object, DEFAULTS).map_err(crate::cli::commands::Error::from)?;
     let wanted = Wanted::new(&cluster, &NodeDefaults::default());
     let inventory = Observer::with_identity(caches, reader, wanted, kept).inventory();
     let forward = Forward::new(server.api());

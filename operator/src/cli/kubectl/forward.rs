@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use tokio::io::DuplexStream;
 
-use crate::dataplane::dial::Dial;
+use crate::admin_client::dial::Dial;
 
 /// Dials the pods of one namespace.
 #[derive(Clone)]
@@ -97,8 +97,8 @@ mod tests {
     use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 
     use super::*;
-    use crate::dataplane::dial::Way;
-    use crate::dataplane::{AdminClients, Error};
+    use crate::admin_client::dial::Way;
+    use crate::admin_client::{AdminClients, Error};
     use crate::platform::kubernetes::names;
     use crate::platform::pki::{Authority, Pair, Subject};
 

@@ -12,6 +12,7 @@
 //!
 //! The API server only carries bytes: a node is trusted for its certificate, wherever it is reached.
 
+pub(super) mod args;
 pub mod ask;
 mod choose;
 mod error;

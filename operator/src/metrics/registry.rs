@@ -14,9 +14,9 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use crate::controller::queue::Queue;
 use crate::crd::KvCluster;
 use crate::crd::condition::{self, ConditionType};
+use crate::metrics::Queue;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
-use crate::command::manifest_file::is_stdin;
+use crate::cli::commands::manifest_file::is_stdin;
 
 /// What was found the last time.
 #[derive(Debug)]

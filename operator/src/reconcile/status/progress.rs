@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kv_ring::NodeId;
 
-use super::apply::Applied;
 use crate::crd::condition::{ConditionType, MESSAGE_CHARS_MAX, Reason, Verdict};
 use crate::crd::{PlanStatus, UpgradeStatus};
 use crate::model::ClusterView;
 use crate::plan::{Activity, Plan};
+use crate::reconcile::apply::Applied;
 
 /// How many nodes a plan names.
 const NAMES_MAX: usize = 20;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::program;
-use crate::command;
+use crate::cli::commands;
 use crate::exit::Exit;
 use crate::model::validate;
 use crate::platform::local;
@@ -19,7 +19,7 @@ pub enum Error {
     Invalid(#[from] validate::Error),
     /// What does not depend on where the cluster is.
     #[error(transparent)]
-    Command(#[from] command::Error),
+    Command(#[from] commands::Error),
     /// Signals can't be caught.
     #[error("can't catch signals")]
     Signals(#[source] std::io::Error),

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::admin_client;
 use crate::crd::manifest::Mistake;
-use crate::dataplane;
 use crate::exit::Exit;
 use crate::model::validate;
 
@@ -37,7 +37,7 @@ pub enum Error {
     Invalid(#[from] validate::Error),
     /// The nodes refuse, or can't be asked.
     #[error(transparent)]
-    DataPlane(dataplane::Error),
+    DataPlane(admin_client::Error),
     /// What was asked makes no sense for the cluster, by its own word.
     #[error("{0}")]
     Mistake(String),
@@ -121,9 +121,9 @@ impl Error {
     }
 }
 
-impl From<dataplane::Error> for Error {
+impl From<admin_client::Error> for Error {
     /// Of a mistake in what was asked the reason says all: every node would have found it.
-    fn from(error: dataplane::Error) -> Self {
+    fn from(error: admin_client::Error) -> Self {
         if error.is_mistake() {
             Self::Mistake(error.reason())
         } else {

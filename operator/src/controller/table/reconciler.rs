@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use super::Means;
 use super::status::{self, Difference, Seen};
+use crate::admin_client::tables::{self, Tables};
 use crate::controller::status::Written;
 use crate::controller::ways::Way;
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
-use crate::dataplane::tables::{self, Tables};
 use crate::plan::table::{Change, Declared, End, Found, Step};
 use crate::platform::kubernetes::api::{TIMEOUT, call};
 use crate::platform::kubernetes::error::{Class, class};

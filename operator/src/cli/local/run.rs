@@ -21,11 +21,11 @@ use super::signals::Signals;
 use super::terminal::Terminal;
 use super::watch::{Change, Watch};
 use super::{Error, orders, status};
-use crate::command::{self, manifest_file};
+use crate::admin_client::AdminClients;
+use crate::cli::commands::{self, manifest_file};
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::Mistake;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
-use crate::dataplane::AdminClients;
 use crate::error_chain::chain;
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
@@ -327,7 +327,7 @@ pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<
     } else {
         return Ok(object);
     };
-    Err(command::Error::Mistakes {
+    Err(commands::Error::Mistakes {
         file: file.to_owned(),
         mistakes: vec![Mistake::at(text, place, message, Reason::InvalidSpec)],
     }
@@ -336,7 +336,7 @@ pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<
 
 fn reason_of(error: &Error) -> Reason {
     match error {
-        Error::Command(command::Error::Mistakes { mistakes, .. }) => mistakes
+        Error::Command(commands::Error::Mistakes { mistakes, .. }) => mistakes
             .first()
             .map_or(Reason::InvalidSpec, |mistake| mistake.reason),
         _ => Reason::InvalidSpec,
@@ -372,7 +372,7 @@ mod tests {
     /// It holds the key of the cluster's CA.
     #[test]
     fn the_directory_of_a_cluster_beside_its_file_is_never_committed() {
-        let ignored = include_str!("../../../.gitignore");
+        let ignored = include_str!("../../../../.gitignore");
         let dir = default_dir(Path::new("examples/cluster.yaml"), "rides");
         assert_eq!(dir, Path::new("examples/.ringkv/rides"));
         assert!(ignored.lines().any(|line| line == ".ringkv/"), "{ignored}");

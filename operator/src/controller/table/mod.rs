@@ -10,7 +10,7 @@
 //! A table of one cluster that is asked for something waits for no other cluster's nodes: connections are used by one table at a time, and who
 //! finds them in use comes back.
 
-mod look;
+mod reconciler;
 mod status;
 
 use std::collections::HashMap;
@@ -28,7 +28,7 @@ use super::ways::Ways;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Listed;
-use look::{Error, Tended};
+use reconciler::{Error, Tended};
 
 /// How many tables are worked on at a time.
 const CONCURRENCY: u16 = 32;

@@ -278,7 +278,7 @@ users: []
     /// Variables are a whole process's: the test above is run once more, in one of its own.
     #[test]
     fn a_no_proxy_that_kubectl_takes_is_taken() {
-        let test = "kubectl::reach::tests::the_proxy_of_a_kubeconfig_is_gone_through";
+        let test = "cli::kubectl::reach::tests::the_proxy_of_a_kubeconfig_is_gone_through";
         let program = std::env::current_exe().expect("this one");
         let ran = std::process::Command::new(program)
             .args(["--exact", test])

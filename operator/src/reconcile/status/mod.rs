@@ -1,5 +1,8 @@
 //! Last stage: what was observed, planned and applied becomes the status. Pure; the same inputs give the same status.
 
+mod progress;
+mod restart_pending;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -10,13 +13,12 @@ use kv_ring::NodeId;
 use super::apply::{Applied, Look};
 use super::observe::Observed;
 use super::plan::Plan;
-use super::progress;
-use super::restart_pending::restart_pending;
 use crate::crd::condition::{self, ConditionType, Reason, Verdict};
 use crate::crd::{Endpoint, KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
 use crate::error_chain::chain;
 use crate::model::{Cluster, NodeObject, NodeView, Presence, validate, volume};
 use crate::plan::{Activity, Blocked, space};
+use restart_pending::restart_pending;
 
 /// A newer spec that was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
-use super::ask::{Anywhere, Ask, Asked, Output, Top};
+use super::{Error, Reach, ask};
+use crate::cli::ask::{Anywhere, Ask, Asked, Output, Top};
 use crate::error_chain::chain;
 use crate::exit::Exit;
-use crate::kubectl::{Error, Reach, ask};
 
 /// The name under which kubectl finds the program.
 const PLUGIN: &str = "kubectl-ringkv";
@@ -91,7 +91,7 @@ pub fn run(arguments: Kubectl) -> Exit {
         Ok(()) => Exit::Ok,
         Err(error) => {
             // As kubectl begins what it says.
-            super::say(format_args!("error: {}", chain(&error)));
+            crate::cli::say(format_args!("error: {}", chain(&error)));
             error.exit()
         }
     }
@@ -119,7 +119,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         }),
     };
     let written = std::io::stdout().write_all(text.as_bytes());
-    Ok(written.map_err(crate::command::Error::Output)?)
+    Ok(written.map_err(crate::cli::commands::Error::Output)?)
 }
 
 fn reach(place: Place) -> Reach {
@@ -144,9 +144,9 @@ fn line(text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::order::Order;
-    use crate::command::show::Format;
-    use crate::command::top::Kind;
+    use crate::cli::commands::order::Order;
+    use crate::cli::commands::show::Format;
+    use crate::cli::commands::top::Kind;
 
     fn asked(command: KubectlCommand) -> Asked {
         match command {

@@ -10,7 +10,7 @@ use kv_proto::admin::Move;
 
 use super::program;
 use super::shutdown::Progress;
-use crate::command::show;
+use crate::cli::commands::show;
 use crate::crd::condition::{self, ConditionType};
 use crate::crd::{KvClusterStatus, NodeState, PlanStatus};
 use crate::platform::local::Event;
