@@ -1,6 +1,20 @@
-//! The ringkv operator: it brings what a `KvCluster` asks for about, with pods on Kubernetes and with child processes on a laptop.
+//! The ringkv operator. It reconciles a `KvCluster` with pods on Kubernetes, or with child
+//! processes on a single machine. See `operator/DESIGN.md` for the design.
 //!
-//! `operator/DESIGN.md` has the picture; [`reconcile`] is the loop.
+//! A module imports only from the rows below its own.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`cli`] | The command line: `run`, `local`, and the `kubectl` plugin. |
+//! | [`controller`] | Watches, queues and leader election; one controller per custom resource. |
+//! | [`reconcile`] | The stages of a cluster's reconcile. |
+//! | [`platform`] | Observes and changes Kubernetes objects or local processes. |
+//! | [`admin_client`] | The client of the nodes' admin service. |
+//! | [`plan`] | Pure functions from desired and observed state to steps. |
+//! | [`model`] | The validated spec, the observed state, and the actions. |
+//! | [`metrics`] | Prometheus metrics. |
+//! | [`crd`] | The custom resources and their validation rules. |
+//! | [`exit`], [`mutants`] | Exit codes; bugs that the simulator can inject. |
 
 pub mod admin_client;
 pub mod cli;

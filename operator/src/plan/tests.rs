@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
+use kv_ring::NodeId;
 use kv_ring::{MemberState, NodeSpec, Ring};
 
 use super::roster::{Have, roster};
@@ -8,9 +9,11 @@ use super::tokens::{Wishes, change};
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec, NodeGroup};
 use crate::model::WEIGHT_DEFAULT;
+use crate::model::orders::Orders;
 use crate::model::tls::Trust;
 use crate::model::validate::validate;
 use crate::model::{Addresses, ClusterIdentity, NodeView};
+use crate::model::{Certify, Cluster, ClusterView, Disk, Inventory, NodeObject, Presence};
 use crate::platform::local;
 
 fn of_spec(spec: KvClusterSpec) -> Cluster {

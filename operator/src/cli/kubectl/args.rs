@@ -91,7 +91,7 @@ pub fn run(arguments: Kubectl) -> Exit {
         Ok(()) => Exit::Ok,
         Err(error) => {
             // As kubectl begins what it says.
-            crate::cli::say(format_args!("error: {}", chain(&error)));
+            crate::cli::entry::say(format_args!("error: {}", chain(&error)));
             error.exit()
         }
     }

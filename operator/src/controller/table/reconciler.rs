@@ -10,7 +10,7 @@ use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::Means;
+use super::Context;
 use super::status::{self, Difference, Seen};
 use crate::admin_client::tables::{self, Tables};
 use crate::controller::status::Written;
@@ -91,7 +91,7 @@ impl Tended {
     /// The API server or the nodes do not answer, or refuse.
     pub async fn look(
         &mut self,
-        means: &Means,
+        context: &Context,
         object: &KvTable,
         elder: Option<&KvTable>,
     ) -> Result<Option<Duration>, Error> {
@@ -102,23 +102,23 @@ impl Tended {
             };
         }
         if object.metadata.deletion_timestamp.is_some() {
-            return self.end(means, object).await;
+            return self.end(context, object).await;
         }
         // Before there is a table: one that is made for this KvTable must not outlive it.
-        set_finalizer(means, object, object.is_deleting_table()).await?;
+        set_finalizer(context, object, object.is_deleting_table()).await?;
         if let Some((reason, why)) = unfit(object, elder) {
-            self.write(means, object, Seen::Nothing(reason, why), &[])
+            self.write(context, object, Seen::Nothing(reason, why), &[])
                 .await?;
             return Ok(Some(BACKOFF_MAX));
         }
-        let cluster = means.clusters.get(&cluster_of(object));
-        let reach = match reach(means, object, cluster.as_deref()).await {
+        let cluster = context.clusters.get(&cluster_of(object));
+        let reach = match reach(context, object, cluster.as_deref()).await {
             Ok(reach) => reach,
             Err(Shut { is_brief: true, .. }) if self.was_judged(object) => {
                 return Ok(Some(WAITING));
             }
             Err(Shut { reason, why, .. }) => {
-                self.write(means, object, Seen::Nothing(reason, why), &[])
+                self.write(context, object, Seen::Nothing(reason, why), &[])
                     .await?;
                 return Ok(Some(WAITING));
             }
@@ -128,12 +128,12 @@ impl Tended {
         match result {
             Ok(None) => Ok(Some(WAITING)),
             Ok(Some((seen, pause))) => {
-                self.write(means, object, seen, &changes).await?;
+                self.write(context, object, seen, &changes).await?;
                 self.failures = 0;
                 Ok(Some(pause))
             }
             Err(error) => {
-                self.tell_failure(means, object, &error, &changes).await?;
+                self.tell_failure(context, object, &error, &changes).await?;
                 Err(error.into())
             }
         }
@@ -154,7 +154,7 @@ impl Tended {
 
     async fn tell_failure(
         &mut self,
-        means: &Means,
+        context: &Context,
         object: &KvTable,
         error: &tables::Error,
         changes: &[Change],
@@ -167,40 +167,44 @@ impl Tended {
             Reason::NodesNotAnswering
         };
         let seen = Seen::Nothing(reason, error.to_string());
-        self.write(means, object, seen, changes).await
+        self.write(context, object, seen, changes).await
     }
 
     /// The `KvTable` goes: its table too if the policy says so, and it is its own.
-    async fn end(&mut self, means: &Means, object: &KvTable) -> Result<Option<Duration>, Error> {
+    async fn end(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+    ) -> Result<Option<Duration>, Error> {
         if !has_finalizer(object) {
             return Ok(None);
         }
         // What is deleted is not to be had again: the API server's word, not the cache's.
-        let api = api::<KvTable>(means, object);
+        let api = api::<KvTable>(context, object);
         let name = object.name_any();
         let request = api.get_opt(&name);
-        let Some(object) = call(&means.metrics, "get", "KvTable", &name, request).await? else {
+        let Some(object) = call(&context.metrics, "get", "KvTable", &name, request).await? else {
             return Ok(None);
         };
         if object.uid() != self.uid || object.metadata.deletion_timestamp.is_none() {
             return Ok(Some(BUSY));
         }
         let object = &object;
-        let clusters = api_of_clusters(means, object);
+        let clusters = api_of_clusters(context, object);
         let name = object.spec.cluster_name.clone();
         let request = clusters.get_opt(&name);
-        let cluster = call(&means.metrics, "get", "KvCluster", &name, request).await?;
+        let cluster = call(&context.metrics, "get", "KvCluster", &name, request).await?;
         let is_gone = cluster
             .as_ref()
             .is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some());
         if is_gone || !object.is_deleting_table() {
-            set_finalizer(means, object, false).await?;
+            set_finalizer(context, object, false).await?;
             return Ok(None);
         }
-        let reach = match reach(means, object, cluster.as_ref()).await {
+        let reach = match reach(context, object, cluster.as_ref()).await {
             Ok(reach) => reach,
             Err(Shut { reason, why, .. }) => {
-                self.write(means, object, Seen::Nothing(reason, why), &[])
+                self.write(context, object, Seen::Nothing(reason, why), &[])
                     .await?;
                 return Ok(Some(WAITING));
             }
@@ -208,7 +212,7 @@ impl Tended {
         match delete(object, &reach).await {
             Ok(None) => Ok(Some(WAITING)),
             Ok(Some(End::Release)) => {
-                set_finalizer(means, object, false).await?;
+                set_finalizer(context, object, false).await?;
                 Ok(None)
             }
             Ok(Some(step)) => {
@@ -216,16 +220,16 @@ impl Tended {
                 if step == End::Delete {
                     let note = format!("deleted table {table}, as spec.deletionPolicy says");
                     let told = status::event(EventType::Normal, "TableDeleted", note);
-                    publish(means, object, vec![told]).await;
+                    publish(context, object, vec![told]).await;
                 }
                 let why = format!("table {table} is being deleted");
                 let seen = Seen::Nothing(Reason::TableDeleting, why);
-                self.write(means, object, seen, &[]).await?;
+                self.write(context, object, seen, &[]).await?;
                 self.failures = 0;
                 Ok(Some(BUSY))
             }
             Err(error) => {
-                self.tell_failure(means, object, &error, &[]).await?;
+                self.tell_failure(context, object, &error, &[]).await?;
                 Err(error.into())
             }
         }
@@ -234,7 +238,7 @@ impl Tended {
     /// Writes the status, if it has changed, and tells what is new.
     async fn write(
         &mut self,
-        means: &Means,
+        context: &Context,
         object: &KvTable,
         seen: Seen,
         changes: &[Change],
@@ -246,9 +250,9 @@ impl Tended {
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
         let after = status::status(object, &before, seen, now);
         self.written
-            .write(&means.client, &means.metrics, object, &after)
+            .write(&context.client, &context.metrics, object, &after)
             .await?;
-        publish(means, object, status::events(&before, &after, changes)).await;
+        publish(context, object, status::events(&before, &after, changes)).await;
         Ok(())
     }
 }
@@ -277,7 +281,7 @@ fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {
 
 /// The nodes to ask.
 async fn reach(
-    means: &Means,
+    context: &Context,
     object: &KvTable,
     cluster: Option<&KvCluster>,
 ) -> Result<Reach, Shut> {
@@ -322,7 +326,7 @@ async fn reach(
     if addresses.is_empty() {
         return Err(not_ready("no node is up", true));
     }
-    let way = means.ways.to(&cluster_of(object));
+    let way = context.ways.to(&cluster_of(object));
     // After a start of the operator: the first round brings them.
     let way = way.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
     Ok(Reach { way, addresses })
@@ -411,7 +415,7 @@ fn has_finalizer(object: &KvTable) -> bool {
 }
 
 /// Sets our finalizer or takes it away, on just the object that was seen.
-async fn set_finalizer(means: &Means, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
+async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
     if has_finalizer(object) == is_wanted {
         return Ok(());
     }
@@ -430,33 +434,33 @@ async fn set_finalizer(means: &Means, object: &KvTable, is_wanted: bool) -> Resu
         ..PatchParams::default()
     };
     let (name, patch) = (object.name_any(), Patch::Merge(&patch));
-    let api = api::<KvTable>(means, object);
+    let api = api::<KvTable>(context, object);
     let request = api.patch_metadata(&name, &params, &patch);
-    match call(&means.metrics, "patch", "KvTable", &name, request).await {
+    match call(&context.metrics, "patch", "KvTable", &name, request).await {
         Err(error) if error.class() == Class::NotFound => Ok(()),
         result => Ok(result.map(|_| ())?),
     }
 }
 
-fn api<K>(means: &Means, object: &KvTable) -> Api<K>
+fn api<K>(context: &Context, object: &KvTable) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
 {
     Api::namespaced(
-        means.client.clone(),
+        context.client.clone(),
         &object.namespace().unwrap_or_default(),
     )
 }
 
-fn api_of_clusters(means: &Means, object: &KvTable) -> Api<KvCluster> {
-    api(means, object)
+fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
+    api(context, object)
 }
 
 /// Events. One that can't be written is no reason to stop.
-async fn publish(means: &Means, object: &KvTable, events: Vec<Event>) {
+async fn publish(context: &Context, object: &KvTable, events: Vec<Event>) {
     let reference = object.object_ref(&());
     for event in events {
-        let published = means.recorder.publish(&event, &reference);
+        let published = context.recorder.publish(&event, &reference);
         match timeout(TIMEOUT, published).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(

@@ -1,0 +1,210 @@
+//! The watches and controllers of one namespace, or of all namespaces.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::core::DeserializeGuard;
+use kube::runtime::controller::Controller;
+use kube::runtime::events::Recorder;
+use kube::runtime::reflector::{self, ObjectRef};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::ways::Ways;
+use super::{Options, Outside, cluster, table};
+use crate::admin_client::DataPlane;
+use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::api::Kind;
+use crate::platform::kubernetes::error::{Class, class};
+use crate::platform::kubernetes::wanted::NodeDefaults;
+use crate::platform::kubernetes::watches::Listed;
+use crate::platform::kubernetes::{Caches, Shown, caches, names, watches};
+
+/// The watches of a namespace, or of all: what they have shown, and the queues that they wake.
+pub struct Scope {
+    clusters: Controller<KvCluster>,
+    caches: Caches,
+    tables: Controller<KvTable>,
+    /// What there is of both was shown.
+    listed: [Listed; 2],
+}
+
+impl Scope {
+    pub fn watch(client: &Client, namespace: Option<&str>, metrics: &Metrics) -> Self {
+        let asked = metrics.queue().clone();
+        let (mut clusters, clusters_listed) = written::<KvCluster>(
+            api(client, namespace),
+            |metadata| KvCluster {
+                metadata,
+                spec: KvClusterSpec::default(),
+                status: None,
+            },
+            move |cluster| asked.ask(ObjectRef::from_obj(cluster), Instant::now()),
+            refused(metrics, "KvCluster"),
+        );
+        let (stateful_sets, pods, volumes, services, budgets);
+        (clusters, stateful_sets) = watched(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, pods) = watched(clusters, api(client, namespace), caches::prune_pod, metrics);
+        (clusters, volumes) = watched(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, services) = watched(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, budgets) = watched(clusters, api(client, namespace), |_| (), metrics);
+        let (tables, tables_listed) = written::<KvTable>(
+            api(client, namespace),
+            |metadata| KvTable {
+                metadata,
+                spec: KvTableSpec::default(),
+                status: None,
+            },
+            |_| (),
+            refused(metrics, "KvTable"),
+        );
+        Self {
+            clusters,
+            caches: Caches {
+                stateful_sets,
+                pods,
+                volumes,
+                services,
+                budgets,
+            },
+            tables,
+            listed: [clusters_listed, tables_listed],
+        }
+    }
+
+    /// Ends once every watch has shown what is there.
+    pub fn shown(&self) -> impl Future<Output = ()> + use<> {
+        let (listed, caches) = (self.listed.clone(), self.caches.clone());
+        async move {
+            for kind in listed {
+                kind.wait().await;
+            }
+            caches.wait_until_shown().await;
+        }
+    }
+
+    pub async fn tend<D: DataPlane + 'static>(
+        self,
+        options: &Options,
+        client: &Client,
+        metrics: &Metrics,
+        recorder: Recorder,
+        outside: &Outside<D>,
+    ) {
+        let Self {
+            clusters,
+            caches,
+            tables,
+            listed: [clusters_listed, _],
+        } = self;
+        let ways = Ways::default();
+        let context = table::Context {
+            client: client.clone(),
+            metrics: metrics.clone(),
+            recorder: recorder.clone(),
+            ways: ways.clone(),
+            clusters: clusters.store(),
+            clusters_listed,
+            tables: tables.store(),
+            reconcilers: tokio::sync::Mutex::default(),
+        };
+        let tables = table::run(tables, context);
+        let context = cluster::Context {
+            client: client.clone(),
+            caches,
+            metrics: metrics.clone(),
+            recorder,
+            node_defaults: NodeDefaults {
+                image: options.node_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
+            },
+            now: outside.now,
+            dataplane: Arc::clone(&outside.dataplane),
+            ways,
+            reconcilers: std::sync::Mutex::default(),
+        };
+        let clusters = cluster::run(clusters, context);
+        tokio::join!(clusters, tables);
+    }
+}
+
+fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+{
+    match namespace {
+        Some(namespace) => Api::namespaced(client.clone(), namespace),
+        None => Api::all(client.clone()),
+    }
+}
+
+/// A queue of what people write. One that is gone comes by too, and is forgotten.
+fn written<K>(
+    api: Api<DeserializeGuard<K>>,
+    blank: fn(ObjectMeta) -> K,
+    told: impl FnMut(&K) + Send + 'static,
+    failed: impl FnMut(&watcher::Error) + Send + 'static,
+) -> (Controller<K>, Listed)
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+{
+    let (store, writer) = reflector::store::<K>();
+    let listed = Listed::default();
+    let shown = listed.clone();
+    let events = watches::readable(api, blank)
+        .modify(|object: &mut K| object.managed_fields_mut().clear())
+        .reflect(writer)
+        .inspect_ok(move |event| {
+            if matches!(event, watcher::Event::InitDone) {
+                shown.tell();
+            }
+        });
+    let changes = watches::changes(events, store.clone())
+        .inspect_ok(told)
+        .inspect_err(failed);
+    let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoPause);
+    (queue, listed)
+}
+
+/// Keeps what there is of a kind, and wakes the cluster that something belongs to.
+fn watched<K: Kind>(
+    clusters: Controller<KvCluster>,
+    api: Api<K>,
+    prune: fn(&mut K),
+    metrics: &Metrics,
+) -> (Controller<KvCluster>, Shown<K>) {
+    let (shown, changes) = Shown::watch(api, prune);
+    let changes = changes.inspect_err(refused(metrics, <K as k8s_openapi::Resource>::KIND));
+    let queue = metrics.queue().clone();
+    let clusters = clusters.watches_stream(changes, move |object: K| {
+        let cluster = names::label(object.meta(), names::CLUSTER)?;
+        let cluster = ObjectRef::new(cluster).within(object.meta().namespace.as_deref()?);
+        queue.ask(cluster.clone(), Instant::now());
+        Some(cluster)
+    });
+    (clusters, shown)
+}
+
+/// Counts each time that a kind may not be listed or watched, or has no definition. No round tells of it: none begins before all was listed.
+fn refused(
+    metrics: &Metrics,
+    kind: &'static str,
+) -> impl FnMut(&watcher::Error) + Send + use<> + 'static {
+    let metrics = metrics.clone();
+    move |error| {
+        let (verb, source) = match error {
+            watcher::Error::InitialListFailed(source) => ("list", source),
+            watcher::Error::WatchStartFailed(source) => ("watch", source),
+            _ => return,
+        };
+        if matches!(class(source), Class::Refused | Class::NotFound) {
+            metrics.api_call(verb, kind, Class::Refused.label());
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The `kube` controller for `KvTable`s: [`Context`], [`reconcile`] and [`error_policy`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use kube::runtime::controller::{Action, Config, Controller};
+use kube::runtime::events::Recorder;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Client, ResourceExt};
+use tokio::sync::Mutex;
+
+use super::reconciler::{Error, Tended};
+use crate::controller::ways::Ways;
+use crate::crd::{KvCluster, KvTable};
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::watches::Listed;
+
+/// How many tables are worked on at a time.
+const CONCURRENCY: u16 = 32;
+
+/// The state that the reconciles of all tables share.
+pub struct Context {
+    pub client: Client,
+    pub metrics: Metrics,
+    pub recorder: Recorder,
+    pub ways: Ways,
+    pub clusters: Store<KvCluster>,
+    /// Signals that `clusters` has received its initial list.
+    pub clusters_listed: Listed,
+    pub tables: Store<KvTable>,
+    pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<Tended>>>>,
+}
+
+/// A failed reconcile.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+struct Failure {
+    error: Error,
+    backoff: Duration,
+}
+
+/// Runs the controller until its watch ends.
+pub async fn run(controller: Controller<KvTable>, context: Context) {
+    controller
+        .with_config(Config::default().concurrency(CONCURRENCY))
+        .run(reconcile, error_policy, Arc::new(context))
+        .for_each(|result| {
+            if let Err(error) = result {
+                // Watches that break are taken up again; objects that are gone need nothing.
+                tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
+            }
+            std::future::ready(())
+        })
+        .await;
+}
+
+async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Failure> {
+    // Before the watch of clusters has shown what is there, what is missing may be there.
+    context.clusters_listed.wait().await;
+    let tended = {
+        let mut all = context.reconcilers.lock().await;
+        if all.len() > context.tables.len() {
+            all.retain(|key, _| {
+                let is_there = context.tables.get(key).is_some();
+                if !is_there {
+                    context.metrics.add_tables(-1);
+                }
+                is_there
+            });
+        }
+        let key = ObjectRef::from_obj(&*object);
+        let tended = all.entry(key).or_insert_with(|| {
+            context.metrics.add_tables(1);
+            Arc::default()
+        });
+        Arc::clone(tended)
+    };
+    let mut tended = tended.lock().await;
+    let elder = elder(&context.tables, &object);
+    let result = tended.look(&context, &object, elder.as_deref()).await;
+    let outcome = if result.is_ok() { "done" } else { "failed" };
+    context.metrics.table_reconciled(outcome);
+    match result {
+        Ok(interval) => Ok(interval.map_or_else(Action::await_change, Action::requeue)),
+        Err(error) => Err(Failure {
+            backoff: tended.failed(&error),
+            error,
+        }),
+    }
+}
+
+/// Logs a failure and backs off. Each table has its own backoff.
+fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Action {
+    tracing::warn!(
+        table = object.name_any(),
+        namespace = object.namespace().unwrap_or_default(),
+        error = &failure.error as &dyn std::error::Error,
+        "a look at a table failed; it is tried again"
+    );
+    Action::requeue(failure.backoff)
+}
+
+/// An older `KvTable` that declares the same table. The older one counts; of one second, the one whose name comes first.
+fn elder(all: &Store<KvTable>, object: &KvTable) -> Option<Arc<KvTable>> {
+    let age = |one: &KvTable| (one.creation_timestamp().map(|time| time.0), one.name_any());
+    let table = |one: &KvTable| {
+        (
+            one.namespace(),
+            one.spec.cluster_name.clone(),
+            one.table_name(),
+        )
+    };
+    let (age_here, table_here) = (age(object), table(object));
+    let before = |other: &Arc<KvTable>| table(other) == table_here && age(other) < age_here;
+    all.state_filter(|other| other.spec.cluster_name == object.spec.cluster_name)
+        .into_iter()
+        .filter(before)
+        .min_by_key(|other| age(other))
+}

@@ -1,0 +1,115 @@
+//! The entry point of the planner, which selects the phase that a cluster is in.
+
+use super::{Blocked, Plan, Step, birth, life, rotation};
+use crate::model::orders::Orders;
+use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Presence, windows};
+
+/// All that a plan is made of.
+#[derive(Clone, Copy, Debug)]
+pub struct World<'a> {
+    /// What is wanted.
+    pub cluster: &'a Cluster,
+    /// What the platform has.
+    pub inventory: &'a Inventory,
+    /// What the nodes say.
+    pub view: &'a ClusterView,
+    /// What a person ordered.
+    pub orders: &'a Orders,
+    /// Unix time in ms.
+    pub now_ms: u64,
+    /// Becomes the cluster's id if it has none yet.
+    pub fresh_id: &'a str,
+    /// A version that all nodes can write, and the Unix time in ms since when.
+    pub soaking: Option<(u32, u64)>,
+}
+
+impl World<'_> {
+    /// When the next maintenance window opens; none if planned work that disrupts may begin now.
+    pub(super) fn next_window(&self) -> Option<jiff::Timestamp> {
+        let until = windows::waits_until(&self.cluster.windows, self.now_ms / 1_000)?;
+        jiff::Timestamp::from_second(i64::try_from(until).ok()?).ok()
+    }
+
+    /// The same in words.
+    pub(super) fn window(&self) -> Option<String> {
+        let time = self.next_window()?;
+        Some(format!("the maintenance window that opens at {time}"))
+    }
+}
+
+/// Plans the next steps.
+#[must_use]
+pub fn plan(world: &World<'_>) -> Plan {
+    let World {
+        inventory,
+        view,
+        orders,
+        fresh_id,
+        ..
+    } = *world;
+    if let Some(cluster_id) = &inventory.orphaned {
+        return Plan {
+            blocked: Some(Blocked::Orphaned {
+                cluster_id: cluster_id.clone(),
+            }),
+            ..Plan::default()
+        };
+    }
+    let any_data = inventory.nodes.values().any(|node| node.disk == Disk::Used);
+    let Some(identity) = &inventory.identity else {
+        if any_data {
+            return Plan {
+                blocked: Some(Blocked::IdentityMissing),
+                ..Plan::default()
+            };
+        }
+        let mut plan = Plan::default();
+        plan.steps.push(Step::KeepIdentity {
+            cluster_id: fresh_id.to_owned(),
+        });
+        birth::birth(world, fresh_id, false, &mut plan);
+        return plan;
+    };
+    let cluster_id = identity.cluster_id.clone();
+    let may_have_data =
+        |node: &NodeObject| node.disk != Disk::Empty || node.presence != Presence::Absent;
+    if identity.is_formed && !inventory.nodes.values().any(may_have_data) {
+        if orders.give_up.as_ref() == Some(&cluster_id) && fresh_id != cluster_id {
+            let renew = Step::Renew {
+                old_id: cluster_id,
+                cluster_id: fresh_id.to_owned(),
+            };
+            return Plan {
+                steps: vec![renew],
+                ..Plan::default()
+            };
+        }
+        return Plan {
+            blocked: Some(Blocked::DataLost { cluster_id }),
+            ..Plan::default()
+        };
+    }
+    let mut plan = Plan {
+        // Where nobody says anything, nobody takes anything back.
+        newer_version: world.soaking.map(|(version, _)| version),
+        ..Plan::default()
+    };
+    // An answer that is late is good enough to show, never to act on; one that is no member yet knows nothing.
+    let is_news = view.members().next().is_some();
+    match view
+        .cluster
+        .as_ref()
+        .filter(|known| is_news && !known.nodes.is_empty())
+    {
+        Some(known) => life::life(world, known, &mut plan),
+        None if identity.is_formed
+            && inventory.nodes.values().any(|node| node.disk == Disk::Used) =>
+        {
+            birth::start_all(world, &mut plan);
+            birth::bootstrap(world, true, &mut plan);
+        }
+        None => birth::birth(world, &cluster_id, identity.is_formed, &mut plan),
+    }
+    rotation::rotate(world, &mut plan);
+    plan
+}

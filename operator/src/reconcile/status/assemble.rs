@@ -1,0 +1,153 @@
+//! Assembles the status from its parts.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::degraded::degraded;
+use super::inputs::{Facts, Inputs};
+use super::nodes::{endpoints, node_status};
+use super::progress;
+use super::progressing::progressing;
+use super::ready::{ready, with_pod_readiness};
+use super::restart_pending::restart_pending;
+use crate::crd::condition::{ConditionType, Reason, Verdict};
+use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
+use crate::error_chain::chain;
+use crate::model::validate;
+use crate::plan::Blocked;
+
+/// Makes the status.
+#[must_use]
+pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
+    let Inputs {
+        cluster,
+        object,
+        observed,
+        plan,
+        applied,
+        refused: _,
+        now,
+    } = inputs;
+    let (inventory, view) = (observed.inventory(), observed.view());
+    let before = object.status.clone().unwrap_or_default();
+    let generation = object.metadata.generation.unwrap_or(1);
+    let all: Vec<NodeStatus> = inventory
+        .nodes
+        .values()
+        .map(|node| node_status(node, observed, &before))
+        .collect();
+    let count = |state| all.iter().filter(|node| node.state == state).count();
+    let shown = |node: &&NodeStatus| node.state != NodeState::Removed;
+    let facts = Facts {
+        wanted: usize::try_from(cluster.nodes).unwrap_or(0),
+        up: count(NodeState::Up),
+        serving: count(NodeState::Up) + count(NodeState::Joining) + count(NodeState::Draining),
+        nodes: &all,
+    };
+    let conditions = verdicts(inputs, &facts, &before.conditions)
+        .into_iter()
+        .map(|verdict| verdict.into_condition(&before.conditions, generation, *now))
+        .collect();
+    let zones = all.iter().filter(shown).map(|node| node.zone.as_str());
+    let zones = zones.collect::<BTreeSet<_>>().len();
+    let (endpoints, selector) = match &inventory.resources {
+        Some(resources) => (
+            resources.endpoints.clone(),
+            Some(resources.selector.clone()),
+        ),
+        None => {
+            let listed = all.iter().take(STATUS_NODES_MAX);
+            let endpoints = listed.flat_map(|node| endpoints(node, observed));
+            (endpoints.collect(), before.selector.clone())
+        }
+    };
+    KvClusterStatus {
+        observed_generation: Some(generation),
+        cluster_id: inventory
+            .identity
+            .as_ref()
+            .map(|identity| identity.cluster_id.clone()),
+        cluster_version: view
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.cluster_version)
+            .or(before.cluster_version),
+        replicas: i32::try_from(all.iter().filter(shown).count()).unwrap_or(i32::MAX),
+        selector,
+        nodes_up: i32::try_from(facts.serving).unwrap_or(i32::MAX),
+        nodes_ready: format!("{}/{}", facts.serving, facts.wanted),
+        zones: i32::try_from(zones).unwrap_or(i32::MAX),
+        plan: progress::plan(plan.get(), applied, view),
+        upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
+        endpoints,
+        conditions,
+        nodes: { all }.into_iter().take(STATUS_NODES_MAX).collect(),
+    }
+}
+
+/// Returns the previous status with a condition that reports an invalid spec.
+#[must_use]
+pub fn invalid_spec(
+    object: &KvCluster,
+    error: &validate::Error,
+    now: Timestamp,
+) -> KvClusterStatus {
+    let message = error.to_string();
+    let verdict = Verdict::no(ConditionType::Progressing, Reason::InvalidSpec, message);
+    KvClusterStatus {
+        observed_generation: object.metadata.generation,
+        ..with_condition(object, verdict, now)
+    }
+}
+
+/// Returns the previous status with a condition that reports a failed reconcile.
+#[must_use]
+pub fn failed(
+    object: &KvCluster,
+    error: &dyn std::error::Error,
+    now: Timestamp,
+) -> KvClusterStatus {
+    let message = format!("{}; tried again", chain(error));
+    let verdict = Verdict::yes(ConditionType::Degraded, Reason::StepFailed, message);
+    with_condition(object, verdict, now)
+}
+
+/// Returns the previous status with one condition replaced or added.
+fn with_condition(object: &KvCluster, verdict: Verdict, now: Timestamp) -> KvClusterStatus {
+    let mut status = object.status.clone().unwrap_or_default();
+    let generation = object.metadata.generation.unwrap_or(1);
+    let condition = verdict.into_condition(&status.conditions, generation, now);
+    let mut conditions = status.conditions.iter_mut();
+    match conditions.find(|other| other.type_ == condition.type_) {
+        Some(previous) => *previous = condition,
+        None => status.conditions.push(condition),
+    }
+    status
+}
+
+fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<Verdict> {
+    let ready = ready(inputs, facts);
+    let progressing = progressing(inputs, &ready, before);
+    let ready = with_pod_readiness(inputs, ready, before);
+    let degraded = degraded(inputs, facts, before);
+    let lost = match &inputs.plan.get().blocked {
+        Some(Blocked::DataLost { cluster_id }) => Verdict::yes(
+            ConditionType::DataLost,
+            Reason::EveryDiskEmpty,
+            format!(
+                "the identity of cluster {cluster_id} is kept, but every disk is empty; nothing is started. Put the disks back, \
+                 or confirm that they are lost with `kubectl ringkv give-up --cluster-id {cluster_id}` (on a laptop `kv-operator local give-up`)"
+            ),
+        ),
+        _ => Verdict::no(ConditionType::DataLost, Reason::DataPresent, ""),
+    };
+    let hot_key = progress::hot_key(inputs.observed.view());
+    let mut verdicts = vec![ready, progressing, degraded, lost, hot_key];
+    let inventory = inputs.observed.inventory();
+    if let Some(resources) = &inventory.resources {
+        verdicts.push(restart_pending(inputs.cluster, inventory, resources));
+    }
+    verdicts
+}

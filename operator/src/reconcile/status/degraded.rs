@@ -1,0 +1,234 @@
+//! The `Degraded` condition, which reports the most serious of a cluster's problems.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kv_ring::NodeId;
+
+use super::inputs::{Facts, Inputs, keep, name_of, names_of};
+use super::progress;
+use crate::crd::condition::{ConditionType, Reason, Verdict};
+use crate::crd::{NodeState, NodeStatus};
+use crate::model::{NodeObject, NodeView, volume};
+use crate::plan::Blocked;
+use crate::reconcile::apply::Look;
+
+/// Computes the condition.
+pub fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Verdict {
+    with_resource_fault(cluster_fault(inputs, facts, before), resource_fault(inputs))
+}
+
+fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Verdict {
+    use ConditionType::Degraded;
+    let Inputs {
+        observed,
+        plan,
+        applied,
+        ..
+    } = inputs;
+    let nodes = &observed.inventory().nodes;
+    if plan.get().blocked == Some(Blocked::IdentityMissing) {
+        let message = format!(
+            "nodes have data, but the cluster's identity is missing; nothing is started. Put it back from a backup: the Secret \
+             {}-identity, on a laptop the file cluster.json",
+            inputs.cluster.name
+        );
+        return Verdict::yes(Degraded, Reason::IdentityMissing, message);
+    }
+    if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
+        let message = format!(
+            "volumes of an earlier cluster of this name were kept; to take them over set spec.storage.adopt: {cluster_id}, to begin \
+             anew delete them and the Secret that goes with them"
+        );
+        return Verdict::yes(Degraded, Reason::OrphanedVolumes, message);
+    }
+    if !plan.get().identity_lost.is_empty() {
+        let message = format!(
+            "the disk of {} is empty, though the cluster counts on what it held; it is not started, since it would forget its \
+             votes. Put the disk back, or have it replaced",
+            names_of(nodes, &plan.get().identity_lost)
+        );
+        return Verdict::yes(Degraded, Reason::IdentityLost, message);
+    }
+    let troubles = |reason| -> Vec<&str> {
+        let of_reason = |node: &&NodeObject| {
+            let trouble = node.trouble.as_ref();
+            // One that nobody waits for may be started by its platform again and again.
+            trouble.is_some_and(|trouble| trouble.reason == reason) && !inputs.is_gone(node.id.0)
+        };
+        let troubled = nodes.values().filter(of_reason);
+        troubled
+            .filter_map(|node| node.trouble.as_ref())
+            .map(|trouble| trouble.message.as_str())
+            .collect()
+    };
+    for reason in [Reason::CannotStart, Reason::NodesDown] {
+        let messages = troubles(reason);
+        if !messages.is_empty() {
+            return Verdict::yes(Degraded, reason, messages.join("; "));
+        }
+    }
+    if let Some(verdict) = down_at_a_look(inputs, facts, before) {
+        return verdict;
+    }
+    let weakness = progress::weakness(plan.get(), observed.view(), |id| name_of(nodes, id));
+    let full = full(inputs);
+    // A disk that is full takes no copies: then that is why some lag behind.
+    let is_told = |verdict: &Verdict| full.is_none() || verdict.reason != Reason::UnderReplicated;
+    if let Some(verdict) = weakness.filter(is_told) {
+        return verdict;
+    }
+    if let Some(verdict) = unheard(inputs, facts) {
+        return verdict;
+    }
+    if let Some(verdict) = full {
+        return verdict;
+    }
+    if let Some(why) = &plan.get().ca_refused {
+        let message = format!("{why}; the CA before it stays");
+        return Verdict::yes(Degraded, Reason::CertificateRefused, message);
+    }
+    if let Some(failure) = applied.failures().first() {
+        return Verdict::yes(
+            Degraded,
+            Reason::StepFailed,
+            format!("{failure}; tried again"),
+        );
+    }
+    Verdict::no(Degraded, Reason::AsExpected, "")
+}
+
+/// Who should serve, and nobody hears of it.
+fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<Verdict> {
+    let answers = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
+    let silent = facts.names(|node| node.state == NodeState::Unresponsive);
+    let unknown = facts.names(|node| {
+        node.state == NodeState::Unknown && inputs.bears(node.id) && !answers(node.id)
+    });
+    let told = [
+        (silent, "does not answer, though its process runs"),
+        (
+            unknown,
+            "does not answer, and nobody can tell whether its process runs",
+        ),
+    ];
+    let told = told.into_iter().filter(|(names, _)| !names.is_empty());
+    let told: Vec<String> = told
+        .map(|(names, what)| format!("{names} {what}"))
+        .collect();
+    (!told.is_empty()).then(|| {
+        Verdict::yes(
+            ConditionType::Degraded,
+            Reason::NodesUnresponsive,
+            told.join("; "),
+        )
+    })
+}
+
+/// Whose disks refuse writes.
+fn full(inputs: &Inputs<'_>) -> Option<Verdict> {
+    let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
+    let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
+    let full = view.nodes.iter().filter(|(_, node)| refuses(node));
+    let full: Vec<String> = full.map(|(&id, _)| name_of(&inventory.nodes, id)).collect();
+    let message = format!(
+        "the disk of {} is nearly full and refuses writes; enlarge it (spec.storage.size), or make room",
+        full.join(", ")
+    );
+    (!full.is_empty())
+        .then(|| Verdict::yes(ConditionType::Degraded, Reason::WritesRefused, message))
+}
+
+/// What who only looks can say of nodes that are down: why, the operator knows and has written. That holds too while such a
+/// node has been started again and does not serve yet, or a process that ends at each start would be fine now and then.
+fn down_at_a_look(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Option<Verdict> {
+    let look = inputs.applied.look()?;
+    // One that was never started yet is about to come.
+    let is_down = |node: &&NodeStatus| node.state == NodeState::Down && inputs.bears(node.id);
+    let down: Vec<&str> = facts
+        .nodes
+        .iter()
+        .filter(is_down)
+        .map(|node| node.name.as_str())
+        .collect();
+    let names = down.join(", ");
+    match look {
+        Look::Tended => {
+            use NodeState::{Down, Starting, Unresponsive};
+            let is_away = |node: &NodeStatus| matches!(node.state, Down | Starting | Unresponsive);
+            let reasons = [Reason::NodesDown, Reason::CannotStart];
+            let written = keep(before, ConditionType::Degraded, &reasons);
+            let written = written.filter(|_| facts.nodes.iter().any(is_away));
+            let seen = || {
+                let message = format!("{names} is down");
+                Verdict::yes(ConditionType::Degraded, Reason::NodesDown, message)
+            };
+            written.or_else(|| (!down.is_empty()).then(seen))
+        }
+        Look::Untended if down.is_empty() || down.len() == facts.nodes.len() => None,
+        Look::Untended => {
+            let message = format!("{names} is down, and no operator is at work to start it again");
+            Some(Verdict::yes(
+                ConditionType::Degraded,
+                Reason::NodesDown,
+                message,
+            ))
+        }
+    }
+}
+
+/// Reports a rejected write, or else volumes that have reached their size limit.
+fn resource_fault(inputs: &Inputs<'_>) -> Option<Verdict> {
+    use ConditionType::Degraded;
+    if let Some(message) = inputs.applied.rejected_write() {
+        return Some(Verdict::yes(Degraded, Reason::StepFailed, message));
+    }
+    let at_limit = &inputs.plan.resources().volumes_at_limit;
+    let growth = inputs.cluster.workload.growth;
+    let growth = growth.filter(|_| !at_limit.is_empty())?;
+    let message = format!(
+        "the volume of {} is nearly full and as large as it may become by itself; raise spec.storage.growth.limit ({}) or \
+         spec.storage.size, add nodes, or delete data",
+        names_of(&inputs.observed.inventory().nodes, at_limit),
+        volume::quantity(growth.limit)
+    );
+    Some(Verdict::yes(Degraded, Reason::VolumesAtLimit, message))
+}
+
+/// Reports a resource fault only if nothing else is wrong. The exception is a full disk, whose
+/// message also says why the volume does not grow.
+fn with_resource_fault(degraded: Verdict, fault: Option<Verdict>) -> Verdict {
+    match fault {
+        Some(fault) if !degraded.holds => fault,
+        Some(fault) if degraded.reason == Reason::WritesRefused => Verdict {
+            message: format!("{}; {}", degraded.message, fault.message),
+            ..degraded
+        },
+        _ => degraded,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resource_faults_rank_last_but_explain_full_disks() {
+        use ConditionType::Degraded;
+        let combine = |degraded| {
+            let fault = Verdict::yes(Degraded, Reason::VolumesAtLimit, "limit");
+            let combined = with_resource_fault(degraded, Some(fault));
+            (combined.reason, combined.message)
+        };
+        assert_eq!(
+            combine(Verdict::no(Degraded, Reason::AsExpected, "")),
+            (Reason::VolumesAtLimit, "limit".into())
+        );
+        assert_eq!(
+            combine(Verdict::yes(Degraded, Reason::WritesRefused, "full")),
+            (Reason::WritesRefused, "full; limit".into())
+        );
+        assert_eq!(
+            combine(Verdict::yes(Degraded, Reason::NodesDown, "down")),
+            (Reason::NodesDown, "down".into())
+        );
+    }
+}

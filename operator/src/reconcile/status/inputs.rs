@@ -1,0 +1,118 @@
+//! The inputs of the status stage, and helpers that several conditions use.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kv_proto::admin::Node;
+use kv_ring::NodeId;
+
+use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::crd::{KvCluster, NodeStatus};
+use crate::model::{Cluster, NodeObject};
+use crate::reconcile::apply::Applied;
+use crate::reconcile::observe::Observed;
+use crate::reconcile::plan::Plan;
+
+/// A newer spec that was not taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// [`Reason::InvalidSpec`] or [`Reason::ChangeNotSupported`].
+    pub reason: Reason,
+    /// Where and why.
+    pub message: String,
+}
+
+/// All that a status is made of.
+#[derive(Debug)]
+pub struct Inputs<'a> {
+    /// The validated spec.
+    pub cluster: &'a Cluster,
+    /// The object, for its generation and its previous status.
+    pub object: &'a KvCluster,
+    /// What is there.
+    pub observed: &'a Observed,
+    /// What stands in the way.
+    pub plan: &'a Plan,
+    /// What went wrong.
+    pub applied: &'a Applied,
+    /// A newer spec that was not taken.
+    pub refused: Option<&'a Refused>,
+    /// Now.
+    pub now: Timestamp,
+}
+
+impl Inputs<'_> {
+    /// A node as the metadata have it.
+    pub(super) fn member(&self, id: u64) -> Option<&Node> {
+        let known = self.observed.view().cluster.as_ref()?;
+        known.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Whether a node has left, or was given up and nothing is missed without it.
+    pub(super) fn is_gone(&self, id: u64) -> bool {
+        let is_gone = |member: &Node| member.state == "Removed" || (member.lost && !member.missed);
+        self.member(id).is_some_and(is_gone)
+    }
+
+    /// Whether data lies on a node, as far as is known.
+    pub(super) fn bears(&self, id: u64) -> bool {
+        match (&self.observed.view().cluster, self.member(id)) {
+            (Some(_), Some(member)) => {
+                (!member.tokens.is_empty() || member.replicas > 0)
+                    && member.state != "Removed"
+                    && !member.lost
+            }
+            (Some(_), None) => false,
+            (None, _) => true,
+        }
+    }
+}
+
+pub(super) struct Facts<'a> {
+    pub wanted: usize,
+    /// Nodes that bear data and serve.
+    pub up: usize,
+    /// Nodes that serve.
+    pub serving: usize,
+    pub nodes: &'a [NodeStatus],
+}
+
+impl Facts<'_> {
+    /// The names of some nodes, for a message.
+    pub(super) fn names(&self, is_meant: impl Fn(&NodeStatus) -> bool) -> String {
+        let meant = self.nodes.iter().filter(|node| is_meant(node));
+        let names: Vec<&str> = meant.map(|node| node.name.as_str()).collect();
+        names.join(", ")
+    }
+}
+
+/// The condition before, if it had one of these reasons.
+pub(super) fn keep(
+    before: &[Condition],
+    type_: ConditionType,
+    reasons: &[Reason],
+) -> Option<Verdict> {
+    let condition = condition::find(before, type_)?;
+    let reason = *reasons
+        .iter()
+        .find(|reason| reason.to_string() == condition.reason)?;
+    let holds = condition.status == "True";
+    Some(Verdict {
+        type_,
+        holds,
+        reason,
+        message: condition.message.clone(),
+    })
+}
+
+pub(super) fn names_of(nodes: &BTreeMap<NodeId, NodeObject>, ids: &[NodeId]) -> String {
+    let names: Vec<String> = ids.iter().map(|&id| name_of(nodes, id)).collect();
+    names.join(", ")
+}
+
+pub(super) fn name_of(nodes: &BTreeMap<NodeId, NodeObject>, id: NodeId) -> String {
+    nodes
+        .get(&id)
+        .map_or_else(|| format!("node {}", id.0), |node| node.name.clone())
+}

@@ -1,0 +1,107 @@
+//! The entries of `status.nodes` and their endpoints.
+
+use kv_proto::admin::Node;
+use kv_ring::NodeId;
+
+use crate::crd::{Endpoint, KvClusterStatus, NodeState, NodeStatus};
+use crate::model::{NodeObject, NodeView, Presence};
+use crate::plan::space;
+use crate::reconcile::observe::Observed;
+
+pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterStatus) -> NodeStatus {
+    let answer = observed.view().nodes.get(&node.id);
+    let before = before.nodes.iter().find(|before| before.id == node.id.0);
+    let load = answer.and_then(|answer| answer.status.as_ref());
+    let members = observed
+        .view()
+        .cluster
+        .iter()
+        .flat_map(|cluster| &cluster.nodes);
+    let member = { members }.find(|member| member.id == node.id.0);
+    let share = member.map(|member| round(member.share));
+    NodeStatus {
+        name: node.name.clone(),
+        id: node.id.0,
+        zone: node.zone.clone(),
+        state: in_the_cluster(state(node, answer, before), member),
+        endpoint: (!node.addresses.dynamo.is_empty())
+            .then(|| format!("http://{}", node.addresses.dynamo)),
+        share: share.or(before.map(|before| before.share)).unwrap_or(0.0),
+        leaders: load.map_or(0, |load| load.leaders),
+        partitions: load
+            .map(|load| load.partitions)
+            .or(before.map(|before| before.partitions))
+            .unwrap_or(0),
+        disk_used_percent: {
+            let told = before.and_then(|before| before.disk_used_percent);
+            load.map_or(told, |load| space::used_percent(load, told))
+        },
+        pid: node.pid,
+    }
+}
+
+fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatus>) -> NodeState {
+    match node.presence {
+        Presence::Absent => NodeState::Down,
+        Presence::Terminating => match before.map(|before| before.state) {
+            // Nobody hears whether one on a worker out of reach ends.
+            Some(was @ (NodeState::Unresponsive | NodeState::Unknown)) if answer.is_none() => was,
+            _ => NodeState::Stopping,
+        },
+        Presence::Unknown => NodeState::Unknown,
+        Presence::Starting => NodeState::Starting,
+        Presence::Running => {
+            let was_up = before.is_some_and(|before| {
+                before.pid == node.pid
+                    && matches!(
+                        before.state,
+                        NodeState::Up
+                            | NodeState::Joining
+                            | NodeState::Draining
+                            | NodeState::Unresponsive
+                    )
+            });
+            let is_ready =
+                answer.map(|answer| answer.status.as_ref().is_some_and(|status| status.ready));
+            match (answer.map(|answer| answer.identity.joined), is_ready) {
+                (Some(true), Some(true)) => NodeState::Up,
+                (None, _) if was_up => NodeState::Unresponsive,
+                _ => NodeState::Starting,
+            }
+        }
+    }
+}
+
+/// What the metadata say of a node that serves.
+fn in_the_cluster(state: NodeState, member: Option<&Node>) -> NodeState {
+    match member {
+        Some(member) if member.state == "Removed" => NodeState::Removed,
+        Some(member) if state == NodeState::Up && member.state == "Draining" => NodeState::Draining,
+        Some(member) if state == NodeState::Up && member.tokens.is_empty() => NodeState::Joining,
+        _ => state,
+    }
+}
+
+pub fn endpoints(node: &NodeStatus, observed: &Observed) -> Vec<Endpoint> {
+    let Some(object) = observed.inventory().nodes.get(&NodeId(node.id)) else {
+        return Vec::new();
+    };
+    let services = [
+        ("dynamodb", &object.addresses.dynamo),
+        ("grpc", &object.addresses.kv),
+    ];
+    services
+        .into_iter()
+        .filter(|(_, address)| !address.is_empty())
+        .map(|(name, address)| Endpoint {
+            name: name.into(),
+            node: node.name.clone(),
+            url: format!("http://{address}"),
+        })
+        .collect()
+}
+
+/// Four digits: a status is written on change only, and digits beyond these always change.
+fn round(share: f64) -> f64 {
+    (share * 1e4).round() / 1e4
+}

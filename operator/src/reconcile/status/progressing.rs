@@ -1,0 +1,96 @@
+//! The `Progressing` condition.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::inputs::{Inputs, keep};
+use super::progress;
+use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::plan::Activity;
+
+pub fn progressing(inputs: &Inputs<'_>, ready: &Verdict, before: &[Condition]) -> Verdict {
+    use ConditionType::Progressing;
+    if let Some(refused) = inputs.refused {
+        return Verdict::no(Progressing, refused.reason, &refused.message);
+    }
+    if inputs.applied.look().is_some()
+        && let Some(kept) = keep(
+            before,
+            Progressing,
+            &[Reason::InvalidSpec, Reason::ChangeNotSupported],
+        )
+    {
+        // Only the operator that watches the file knows whether that has changed.
+        return kept;
+    }
+    if inputs.plan.get().blocked.is_some() {
+        return Verdict::no(
+            Progressing,
+            Reason::Blocked,
+            "a person must decide; see the other conditions",
+        );
+    }
+    let done = Verdict::no(
+        Progressing,
+        Reason::UpToDate,
+        "what the spec asks for is there",
+    );
+    // Once reached, a generation stays so: a node that fails later degrades the cluster, it does not change it.
+    let generation = inputs.object.metadata.generation.unwrap_or(1);
+    let was_done = condition::find(before, Progressing).is_some_and(|before| {
+        before.observed_generation == Some(generation)
+            && before.reason == Reason::UpToDate.to_string()
+    });
+    if let Some(activity) = inputs.plan.get().activity {
+        return active(inputs, activity);
+    }
+    let is_made = condition::find(before, Progressing)
+        .is_some_and(|before| before.reason != Reason::Creating.to_string());
+    if was_done || ready.holds {
+        return done;
+    }
+    if is_made {
+        // The spec says nothing new; what is wrong is told by the other conditions.
+        return keep(before, Progressing, &[Reason::UpToDate]).unwrap_or(done);
+    }
+    Verdict::yes(Progressing, Reason::Creating, &ready.message)
+}
+
+/// What is being done, or what it waits for.
+fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
+    let plan = inputs.plan.get();
+    let waiting = plan.waiting.iter().chain(inputs.applied.waiting());
+    let waiting: Vec<&str> = waiting.map(String::as_str).collect();
+    if activity == Activity::OutsideWindow {
+        let reason = Reason::OutsideWindow;
+        return Verdict::yes(ConditionType::Progressing, reason, waiting.join("; "));
+    }
+    if plan.only_tries_again() || !inputs.applied.waiting().is_empty() {
+        let is_moving = inputs
+            .observed
+            .view()
+            .cluster
+            .as_ref()
+            .is_some_and(|known| known.moves_left > 0);
+        // Nodes also move partitions of their own accord, which brings a drain that has no room no nearer.
+        if !waiting.is_empty() && (!is_moving || plan.lacks_room) {
+            return Verdict::yes(
+                ConditionType::Progressing,
+                Reason::Waiting,
+                waiting.join("; "),
+            );
+        }
+    }
+    let reason = match activity {
+        Activity::Replacing => Reason::Replacing,
+        Activity::Scaling => Reason::Scaling,
+        Activity::Restarting => Reason::Restarting,
+        Activity::Configuring => Reason::Configuring,
+        Activity::Certificates => Reason::RotatingCertificates,
+        Activity::Upgrading => Reason::Upgrading,
+        Activity::Rebalancing => Reason::Rebalancing,
+        Activity::OutsideWindow => Reason::OutsideWindow,
+    };
+    let step = progress::step(plan, inputs.observed.view());
+    let told: Vec<&str> = std::iter::once(step.as_str()).chain(waiting).collect();
+    Verdict::yes(ConditionType::Progressing, reason, told.join("; "))
+}

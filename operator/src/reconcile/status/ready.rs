@@ -1,0 +1,112 @@
+//! The `Ready` condition.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kv_proto::admin::Node;
+use kv_ring::NodeId;
+
+use super::inputs::{Facts, Inputs, names_of};
+use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::crd::{NodeState, NodeStatus};
+use crate::reconcile::apply::Look;
+
+pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
+    use ConditionType::Ready;
+    let view = inputs.observed.view();
+    let identity = inputs.observed.inventory().identity.as_ref();
+    let all_down = facts.nodes.iter().all(|node| node.state == NodeState::Down);
+    let leaderless: u64 = view
+        .nodes
+        .values()
+        .filter_map(|node| node.status.as_ref())
+        .map(|status| status.leaderless)
+        .max()
+        .unwrap_or(0);
+    let joined = view.nodes.values().any(|node| node.identity.joined);
+    if inputs.plan.get().blocked.is_some() {
+        return Verdict::no(
+            Ready,
+            Reason::Blocked,
+            "nothing is started; see the other conditions",
+        );
+    }
+    if inputs.applied.look() == Some(Look::Untended) && all_down && !facts.nodes.is_empty() {
+        return Verdict::no(Ready, Reason::Stopped, "no node runs");
+    }
+    if !joined && !identity.is_some_and(|identity| identity.is_formed) {
+        return Verdict::no(
+            Ready,
+            Reason::NotBootstrapped,
+            "the cluster is not made yet",
+        );
+    }
+    // Who comes bears nothing yet, and who has left nothing more: the cluster is as ready without them.
+    let is_needed = |node: &&NodeStatus| match node.state {
+        NodeState::Joining | NodeState::Draining | NodeState::Removed => false,
+        _ => inputs.bears(node.id),
+    };
+    let needed = facts.nodes.iter().filter(is_needed).count();
+    let made = view
+        .cluster
+        .as_ref()
+        .is_some_and(|known| !known.nodes.is_empty());
+    if facts.up < needed || facts.up == 0 || (!made && facts.up < facts.wanted) {
+        let of = if made { needed } else { facts.wanted };
+        return Verdict::no(
+            Ready,
+            Reason::NodesNotUp,
+            format!("{} of {of} nodes are up", facts.up),
+        );
+    }
+    let missed = &inputs.plan.get().missed;
+    if !missed.is_empty() {
+        let message = format!(
+            "partitions have no quorum without {}, which was given up",
+            names_of(&inputs.observed.inventory().nodes, missed)
+        );
+        return Verdict::no(Ready, Reason::Leaderless, message);
+    }
+    if leaderless > 0
+        || view
+            .cluster
+            .as_ref()
+            .is_none_or(|cluster| cluster.meta_leader == 0)
+    {
+        let message = if leaderless > 0 {
+            format!("{leaderless} partitions have no leader")
+        } else {
+            "the cluster's own metadata have no leader".to_owned()
+        };
+        return Verdict::no(Ready, Reason::Leaderless, message);
+    }
+    Verdict::yes(
+        Ready,
+        Reason::Serving,
+        format!(
+            "{} nodes are up and every partition has a leader",
+            facts.serving
+        ),
+    )
+}
+
+/// Keeps `Ready` from becoming true until the Service routes to every node that is up, because a
+/// client that waits for the condition uses the Service next. Once the cluster is ready, the
+/// readiness probes no longer affect the condition.
+pub fn with_pod_readiness(inputs: &Inputs<'_>, ready: Verdict, before: &[Condition]) -> Verdict {
+    let Some(resources) = &inputs.observed.inventory().resources else {
+        return ready;
+    };
+    if !ready.holds || condition::holds(before, ConditionType::Ready) {
+        return ready;
+    }
+    // Other members do not count: their pods may be on a Kubernetes node that no longer exists.
+    let known = inputs.observed.view().cluster.iter();
+    let members = known.flat_map(|known| &known.nodes);
+    let up = members.filter(|member| member.state == "Up");
+    let is_ready = |member: &&Node| resources.ready_pods.contains(&NodeId(member.id));
+    let (ready_pods, pods) = (up.clone().filter(is_ready).count(), up.count());
+    if ready_pods == pods {
+        return ready;
+    }
+    let message = format!("{ready_pods} of {pods} pods are ready");
+    Verdict::no(ConditionType::Ready, Reason::NodesNotUp, message)
+}
