@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kv_operator::admin_client::{Call as NodeCall, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::controller::http::Readiness;
-use kv_operator::controller::{self, Options, Outside};
+use kv_operator::controller::{self, Environment, Options};
 use kv_operator::crd::condition::{ConditionType, Reason, find};
 use kv_operator::crd::{KvCluster, KvClusterStatus};
 use kv_operator::metrics::Metrics;
@@ -105,8 +105,8 @@ fn options(identity: &str) -> Options {
     }
 }
 
-fn outside() -> Outside<Nobody> {
-    Outside {
+fn environment() -> Environment<Nobody> {
+    Environment {
         dataplane: Arc::new(|| Nobody {
             has_bug: HAS_BUG.take(),
         }),
@@ -139,7 +139,7 @@ fn operate(
     let metrics = metrics.clone();
     tokio::spawn(async move {
         let options = options("operator-1");
-        controller::tend_all(&options, &client, &metrics, &ready, &outside()).await;
+        controller::run_controllers(&options, &client, &metrics, &ready, &environment()).await;
     })
 }
 
@@ -677,7 +677,7 @@ async fn an_operator_is_ready_once_it_has_seen_what_there_is_or_stands_by() {
         let (client, ready) = (bare.server.client(Arc::new(Open)), readiness.clone());
         tokio::spawn(async move {
             let (options, metrics) = (options(identity), Metrics::default());
-            let _ = controller::lead(&options, &client, &metrics, &ready, &outside()).await;
+            let _ = controller::lead(&options, &client, &metrics, &ready, &environment()).await;
         });
         sleep(Duration::from_secs(5)).await;
         assert!(readiness.is_set(), "{identity}");
@@ -695,7 +695,7 @@ async fn what_is_looked_after_is_counted_over_all_namespaces() {
             ..options("operator-1")
         };
         let readiness = Readiness::default();
-        controller::tend_all(&options, &client, &counted, &readiness, &outside()).await;
+        controller::run_controllers(&options, &client, &counted, &readiness, &environment()).await;
     });
     let person = Writer {
         manager: "kubectl".to_owned(),

@@ -17,7 +17,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 
-use super::dial::{Way, connect};
+use super::dial::{Transport, connect};
 use super::{Call, DataPlane, ObserveNodes, Targets};
 use crate::model::{ClusterView, NodeView};
 
@@ -108,7 +108,7 @@ impl Error {
 #[derive(Debug)]
 pub struct AdminClients {
     tls: TlsSource,
-    way: Way,
+    transport: Transport,
     timeout: Duration,
     /// What connections are made with.
     in_use: Option<ClientTls>,
@@ -135,7 +135,7 @@ impl AdminClients {
     pub const fn with(tls: TlsSource) -> Self {
         Self {
             tls,
-            way: Way::Direct,
+            transport: Transport::Direct,
             timeout: OBSERVE_TIMEOUT,
             in_use: None,
             clients: BTreeMap::new(),
@@ -154,10 +154,10 @@ impl AdminClients {
 
     /// For who looks only once, over connections that somebody else makes.
     #[must_use]
-    pub fn forwarded(tls: ClientTls, way: Way) -> Self {
+    pub fn forwarded(tls: ClientTls, transport: Transport) -> Self {
         Self {
             timeout: OBSERVE_FORWARDED_TIMEOUT,
-            way,
+            transport,
             ..Self::with(TlsSource::Texts(tls))
         }
     }
@@ -192,7 +192,7 @@ impl AdminClients {
         if let Some(client) = self.clients.get(address) {
             return Ok(client.clone());
         }
-        let client = connect(address, &self.tls()?, &self.way).await?;
+        let client = connect(address, &self.tls()?, &self.transport).await?;
         self.clients.insert(address.to_owned(), client.clone());
         Ok(client)
     }
@@ -313,12 +313,12 @@ impl AdminClients {
     }
 
     /// Notes what came of a look. A refusal counts at once, silence only after a while.
-    fn note(&mut self, look: Look, cluster_id: &str) {
-        let Look {
+    fn note(&mut self, observe: Observation, cluster_id: &str) {
+        let Observation {
             id,
             address,
             result,
-        } = look;
+        } = observe;
         match result {
             Ok(Ok((client, answer))) => {
                 self.clients.insert(address, client);
@@ -370,14 +370,14 @@ impl ObserveNodes for AdminClients {
                     break;
                 };
                 let known = self.clients.get(address).cloned();
-                let means = (tls.clone(), self.way.clone());
-                calls.spawn(look(id, address.clone(), known, means, self.timeout));
+                let settings = (tls.clone(), self.transport.clone());
+                calls.spawn(observe(id, address.clone(), known, settings, self.timeout));
             }
             let Some(done) = calls.join_next().await else {
                 break;
             };
-            if let Ok(look) = done {
-                self.note(look, &targets.cluster_id);
+            if let Ok(observe) = done {
+                self.note(observe, &targets.cluster_id);
             }
         }
         let mut view = ClusterView::default();
@@ -411,7 +411,7 @@ impl DataPlane for AdminClients {
     async fn bootstrap(&mut self, address: &str, request: BootstrapRequest) -> Result<(), Error> {
         let mut client = match self.clients.get(address) {
             Some(client) => client.clone(),
-            None => connect(address, &self.tls()?, &self.way).await?,
+            None => connect(address, &self.tls()?, &self.transport).await?,
         };
         let mut request = tonic::Request::new(request);
         request.set_timeout(BOOTSTRAP_TIMEOUT);
@@ -468,21 +468,21 @@ async fn dispatch(
     }
 }
 
-struct Look {
+struct Observation {
     id: NodeId,
     address: String,
     result: Result<Result<(AdminClient<Channel>, Answer), Error>, Elapsed>,
 }
 
-async fn look(
+async fn observe(
     id: NodeId,
     address: String,
     known: Option<AdminClient<Channel>>,
-    means: (ClientTls, Way),
+    settings: (ClientTls, Transport),
     patience: Duration,
-) -> Look {
-    let result = timeout(patience, ask(&address, known, means)).await;
-    Look {
+) -> Observation {
+    let result = timeout(patience, ask(&address, known, settings)).await;
+    Observation {
         id,
         address,
         result,
@@ -492,11 +492,11 @@ async fn look(
 async fn ask(
     address: &str,
     known: Option<AdminClient<Channel>>,
-    (tls, way): (ClientTls, Way),
+    (tls, transport): (ClientTls, Transport),
 ) -> Result<(AdminClient<Channel>, Answer), Error> {
     let mut client = match known {
         Some(client) => client,
-        None => connect(address, &tls, &way).await?,
+        None => connect(address, &tls, &transport).await?,
     };
     let failed = |status| Error::Call {
         address: address.to_owned(),

@@ -24,7 +24,7 @@ pub trait Dial: Debug + Send + Sync {
 
 /// How connections are made.
 #[derive(Clone, Debug, Default)]
-pub enum Way {
+pub enum Transport {
     /// Addresses are within reach.
     #[default]
     Direct,
@@ -39,11 +39,11 @@ pub enum Way {
 pub async fn connect(
     address: &str,
     tls: &ClientTls,
-    way: &Way,
+    transport: &Transport,
 ) -> Result<AdminClient<Channel>, Error> {
-    let dialler = match way {
-        Way::Direct => return connect_admin(address, tls).await,
-        Way::Over(dialler) => Arc::clone(dialler),
+    let dialler = match transport {
+        Transport::Direct => return connect_admin(address, tls).await,
+        Transport::Over(dialler) => Arc::clone(dialler),
     };
     let connector = tower::service_fn(move |uri: Uri| {
         let address = uri.authority().map(ToString::to_string);

@@ -278,7 +278,7 @@ impl Tables<'_> {
     ///
     /// # Errors
     /// No node answers, or the API can't.
-    pub async fn look(&mut self, declared: &Declared) -> Result<Option<Found>, Error> {
+    pub async fn observe(&mut self, declared: &Declared) -> Result<Option<Found>, Error> {
         let name = json!({"TableName": declared.name});
         let described: Described = match self.ask("DescribeTable", name.clone()).await {
             Err(error) if error.is(NOT_FOUND) => return Ok(None),

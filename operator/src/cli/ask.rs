@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::commands::order::Order;
+use crate::cli::commands::operation::Operation;
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::Where;
 use crate::cli::commands::top::Kind;
@@ -69,7 +69,7 @@ pub enum Ask<P: Args> {
 // What is to be done about it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Asked {
-    Order(Order),
+    Operation(Operation),
     Split(Where),
 }
 
@@ -77,28 +77,30 @@ impl<P: Args> Ask<P> {
     // What is asked, and of which cluster.
     pub fn take(self) -> (Asked, P) {
         match self {
-            Self::Restart { node, place } => (Asked::Order(Order::Restart(node)), place),
+            Self::Restart { node, place } => (Asked::Operation(Operation::Restart(node)), place),
             Self::Drain {
                 node,
                 undo: false,
                 place,
-            } => (Asked::Order(Order::Drain(node)), place),
+            } => (Asked::Operation(Operation::Drain(node)), place),
             Self::Drain {
                 node,
                 undo: true,
                 place,
-            } => (Asked::Order(Order::Undrain(node)), place),
+            } => (Asked::Operation(Operation::Undrain(node)), place),
             Self::Replace {
                 node,
                 undo: false,
                 place,
-            } => (Asked::Order(Order::Replace(node)), place),
+            } => (Asked::Operation(Operation::Replace(node)), place),
             Self::Replace {
                 node,
                 undo: true,
                 place,
-            } => (Asked::Order(Order::Unreplace(node)), place),
-            Self::GiveUp { cluster_id, place } => (Asked::Order(Order::GiveUp(cluster_id)), place),
+            } => (Asked::Operation(Operation::Unreplace(node)), place),
+            Self::GiveUp { cluster_id, place } => {
+                (Asked::Operation(Operation::Reinitialize(cluster_id)), place)
+            }
             Self::Split {
                 table,
                 at,

@@ -318,13 +318,13 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
         LocalCommand::Ask(ask) => {
             let (asked, Dir { dir }) = ask.take();
             line(match asked {
-                Asked::Order(wanted) => local::ask::order(&dir, wanted).await?,
+                Asked::Operation(wanted) => local::ask::operation(&dir, wanted).await?,
                 Asked::Split(place) => local::ask::split(&dir, place).await?,
             })
         }
         LocalCommand::Stop { place: Dir { dir } } => {
-            local::stop::stop(&dir, say).await?;
-            say(format_args!("stopped; the data stay in {}", dir.display()));
+            local::stop::stop(&dir, print_line).await?;
+            print_line(format_args!("stopped; the data stay in {}", dir.display()));
             return Ok(());
         }
         LocalCommand::Delete {
@@ -332,7 +332,7 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
             yes,
         } => {
             local::delete::delete(&dir, yes)?;
-            say(format_args!("deleted the cluster in {}", dir.display()));
+            print_line(format_args!("deleted the cluster in {}", dir.display()));
             return Ok(());
         }
     };
@@ -346,7 +346,7 @@ fn line(text: String) -> String {
 }
 
 /// Says what happens to whoever still listens: nodes that are being stopped must not be left for a pipe that is closed.
-pub(super) fn say(line: impl Display) {
+pub(super) fn print_line(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -355,7 +355,7 @@ fn fail(error: &dyn std::error::Error, advice: Option<&str>, exit: Exit) -> Exit
     let advice = advice
         .map(|advice| format!("; {advice}"))
         .unwrap_or_default();
-    say(format_args!("kv-operator: {}{advice}", chain(error)));
+    print_line(format_args!("kv-operator: {}{advice}", chain(error)));
     exit
 }
 
@@ -364,7 +364,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::cli::commands::order::Order;
+    use crate::cli::commands::operation::Operation;
 
     #[test]
     fn command_lines_are_consistent_and_every_argument_is_explained() {
@@ -399,17 +399,20 @@ mod tests {
             other => panic!("{line}: {other:?}"),
         };
         let node = || "rides-2".to_owned();
-        for (line, order) in [
-            ("restart", Order::Restart(None)),
-            ("restart rides-2", Order::Restart(Some(node()))),
-            ("drain rides-2", Order::Drain(node())),
-            ("drain rides-2 --undo", Order::Undrain(node())),
-            ("replace rides-2", Order::Replace(node())),
-            ("replace rides-2 --undo", Order::Unreplace(node())),
-            ("give-up --cluster-id c", Order::GiveUp("c".into())),
+        for (line, operation) in [
+            ("restart", Operation::Restart(None)),
+            ("restart rides-2", Operation::Restart(Some(node()))),
+            ("drain rides-2", Operation::Drain(node())),
+            ("drain rides-2 --undo", Operation::Undrain(node())),
+            ("replace rides-2", Operation::Replace(node())),
+            ("replace rides-2 --undo", Operation::Unreplace(node())),
+            (
+                "give-up --cluster-id c",
+                Operation::Reinitialize("c".into()),
+            ),
         ] {
             let (asked, place) = of(&format!("kv-operator local {line} --dir there"));
-            assert_eq!(asked, Asked::Order(order), "{line}");
+            assert_eq!(asked, Asked::Operation(operation), "{line}");
             assert_eq!(place.dir, PathBuf::from("there"));
         }
         let line = "kv-operator local restart rides-2";

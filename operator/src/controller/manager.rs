@@ -86,11 +86,11 @@ pub async fn run(options: Options) -> Result<(), Error> {
     http::serve(address, metrics.clone(), readiness.clone())
         .await
         .map_err(|source| Error::Listen { address, source })?;
-    let outside = Outside {
+    let environment = Environment {
         dataplane: Arc::new(|| AdminClients::with(TlsSource::Nothing)),
         now: Timestamp::now,
     };
-    let work = lead(&options, &client, &metrics, &readiness, &outside);
+    let work = lead(&options, &client, &metrics, &readiness, &environment);
     let result = tokio::select! {
         biased;
         _ = interrupt.recv() => Ok(()),
@@ -116,7 +116,7 @@ fn elector(options: &Options, client: Client) -> Elector {
 }
 
 /// What lies outside of the API server: another in a simulation.
-pub struct Outside<D> {
+pub struct Environment<D> {
     /// Makes what a cluster's nodes are asked through.
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
     /// The time of day.
@@ -132,7 +132,7 @@ pub async fn lead<D: DataPlane + 'static>(
     client: &Client,
     metrics: &Metrics,
     readiness: &Readiness,
-    outside: &Outside<D>,
+    environment: &Environment<D>,
 ) -> Result<(), Error> {
     let mut elector = elector(options, client.clone());
     // Who stands by is ready too: that is its work, and the lease is all that it takes.
@@ -142,17 +142,17 @@ pub async fn lead<D: DataPlane + 'static>(
     tokio::select! {
         biased;
         () = elector.hold() => Err(Error::LeaseLost),
-        () = tend_all(options, client, metrics, readiness, outside) => Ok(()),
+        () = run_controllers(options, client, metrics, readiness, environment) => Ok(()),
     }
 }
 
 /// Looks after all clusters, whoever else does. Ready once the watches have shown what is there.
-pub async fn tend_all<D: DataPlane + 'static>(
+pub async fn run_controllers<D: DataPlane + 'static>(
     options: &Options,
     client: &Client,
     metrics: &Metrics,
     readiness: &Readiness,
-    outside: &Outside<D>,
+    environment: &Environment<D>,
 ) {
     let namespaces: Vec<Option<&str>> = if options.namespaces.is_empty() {
         vec![None]
@@ -171,28 +171,28 @@ pub async fn tend_all<D: DataPlane + 'static>(
     let scopes =
         { namespaces.into_iter() }.map(|namespace| Scope::watch(client, namespace, metrics));
     let scopes: Vec<Scope> = scopes.collect();
-    let shown: Vec<_> = scopes.iter().map(Scope::shown).collect();
-    let tended = { scopes.into_iter() }
-        .map(|scope| scope.tend(options, client, metrics, recorder.clone(), outside));
+    let synced: Vec<_> = scopes.iter().map(Scope::synced).collect();
+    let controllers = { scopes.into_iter() }
+        .map(|scope| scope.run(options, client, metrics, recorder.clone(), environment));
     tokio::join!(
-        futures::future::join_all(tended),
-        tell_when(futures::future::join_all(shown), readiness)
+        futures::future::join_all(controllers),
+        report_readiness(futures::future::join_all(synced), readiness)
     );
 }
 
 /// When it is told that the watches have not shown what is there.
-const SHOWN_WITHIN: Duration = Duration::from_secs(15);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Ready once the watches have shown what is there; no longer so if that takes too long for who stood by until now.
-async fn tell_when(shown: impl Future, readiness: &Readiness) {
-    let mut shown = std::pin::pin!(shown);
-    while tokio::time::timeout(SHOWN_WITHIN, &mut shown)
+async fn report_readiness(synced: impl Future, readiness: &Readiness) {
+    let mut synced = std::pin::pin!(synced);
+    while tokio::time::timeout(SYNC_TIMEOUT, &mut synced)
         .await
         .is_err()
     {
         readiness.set(false);
         tracing::warn!(
-            seconds = SHOWN_WITHIN.as_secs(),
+            seconds = SYNC_TIMEOUT.as_secs(),
             "what there is was not listed yet, and nothing is done before: does the API server answer, does it know KvClusters and KvTables, and may \
              this operator list them, StatefulSets, Pods, PersistentVolumeClaims, Services and PodDisruptionBudgets?"
         );

@@ -16,12 +16,12 @@
 //! - `ways`: connections to the nodes of each cluster.
 
 mod cluster;
+mod connections;
 pub mod http;
 pub mod lease;
 mod manager;
 mod scope;
 mod status;
 mod table;
-mod ways;
 
-pub use manager::{Error, Options, Outside, lead, run, tend_all};
+pub use manager::{Environment, Error, Options, lead, run, run_controllers};

@@ -15,16 +15,16 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::ways::Ways;
-use super::{Options, Outside, cluster, table};
+use super::connections::ConnectionPool;
+use super::{Environment, Options, cluster, table};
 use crate::admin_client::DataPlane;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
+use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::error::{Class, class};
-use crate::platform::kubernetes::wanted::NodeDefaults;
 use crate::platform::kubernetes::watches::Listed;
-use crate::platform::kubernetes::{Caches, Shown, caches, names, watches};
+use crate::platform::kubernetes::{Cache, Caches, caches, names, watches};
 
 /// The watches of a namespace, or of all: what they have shown, and the queues that they wake.
 pub struct Scope {
@@ -37,24 +37,26 @@ pub struct Scope {
 
 impl Scope {
     pub fn watch(client: &Client, namespace: Option<&str>, metrics: &Metrics) -> Self {
-        let asked = metrics.queue().clone();
-        let (mut clusters, clusters_listed) = written::<KvCluster>(
+        let queue = metrics.queue().clone();
+        let (mut clusters, clusters_listed) = watch_custom_resource::<KvCluster>(
             api(client, namespace),
             |metadata| KvCluster {
                 metadata,
                 spec: KvClusterSpec::default(),
                 status: None,
             },
-            move |cluster| asked.ask(ObjectRef::from_obj(cluster), Instant::now()),
-            refused(metrics, "KvCluster"),
+            move |cluster| queue.ask(ObjectRef::from_obj(cluster), Instant::now()),
+            count_rejections(metrics, "KvCluster"),
         );
         let (stateful_sets, pods, volumes, services, budgets);
-        (clusters, stateful_sets) = watched(clusters, api(client, namespace), |_| (), metrics);
-        (clusters, pods) = watched(clusters, api(client, namespace), caches::prune_pod, metrics);
-        (clusters, volumes) = watched(clusters, api(client, namespace), |_| (), metrics);
-        (clusters, services) = watched(clusters, api(client, namespace), |_| (), metrics);
-        (clusters, budgets) = watched(clusters, api(client, namespace), |_| (), metrics);
-        let (tables, tables_listed) = written::<KvTable>(
+        (clusters, stateful_sets) =
+            watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, pods) =
+            watch_dependents(clusters, api(client, namespace), caches::prune_pod, metrics);
+        (clusters, volumes) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, services) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, budgets) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        let (tables, tables_listed) = watch_custom_resource::<KvTable>(
             api(client, namespace),
             |metadata| KvTable {
                 metadata,
@@ -62,7 +64,7 @@ impl Scope {
                 status: None,
             },
             |_| (),
-            refused(metrics, "KvTable"),
+            count_rejections(metrics, "KvTable"),
         );
         Self {
             clusters,
@@ -79,23 +81,23 @@ impl Scope {
     }
 
     /// Ends once every watch has shown what is there.
-    pub fn shown(&self) -> impl Future<Output = ()> + use<> {
+    pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         async move {
             for kind in listed {
                 kind.wait().await;
             }
-            caches.wait_until_shown().await;
+            caches.wait_until_synced().await;
         }
     }
 
-    pub async fn tend<D: DataPlane + 'static>(
+    pub async fn run<D: DataPlane + 'static>(
         self,
         options: &Options,
         client: &Client,
         metrics: &Metrics,
         recorder: Recorder,
-        outside: &Outside<D>,
+        environment: &Environment<D>,
     ) {
         let Self {
             clusters,
@@ -103,12 +105,12 @@ impl Scope {
             tables,
             listed: [clusters_listed, _],
         } = self;
-        let ways = Ways::default();
+        let connections = ConnectionPool::default();
         let context = table::Context {
             client: client.clone(),
             metrics: metrics.clone(),
             recorder: recorder.clone(),
-            ways: ways.clone(),
+            connections: connections.clone(),
             clusters: clusters.store(),
             clusters_listed,
             tables: tables.store(),
@@ -124,9 +126,9 @@ impl Scope {
                 image: options.node_image.clone(),
                 pull_secrets: options.node_pull_secrets.clone(),
             },
-            now: outside.now,
-            dataplane: Arc::clone(&outside.dataplane),
-            ways,
+            now: environment.now,
+            dataplane: Arc::clone(&environment.dataplane),
+            connections,
             reconcilers: std::sync::Mutex::default(),
         };
         let clusters = cluster::run(clusters, context);
@@ -145,42 +147,45 @@ where
 }
 
 /// A queue of what people write. One that is gone comes by too, and is forgotten.
-fn written<K>(
+fn watch_custom_resource<K>(
     api: Api<DeserializeGuard<K>>,
     blank: fn(ObjectMeta) -> K,
-    told: impl FnMut(&K) + Send + 'static,
-    failed: impl FnMut(&watcher::Error) + Send + 'static,
+    on_change: impl FnMut(&K) + Send + 'static,
+    on_error: impl FnMut(&watcher::Error) + Send + 'static,
 ) -> (Controller<K>, Listed)
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
     let (store, writer) = reflector::store::<K>();
     let listed = Listed::default();
-    let shown = listed.clone();
+    let synced = listed.clone();
     let events = watches::readable(api, blank)
         .modify(|object: &mut K| object.managed_fields_mut().clear())
         .reflect(writer)
         .inspect_ok(move |event| {
             if matches!(event, watcher::Event::InitDone) {
-                shown.tell();
+                synced.notify();
             }
         });
     let changes = watches::changes(events, store.clone())
-        .inspect_ok(told)
-        .inspect_err(failed);
+        .inspect_ok(on_change)
+        .inspect_err(on_error);
     let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoPause);
     (queue, listed)
 }
 
 /// Keeps what there is of a kind, and wakes the cluster that something belongs to.
-fn watched<K: Kind>(
+fn watch_dependents<K: Kind>(
     clusters: Controller<KvCluster>,
     api: Api<K>,
     prune: fn(&mut K),
     metrics: &Metrics,
-) -> (Controller<KvCluster>, Shown<K>) {
-    let (shown, changes) = Shown::watch(api, prune);
-    let changes = changes.inspect_err(refused(metrics, <K as k8s_openapi::Resource>::KIND));
+) -> (Controller<KvCluster>, Cache<K>) {
+    let (synced, changes) = Cache::watch(api, prune);
+    let changes = changes.inspect_err(count_rejections(
+        metrics,
+        <K as k8s_openapi::Resource>::KIND,
+    ));
     let queue = metrics.queue().clone();
     let clusters = clusters.watches_stream(changes, move |object: K| {
         let cluster = names::label(object.meta(), names::CLUSTER)?;
@@ -188,11 +193,11 @@ fn watched<K: Kind>(
         queue.ask(cluster.clone(), Instant::now());
         Some(cluster)
     });
-    (clusters, shown)
+    (clusters, synced)
 }
 
 /// Counts each time that a kind may not be listed or watched, or has no definition. No round tells of it: none begins before all was listed.
-fn refused(
+fn count_rejections(
     metrics: &Metrics,
     kind: &'static str,
 ) -> impl FnMut(&watcher::Error) + Send + use<> + 'static {

@@ -23,7 +23,7 @@ use crate::platform::kubernetes::api::{SENT_KEPT, call};
 use crate::platform::kubernetes::{Error, names};
 
 /// The longest pause before a status is put right that somebody else writes again and again.
-const PUT_RIGHT_MAX: Duration = Duration::from_secs(3_600);
+const CORRECTION_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// What an API server says of a field that is applied and that its definition does not have.
 const UNDECLARED: &str = "field not declared in schema";
 
@@ -54,36 +54,38 @@ impl Status for KvTableStatus {
 
 /// What was written of one object.
 #[derive(Debug, Default)]
-pub struct Written<S> {
+pub struct StatusWriter<S> {
     last: Option<(Instant, S)>,
-    put_right: Option<PutRight>,
+    correction: Option<Correction>,
     /// A write failed, or only its answer was lost: what the API server has is not known.
     is_unsure: bool,
 }
 
 /// That a status was put right which somebody else had written.
 #[derive(Debug)]
-struct PutRight {
+struct Correction {
     /// The version of the object that showed it.
     version: Option<String>,
     at: Instant,
     /// How long it is until the next time.
-    pause: Duration,
+    interval: Duration,
 }
 
-impl PutRight {
+impl Correction {
     /// The pause doubles while it keeps coming back: another operator may look after the object too.
     fn again(before: Option<&Self>, version: Option<String>) -> Self {
-        let again = before.filter(|before| before.at.elapsed() < 4 * before.pause);
+        let again = before.filter(|before| before.at.elapsed() < 4 * before.interval);
         Self {
             version,
             at: Instant::now(),
-            pause: again.map_or(SENT_KEPT, |before| (2 * before.pause).min(PUT_RIGHT_MAX)),
+            interval: again.map_or(SENT_KEPT, |before| {
+                (2 * before.interval).min(CORRECTION_INTERVAL_MAX)
+            }),
         }
     }
 }
 
-impl<S: Status> Written<S> {
+impl<S: Status> StatusWriter<S> {
     /// As it was written last.
     pub fn get(&self) -> Option<&S> {
         self.last.as_ref().map(|(_, status)| status)
@@ -97,16 +99,17 @@ impl<S: Status> Written<S> {
 
     /// Whether the status is somebody else's: what the watch shows is not what was written, and that is long ago. It counts once a version: what
     /// the API server makes of a status differs for good where its definition is an older one, which leaves out what it does not have.
-    fn is_others<K: Resource + HasStatus<Status = S>>(&self, object: &K) -> bool {
+    fn was_overwritten<K: Resource + HasStatus<Status = S>>(&self, object: &K) -> bool {
         let Some((at, written)) = &self.last else {
             return false;
         };
-        let is_same = |shown: &S| shown == written || timeless(shown) == timeless(written);
-        let is_due = |last: &PutRight| {
-            last.version != object.resource_version() && last.at.elapsed() >= last.pause
+        let is_same =
+            |shown: &S| shown == written || without_times(shown) == without_times(written);
+        let is_due = |last: &Correction| {
+            last.version != object.resource_version() && last.at.elapsed() >= last.interval
         };
         at.elapsed() >= SENT_KEPT
-            && self.put_right.as_ref().is_none_or(is_due)
+            && self.correction.as_ref().is_none_or(is_due)
             && !object.status().is_some_and(is_same)
     }
 
@@ -126,15 +129,16 @@ impl<S: Status> Written<S> {
             + HasStatus<Status = S>
             + DeserializeOwned,
     {
-        let is_others = self.is_others(object);
-        let is_doubtful = self.is_unsure || is_others || active(Mutant::WritesUnchangedStatus);
+        let was_overwritten = self.was_overwritten(object);
+        let is_doubtful =
+            self.is_unsure || was_overwritten || active(Mutant::WritesUnchangedStatus);
         if is_doubtful || self.get().or(object.status()) != Some(status) {
             self.is_unsure = true;
             put((client, metrics), object, status).await?;
             self.is_unsure = false;
-            if is_others {
+            if was_overwritten {
                 let version = object.resource_version();
-                self.put_right = Some(PutRight::again(self.put_right.as_ref(), version));
+                self.correction = Some(Correction::again(self.correction.as_ref(), version));
             }
             metrics.status_written();
         } else if self.last.is_some() {
@@ -146,7 +150,7 @@ impl<S: Status> Written<S> {
 }
 
 /// What a status says, whenever its conditions turned: another operator has seen that at another moment.
-fn timeless<S: Status>(status: &S) -> S {
+fn without_times<S: Status>(status: &S) -> S {
     let mut status = status.clone();
     let conditions = status.conditions();
     for condition in conditions.iter_mut() {
@@ -157,20 +161,20 @@ fn timeless<S: Status>(status: &S) -> S {
 }
 
 /// Has an object's status be just this, but for what its definition does not have.
-async fn put<K>(means: (&Client, &Metrics), object: &K, status: &K::Status) -> Result<(), Error>
+async fn put<K>(access: (&Client, &Metrics), object: &K, status: &K::Status) -> Result<(), Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + HasStatus + DeserializeOwned,
     K::Status: Status,
 {
-    let wanted = json!(status);
-    let there = match apply(means, object, &wanted).await {
+    let desired = json!(status);
+    let stored = match apply(access, object, &desired).await {
         Err(Error::Api { source, .. }) if is_undeclared(&source) => {
-            merge(means, object, &wanted).await
+            merge(access, object, &desired).await
         }
         result => result,
     };
-    if let Some(left) = left_over(&json!(there?.status()), &wanted) {
-        merge(means, object, &left).await?;
+    if let Some(left) = left_over(&json!(stored?.status()), &desired) {
+        merge(access, object, &left).await?;
     }
     Ok(())
 }
@@ -180,14 +184,14 @@ fn is_undeclared(error: &kube::Error) -> bool {
 }
 
 /// What takes away, merged, what is there and not wanted. Lists take each other's place as a whole, but for conditions: an apply leaves those of other types.
-fn left_over(there: &Value, wanted: &Value) -> Option<Value> {
-    let (there, wanted) = (there.as_object()?, wanted.as_object()?);
-    let left = there.iter().filter_map(|(name, there)| {
-        let left = match wanted.get(name) {
-            Some(wanted) if name == "conditions" && has_other_types(there, wanted) => {
-                wanted.clone()
+fn left_over(stored: &Value, desired: &Value) -> Option<Value> {
+    let (stored, desired) = (stored.as_object()?, desired.as_object()?);
+    let left = stored.iter().filter_map(|(name, stored)| {
+        let left = match desired.get(name) {
+            Some(desired) if name == "conditions" && has_other_types(stored, desired) => {
+                desired.clone()
             }
-            Some(wanted) => left_over(there, wanted)?,
+            Some(desired) => left_over(stored, desired)?,
             None => Value::Null,
         };
         Some((name.clone(), left))
@@ -197,16 +201,16 @@ fn left_over(there: &Value, wanted: &Value) -> Option<Value> {
 }
 
 /// Whether there are conditions of types that are not wanted.
-fn has_other_types(there: &Value, wanted: &Value) -> bool {
-    let (there, wanted) = (there.as_array(), wanted.as_array());
-    let mut there = there.into_iter().flatten();
-    there.any(|one| {
-        let mut wanted = wanted.into_iter().flatten();
-        wanted.all(|wanted| wanted["type"] != one["type"])
+fn has_other_types(stored: &Value, desired: &Value) -> bool {
+    let (stored, desired) = (stored.as_array(), desired.as_array());
+    let mut stored = stored.into_iter().flatten();
+    stored.any(|one| {
+        let mut desired = desired.into_iter().flatten();
+        desired.all(|desired| desired["type"] != one["type"])
     })
 }
 
-async fn apply<K>(means: (&Client, &Metrics), object: &K, status: &Value) -> Result<K, Error>
+async fn apply<K>(access: (&Client, &Metrics), object: &K, status: &Value) -> Result<K, Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + HasStatus + DeserializeOwned,
     K::Status: Status,
@@ -219,10 +223,10 @@ where
         "status": status,
     });
     let params = PatchParams::apply(names::STATUS_MANAGER).force();
-    send(means, "apply", object, &params, &Patch::Apply(patch)).await
+    send(access, "apply", object, &params, &Patch::Apply(patch)).await
 }
 
-async fn merge<K>(means: (&Client, &Metrics), object: &K, status: &Value) -> Result<K, Error>
+async fn merge<K>(access: (&Client, &Metrics), object: &K, status: &Value) -> Result<K, Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + HasStatus + DeserializeOwned,
     K::Status: Status,
@@ -232,7 +236,7 @@ where
         field_manager: Some(names::STATUS_MANAGER.to_owned()),
         ..PatchParams::default()
     };
-    send(means, "merge", object, &params, &Patch::Merge(patch)).await
+    send(access, "merge", object, &params, &Patch::Merge(patch)).await
 }
 
 async fn send<K>(
@@ -259,22 +263,22 @@ mod tests {
 
     #[test]
     fn what_is_left_over_is_taken_away_and_nothing_else() {
-        let there = json!({
+        let stored = json!({
             "plan": {"step": "scaling", "waitingFor": "room"}, "upgrade": {"version": 2}, "nodes": [{"id": 1, "pid": 7}],
         });
-        let wanted = json!({"plan": {"step": "rebalancing"}, "nodes": [{"id": 1}], "zones": 1});
+        let desired = json!({"plan": {"step": "rebalancing"}, "nodes": [{"id": 1}], "zones": 1});
         let expected = json!({"plan": {"waitingFor": null}, "upgrade": null});
-        assert_eq!(left_over(&there, &wanted), Some(expected));
-        assert_eq!(left_over(&wanted, &wanted), None);
+        assert_eq!(left_over(&stored, &desired), Some(expected));
+        assert_eq!(left_over(&desired, &desired), None);
         let conditions = |types: &[&str]| {
             let all = types.iter().map(|type_| json!({"type": type_}));
             json!({"conditions": all.collect::<Vec<Value>>()})
         };
-        let wanted = conditions(&["Ready", "Degraded"]);
+        let desired = conditions(&["Ready", "Degraded"]);
         let added = conditions(&["Degraded", "Ready", "Odd"]);
-        assert_eq!(left_over(&added, &wanted), Some(wanted.clone()));
+        assert_eq!(left_over(&added, &desired), Some(desired.clone()));
         assert_eq!(
-            left_over(&conditions(&["Degraded", "Ready"]), &wanted),
+            left_over(&conditions(&["Degraded", "Ready"]), &desired),
             None
         );
     }

@@ -173,7 +173,7 @@ impl fmt::Display for Reason {
 
 /// A condition without its times.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct ConditionUpdate {
     /// What it is about.
     pub type_: ConditionType,
     /// Whether it holds.
@@ -184,7 +184,7 @@ pub struct Verdict {
     pub message: String,
 }
 
-impl Verdict {
+impl ConditionUpdate {
     /// A verdict that holds.
     pub fn yes(type_: ConditionType, reason: Reason, message: impl Into<String>) -> Self {
         Self {
@@ -253,25 +253,16 @@ mod tests {
     #[test]
     fn a_transition_time_changes_with_the_status_only() {
         let at = |second| Timestamp::from_second(second).expect("in range");
-        let first = Verdict::no(ConditionType::Ready, Reason::NotBootstrapped, "a").into_condition(
-            &[],
-            1,
-            at(1),
-        );
-        let second = Verdict::no(ConditionType::Ready, Reason::NodesNotUp, "b").into_condition(
-            std::slice::from_ref(&first),
-            2,
-            at(2),
-        );
+        let first = ConditionUpdate::no(ConditionType::Ready, Reason::NotBootstrapped, "a")
+            .into_condition(&[], 1, at(1));
+        let second = ConditionUpdate::no(ConditionType::Ready, Reason::NodesNotUp, "b")
+            .into_condition(std::slice::from_ref(&first), 2, at(2));
         assert_eq!(
             (second.last_transition_time.0, second.reason.as_str()),
             (at(1), "NodesNotUp")
         );
-        let third = Verdict::yes(ConditionType::Ready, Reason::Serving, "c").into_condition(
-            &[second],
-            2,
-            at(3),
-        );
+        let third = ConditionUpdate::yes(ConditionType::Ready, Reason::Serving, "c")
+            .into_condition(&[second], 2, at(3));
         assert_eq!(
             (third.last_transition_time.0, third.status.as_str()),
             (at(3), "True")

@@ -286,13 +286,13 @@ mod tests {
         let grow = "ringkv_operator_cluster_volumes_grow{namespace=\"there\",name=\"rides\"} 1";
         assert!(metrics.text().contains(grow), "{}", metrics.text());
         let ready = |holds| {
-            let verdict = condition::Verdict {
+            let update = condition::ConditionUpdate {
                 type_: ConditionType::Ready,
                 holds,
                 reason: condition::Reason::Serving,
                 message: String::new(),
             };
-            verdict.into_condition(&[], 1, jiff::Timestamp::UNIX_EPOCH)
+            update.into_condition(&[], 1, jiff::Timestamp::UNIX_EPOCH)
         };
         let line = |value| {
             format!(

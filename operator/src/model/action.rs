@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kv_ring::NodeId;
 
-use super::Seat;
+use super::DesiredMember;
 
 /// One thing that a platform can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,10 +19,10 @@ pub enum Action {
         /// The cluster that they belong to.
         cluster_id: String,
         /// The nodes.
-        seats: Vec<Seat>,
+        members: Vec<DesiredMember>,
     },
     /// Put aside what is left of a lost cluster and keep a new identity in its place. Done half it can be done again.
-    Renew {
+    Reinitialize {
         /// The identity that is given up.
         old_id: String,
         /// The new one.

@@ -89,14 +89,14 @@ impl Cluster {
     /// while nodes of before are in some.
     #[must_use]
     pub fn leaves_zone(&self, members: &[Node], id: u64) -> bool {
-        let is_given_up = |member: &Node| {
+        let is_in_removed_zone = |member: &Node| {
             let has_place = member.state != "Removed" && !member.zone.is_empty();
             has_place && !self.has_zone(&member.zone)
         };
         let mut counted = members
             .iter()
             .filter(|member| member.id == id || !self.names_zones);
-        counted.any(is_given_up)
+        counted.any(is_in_removed_zone)
     }
 }
 
@@ -111,7 +111,7 @@ pub struct Defaults {
 
 /// A node that should be there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct DesiredMember {
     /// Its id, from 1.
     pub id: NodeId,
     /// `<cluster>-<id>`.

@@ -14,7 +14,7 @@ pub const RETIRED_STATUS: i32 = 65;
 
 /// Whether a node's process is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Presence {
+pub enum Phase {
     /// Certainly not.
     Absent,
     /// Being brought up by the platform.
@@ -76,7 +76,7 @@ pub struct NodeObject {
     /// Where it listens.
     pub addresses: Addresses,
     /// Whether its process is there.
-    pub presence: Presence,
+    pub phase: Phase,
     /// What its disk holds.
     pub disk: Disk,
     /// Its process, where the platform has one to name.

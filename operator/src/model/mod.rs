@@ -4,14 +4,14 @@
 //! | Kind | Modules |
 //! | --- | --- |
 //! | Desired state | [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy, |
-//! | | [`volume`] policy and maintenance [`windows`]. [`orders`] holds operation requests. |
+//! | | [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests. |
 //! | Observed state | [`Inventory`] and [`Resources`] from the platform; [`ClusterView`] from nodes. |
 //! | Writes | [`Action`] and [`ResourceStep`], which a platform applies. |
 
 mod action;
 mod cluster;
 mod inventory;
-pub mod orders;
+pub mod operations;
 mod resources;
 pub mod tls;
 pub mod validate;
@@ -21,9 +21,9 @@ pub mod windows;
 mod workload;
 
 pub use action::{Action, Certify};
-pub use cluster::{Cluster, Defaults, GROUP_DEFAULT, Group, Seat, WEIGHT_DEFAULT};
+pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, Group, WEIGHT_DEFAULT};
 pub use inventory::{
-    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Presence, RETIRED_STATUS, Trouble,
+    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Phase, RETIRED_STATUS, Trouble,
 };
 pub use resources::{ResourceStep, Resources, Stale};
 pub use view::{ClusterView, NodeView};

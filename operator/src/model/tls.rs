@@ -5,18 +5,18 @@ use std::time::Duration;
 use crate::crd::{KvClusterSpec, duration};
 
 /// How long certificates of nodes and of the operator are good for where the spec says nothing.
-const CERTIFICATE_LIFE_DEFAULT: Duration = Duration::from_hours(8_760);
+const CERTIFICATE_DURATION_DEFAULT: Duration = Duration::from_hours(8_760);
 
 /// The same of CAs.
-const CA_LIFE_DEFAULT: Duration = Duration::from_hours(87_600);
+const CA_DURATION_DEFAULT: Duration = Duration::from_hours(87_600);
 
 /// What a spec says of certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// How long those of nodes and of the operator are good for.
-    pub certificate_life: Duration,
+    pub certificate_duration: Duration,
     /// How long a CA is.
-    pub ca_life: Duration,
+    pub ca_duration: Duration,
     /// The wish to have the CA turned; another one than that of the last time is a new wish.
     pub rotated_at: Option<String>,
     /// The Secret that offers a CA.
@@ -34,12 +34,12 @@ impl Policy {
     #[must_use]
     pub fn of(spec: &KvClusterSpec) -> Self {
         let tls = spec.tls.clone().unwrap_or_default();
-        let life = |text: Option<String>, default| {
+        let validity = |text: Option<String>, default| {
             text.and_then(|text| duration(&text)).unwrap_or(default)
         };
         Self {
-            certificate_life: life(tls.certificate_life, CERTIFICATE_LIFE_DEFAULT),
-            ca_life: life(tls.ca_life, CA_LIFE_DEFAULT),
+            certificate_duration: validity(tls.certificate_life, CERTIFICATE_DURATION_DEFAULT),
+            ca_duration: validity(tls.ca_life, CA_DURATION_DEFAULT),
             rotated_at: tls.rotated_at,
             secret_name: tls.secret_name,
         }
@@ -73,8 +73,8 @@ pub struct Trust {
     pub next: Option<Ca>,
     /// As [`Authorities::is_issuing`].
     pub is_issuing: bool,
-    /// As [`Authorities::turned_for`].
-    pub turned_for: Option<String>,
+    /// As [`Authorities::rotated_for`].
+    pub rotated_for: Option<String>,
     /// Which CA has issued the operator's certificate; empty if none of these.
     pub operator_issuer: String,
     /// When the operator's certificate ends, Unix seconds.
@@ -86,10 +86,10 @@ pub struct Trust {
 /// Whether it is time for a certificate to be renewed: in the last third of its life, or if it would last much longer than is wanted
 /// now. Times in Unix seconds.
 #[must_use]
-pub fn is_due(expires: i64, life: Duration, now: i64) -> bool {
+pub fn is_due(expires: i64, validity: Duration, now: i64) -> bool {
     /// Clocks of two operators differ.
     const SLACK: i64 = 60;
-    let life = i64::try_from(life.as_secs()).unwrap_or(i64::MAX / 4);
+    let validity = i64::try_from(validity.as_secs()).unwrap_or(i64::MAX / 4);
     let left = expires.saturating_sub(now);
-    left <= life / 3 || left > life.saturating_add(life / 10).saturating_add(SLACK)
+    left <= validity / 3 || left > validity.saturating_add(validity / 10).saturating_add(SLACK)
 }

@@ -225,7 +225,7 @@ mod tests {
             );
             let days = |count: u64| Duration::from_secs(count * 86_400);
             assert_eq!(
-                (tls.certificate_life, tls.ca_life),
+                (tls.certificate_duration, tls.ca_duration),
                 (days(365), days(3_650))
             );
             assert_eq!((tls.rotated_at, tls.secret_name), (None, None));

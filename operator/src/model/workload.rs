@@ -18,7 +18,7 @@ pub enum Auth {
     /// Everyone.
     Open,
     /// Who has the keys of a Secret that the operator makes.
-    Made,
+    Generated,
     /// Who has the keys of this Secret.
     Named(String),
 }
@@ -66,7 +66,7 @@ impl Workload {
             .filter_map(|group| Some((group.name.clone(), group.resources.clone()?)))
             .collect();
         let auth = match &spec.auth {
-            None => Auth::Made,
+            None => Auth::Generated,
             Some(auth) if auth.mode == AuthMode::None => Auth::Open,
             Some(auth) => Auth::Named(auth.secret_name.clone().unwrap_or_default()),
         };

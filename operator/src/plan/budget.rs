@@ -3,7 +3,7 @@
 use kv_proto::admin::{GetClusterReply, Node};
 
 use super::World;
-use crate::model::{NodeObject, Presence};
+use crate::model::{NodeObject, Phase};
 
 /// Whether somebody has the permit for the end of the very process that runs.
 fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
@@ -22,9 +22,7 @@ fn counts(object: &NodeObject, member: Option<&Node>) -> bool {
             "Removed" => false,
             "Up" => true,
             // One that is kept empty has a pod like any other: left out, it would let two others go at once.
-            "Draining" if is_empty => {
-                object.presence == Presence::Running && member.down_since_ms == 0
-            }
+            "Draining" if is_empty => object.phase == Phase::Running && member.down_since_ms == 0,
             // Nodes to come count once they serve: a budget above all pods would hold every drain.
             _ => !is_empty,
         }
@@ -92,8 +90,8 @@ mod tests {
 
     #[test]
     fn an_empty_node_counts_as_long_as_its_pod_is_there() {
-        use Presence::{Absent, Running, Terminating};
-        let object = |presence| NodeObject {
+        use Phase::{Absent, Running, Terminating};
+        let object = |phase| NodeObject {
             id: NodeId(4),
             name: "rides-4".into(),
             zone: "a".into(),
@@ -101,7 +99,7 @@ mod tests {
             started_revision: None,
             host: "worker-4".into(),
             addresses: Addresses::default(),
-            presence,
+            phase,
             disk: Disk::Used,
             pid: None,
             runs_for: None,
@@ -115,7 +113,7 @@ mod tests {
             down_since_ms,
             ..Node::default()
         };
-        for (presence, member, expected) in [
+        for (phase, member, expected) in [
             (Running, member("Draining", 0, 0), true),
             // A budget that counted it would hold every eviction for as long as it is away.
             (Running, member("Draining", 0, 7), false),
@@ -127,9 +125,9 @@ mod tests {
             (Running, member("Removed", 0, 0), false),
         ] {
             assert_eq!(
-                counts(&object(presence), Some(&member)),
+                counts(&object(phase), Some(&member)),
                 expected,
-                "{presence:?} {member:?}"
+                "{phase:?} {member:?}"
             );
         }
     }

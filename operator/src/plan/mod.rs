@@ -18,17 +18,17 @@
 //! this order), and every node has just said that it knows of no cluster. A node whose disk is empty is never started once it has registered: it
 //! has forgotten its votes. No process is stopped for good before the metadata say that its node is removed.
 
-pub mod birth;
+pub mod bootstrap;
 pub mod budget;
 pub mod growth;
-mod life;
+mod lifecycle;
+pub mod members;
+pub mod membership;
 mod planner;
 pub mod preview;
 pub mod resources;
 mod restart;
-pub mod roster;
 mod rotation;
-pub mod seats;
 pub mod space;
 mod step;
 pub mod table;

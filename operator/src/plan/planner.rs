@@ -1,8 +1,8 @@
 //! The entry point of the planner, which selects the phase that a cluster is in.
 
-use super::{Blocked, Plan, Step, birth, life, rotation};
-use crate::model::orders::Orders;
-use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Presence, windows};
+use super::{Blocked, Plan, Step, bootstrap, lifecycle, rotation};
+use crate::model::operations::OperationRequests;
+use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
 
 /// All that a plan is made of.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ pub struct World<'a> {
     /// What the nodes say.
     pub view: &'a ClusterView,
     /// What a person ordered.
-    pub orders: &'a Orders,
+    pub operations: &'a OperationRequests,
     /// Unix time in ms.
     pub now_ms: u64,
     /// Becomes the cluster's id if it has none yet.
@@ -43,7 +43,7 @@ pub fn plan(world: &World<'_>) -> Plan {
     let World {
         inventory,
         view,
-        orders,
+        operations,
         fresh_id,
         ..
     } = *world;
@@ -67,20 +67,19 @@ pub fn plan(world: &World<'_>) -> Plan {
         plan.steps.push(Step::KeepIdentity {
             cluster_id: fresh_id.to_owned(),
         });
-        birth::birth(world, fresh_id, false, &mut plan);
+        bootstrap::new_cluster(world, fresh_id, false, &mut plan);
         return plan;
     };
     let cluster_id = identity.cluster_id.clone();
-    let may_have_data =
-        |node: &NodeObject| node.disk != Disk::Empty || node.presence != Presence::Absent;
+    let may_have_data = |node: &NodeObject| node.disk != Disk::Empty || node.phase != Phase::Absent;
     if identity.is_formed && !inventory.nodes.values().any(may_have_data) {
-        if orders.give_up.as_ref() == Some(&cluster_id) && fresh_id != cluster_id {
-            let renew = Step::Renew {
+        if operations.reinitialize.as_ref() == Some(&cluster_id) && fresh_id != cluster_id {
+            let reinitialize = Step::Reinitialize {
                 old_id: cluster_id,
                 cluster_id: fresh_id.to_owned(),
             };
             return Plan {
-                steps: vec![renew],
+                steps: vec![reinitialize],
                 ..Plan::default()
             };
         }
@@ -101,14 +100,14 @@ pub fn plan(world: &World<'_>) -> Plan {
         .as_ref()
         .filter(|known| is_news && !known.nodes.is_empty())
     {
-        Some(known) => life::life(world, known, &mut plan),
+        Some(known) => lifecycle::plan_members(world, known, &mut plan),
         None if identity.is_formed
             && inventory.nodes.values().any(|node| node.disk == Disk::Used) =>
         {
-            birth::start_all(world, &mut plan);
-            birth::bootstrap(world, true, &mut plan);
+            bootstrap::start_all(world, &mut plan);
+            bootstrap::bootstrap(world, true, &mut plan);
         }
-        None => birth::birth(world, &cluster_id, identity.is_formed, &mut plan),
+        None => bootstrap::new_cluster(world, &cluster_id, identity.is_formed, &mut plan),
     }
     rotation::rotate(world, &mut plan);
     plan

@@ -6,11 +6,11 @@ use kv_proto::admin::{Arc, GetClusterReply, GetProgressReply};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token};
 
 use super::World;
-use super::life::Scene;
-use super::roster::Place;
-use super::seats;
+use super::lifecycle::Scene;
+use super::members;
+use super::membership::Vacancy;
 use super::tokens::{self, Wishes};
-use crate::model::Seat;
+use crate::model::DesiredMember;
 use crate::model::WEIGHT_DEFAULT;
 
 /// What would happen.
@@ -79,15 +79,15 @@ pub fn preview(
         ..Preview::default()
     };
     let highest = known.nodes.iter().map(|node| node.id).max().unwrap_or(0);
-    let mut seats: Vec<Seat> = Vec::new();
-    for (id, Place { group, zone }) in (highest + 1..).zip(&scene.roster.join) {
-        let name = seats::name(world.cluster, id);
+    let mut members: Vec<DesiredMember> = Vec::new();
+    for (id, Vacancy { group, zone }) in (highest + 1..).zip(&scene.membership.join) {
+        let name = members::name(world.cluster, id);
         preview.join.push(Come {
             name: name.clone(),
             zone: zone.clone(),
             group: group.clone(),
         });
-        seats.push(Seat {
+        members.push(DesiredMember {
             id: NodeId(id),
             name,
             zone: zone.clone(),
@@ -95,7 +95,7 @@ pub fn preview(
         });
     }
     preview.leave = scene
-        .roster
+        .membership
         .leave
         .iter()
         .map(|&id| scene.name(id))
@@ -103,11 +103,11 @@ pub fn preview(
     let outdated = super::restart::outdated(&scene);
     preview.restart = outdated.iter().map(|&id| scene.name(id)).collect();
     preview.waiting = waiting(&scene, &outdated);
-    match rings(&scene, &seats) {
+    match rings(&scene, &members) {
         Ok((before, after)) => {
             weigh(&mut preview, &before, &after, known, progress);
             // Who comes has a disk that nobody has measured.
-            if seats.is_empty() && !scene.roster.leave.is_empty() {
+            if members.is_empty() && !scene.membership.leave.is_empty() {
                 preview.forbidden.extend(scene.lack_of_space(&before));
             }
         }
@@ -129,7 +129,7 @@ fn waiting(scene: &Scene<'_>, outdated: &[NodeId]) -> Option<Waiting> {
 }
 
 /// The ring now and the ring that the spec leads to.
-fn rings(scene: &Scene<'_>, seats: &[Seat]) -> Result<(Ring, Ring), kv_ring::Error> {
+fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), kv_ring::Error> {
     let before = tokens::ring(scene.known)?;
     let weight = |group: &str| {
         scene
@@ -139,17 +139,17 @@ fn rings(scene: &Scene<'_>, seats: &[Seat]) -> Result<(Ring, Ring), kv_ring::Err
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
     let mut ring = before.clone();
-    for seat in seats {
+    for member in members {
         let spec = NodeSpec {
-            id: seat.id,
-            zone: seat.zone.as_str().into(),
-            host: format!("host-{}", seat.id).into(),
-            weight: weight(&seat.group),
+            id: member.id,
+            zone: member.zone.as_str().into(),
+            host: format!("host-{}", member.id).into(),
+            weight: weight(&member.group),
         };
         ring = ring.with_member(spec.member(MemberState::Up, Vec::new()))?;
     }
     // Who is on its way and not described yet.
-    for (&id, group) in &scene.roster.keep {
+    for (&id, group) in &scene.membership.keep {
         if ring.member(id).is_none() {
             let spec = NodeSpec {
                 id,
@@ -160,28 +160,30 @@ fn rings(scene: &Scene<'_>, seats: &[Seat]) -> Result<(Ring, Ring), kv_ring::Err
             ring = ring.with_member(spec.member(MemberState::Up, Vec::new()))?;
         }
     }
-    let bears = |id: &NodeId| {
+    let holds_data = |id: &NodeId| {
         ring.member(*id)
             .is_some_and(|member| !member.tokens.is_empty())
     };
     let empty = scene
-        .roster
+        .membership
         .keep
         .iter()
-        .filter(|(id, _)| !bears(id))
+        .filter(|(id, _)| !holds_data(id))
         .map(|(&id, group)| (id, weight(group)));
-    let new = seats.iter().map(|seat| (seat.id, weight(&seat.group)));
-    let changed = scene.roster.keep.iter().filter(|(id, group)| {
+    let new = members
+        .iter()
+        .map(|member| (member.id, weight(&member.group)));
+    let changed = scene.membership.keep.iter().filter(|(id, group)| {
         ring.member(**id)
-            .is_some_and(|member| bears(id) && member.weight != weight(group))
+            .is_some_and(|member| holds_data(id) && member.weight != weight(group))
     });
     let wishes = Wishes {
         join: empty.chain(new).collect(),
         leave: scene
-            .roster
+            .membership
             .leave
             .iter()
-            .filter(|id| bears(id))
+            .filter(|id| holds_data(id))
             .copied()
             .collect(),
         replace: Vec::new(),

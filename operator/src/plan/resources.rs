@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::crd::KvCluster;
-    use crate::model::orders::Orders;
+    use crate::model::operations::OperationRequests;
     use crate::model::validate::validate;
     use crate::model::volume::Claim;
     use crate::model::{ClusterView, Inventory, NodeView};
@@ -93,7 +93,7 @@ mod tests {
             cluster: &validate(&object, kubernetes::DEFAULTS).expect("a valid spec"),
             inventory,
             view,
-            orders: &Orders::default(),
+            operations: &OperationRequests::default(),
             now_ms: 0,
             fresh_id: "fresh",
             soaking: None,

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use kv_ring::NodeId;
 
-use super::life::Scene;
+use super::lifecycle::Scene;
 use super::{Activity, Plan, Step};
-use crate::model::{NodeObject, Presence};
+use crate::model::{NodeObject, Phase};
 
 /// A node that was up and has been missed for so long hangs.
 const SILENT_MS: u64 = 30_000;
@@ -50,7 +50,7 @@ pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
     plan.activity = Some(Activity::Restarting);
     // Nobody else is restarted while one is silent. The one that has the permit goes before others, so that it does not lapse.
     let silent = outdated.iter().copied().filter(|&id| is_silent(scene, id));
-    let silent = silent.min_by_key(|&id| !is_ordered(scene, id));
+    let silent = silent.min_by_key(|&id| !is_requested(scene, id));
     let permit = scene
         .known
         .permit
@@ -59,13 +59,13 @@ pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
     let permit = permit.filter(|id| outdated.contains(id));
     let id = silent.or(permit).unwrap_or(first);
     let others_are_up = scene
-        .roster
+        .membership
         .keep
         .keys()
         .all(|&other| other == id || is_ready(scene, other) || finds_no_room(scene, other));
     if silent.is_some() {
         let name = scene.name(id);
-        plan.waiting.push(if is_ordered(scene, id) {
+        plan.waiting.push(if is_requested(scene, id) {
             format!(
                 "{name} does not answer: its process is ended once every partition does without it, or at once with \
                  spec.disruption.allowUnavailable; if that does not help, `replace` it"
@@ -75,14 +75,14 @@ pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
         });
     }
     // One that was ended has time to come back for as long as its permit lasts.
-    let is_to_end = silent.is_some() && is_ordered(scene, id) && !is_at_hand(scene, id);
+    let is_to_end = silent.is_some() && is_requested(scene, id) && !is_at_hand(scene, id);
     if !is_to_end && !is_old_one_running(scene, id) {
         return;
     }
     // One that is silent is among those that others wait for: of two neither would end. The permit alone tells whether it is needed.
     if is_to_end || others_are_up {
         // Of the group that it is to be in: its object may still name the one before.
-        let group = scene.roster.keep.get(&id);
+        let group = scene.membership.keep.get(&id);
         let group = group.and_then(|group| scene.world.cluster.group(group));
         plan.steps.push(Step::Restart {
             id,
@@ -119,7 +119,7 @@ fn in_time(scene: &Scene<'_>, outdated: Vec<NodeId>, plan: &mut Plan) -> Vec<Nod
 
 /// Whether its restart begins within a window only: nobody ordered it, and it is not under way.
 pub(super) fn waits_for_window(scene: &Scene<'_>, id: NodeId) -> bool {
-    !is_ordered(scene, id) && !is_at_hand(scene, id)
+    !is_requested(scene, id) && !is_at_hand(scene, id)
 }
 
 /// Whether it has the permit for the end of the very incarnation that runs.
@@ -135,7 +135,7 @@ fn is_at_hand(scene: &Scene<'_>, id: NodeId) -> bool {
 /// Who should run as something else, by id.
 pub(super) fn outdated(scene: &Scene<'_>) -> Vec<NodeId> {
     scene
-        .roster
+        .membership
         .keep
         .keys()
         .copied()
@@ -147,9 +147,9 @@ pub(super) fn outdated(scene: &Scene<'_>) -> Vec<NodeId> {
 /// another group has taken over is restarted once its object says so: it starts with what that group has.
 fn is_old_one_running(scene: &Scene<'_>, id: NodeId) -> bool {
     let entry = &scene.nodes[&id];
-    let group = scene.roster.keep.get(&id);
+    let group = scene.membership.keep.get(&id);
     let is_running = entry.object.is_some_and(|object| {
-        object.presence == Presence::Running && group.is_none_or(|group| *group == object.group)
+        object.phase == Phase::Running && group.is_none_or(|group| *group == object.group)
     });
     let said = scene.world.view.nodes.get(&id).filter(|node| !node.is_late);
     is_running && said.is_some_and(|node| node.identity.incarnation == entry.member.incarnation)
@@ -162,7 +162,7 @@ fn is_silent(scene: &Scene<'_>, id: NodeId) -> bool {
     // One that was up before it was missed has begun.
     let missed_for = Duration::from_millis(scene.world.now_ms.saturating_sub(since));
     let has_begun = |object: &NodeObject| {
-        object.presence == Presence::Running && { object.runs_for }
+        object.phase == Phase::Running && { object.runs_for }
             .is_none_or(|time| time >= BEGINS_FOR || time > missed_for)
     };
     entry.object.is_some_and(has_begun)
@@ -182,8 +182,8 @@ fn is_ready(scene: &Scene<'_>, id: NodeId) -> bool {
 }
 
 /// Runs as the incarnation that a person wants ended.
-fn is_ordered(scene: &Scene<'_>, id: NodeId) -> bool {
-    let until = scene.world.orders.restart.get(&id.0);
+fn is_requested(scene: &Scene<'_>, id: NodeId) -> bool {
+    let until = scene.world.operations.restart.get(&id.0);
     let entry = scene.nodes.get(&id);
     entry
         .zip(until)
@@ -196,7 +196,7 @@ fn is_outdated(scene: &Scene<'_>, id: NodeId) -> bool {
         return false;
     };
     let group = scene
-        .roster
+        .membership
         .keep
         .get(&id)
         .and_then(|group| scene.world.cluster.group(group));
@@ -206,7 +206,7 @@ fn is_outdated(scene: &Scene<'_>, id: NodeId) -> bool {
     let differs = group
         .zip(started)
         .is_some_and(|(group, started)| group.revision != *started);
-    entry.member.incarnation > 0 && (is_ordered(scene, id) || differs)
+    entry.member.incarnation > 0 && (is_requested(scene, id) || differs)
 }
 
 #[cfg(test)]
@@ -215,7 +215,7 @@ mod tests {
 
     use super::*;
     use crate::crd::{KvCluster, KvClusterSpec};
-    use crate::model::orders::Orders;
+    use crate::model::operations::OperationRequests;
     use crate::model::validate::validate;
     use crate::model::{Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeView};
     use crate::plan::{World, plan};
@@ -243,7 +243,11 @@ mod tests {
     }
 
     /// The restarts, and what is waited for, of three nodes that are to be restarted and of which these are missed.
-    fn planned(missed: &[Missed], orders: Orders, permit: Option<Permit>) -> (Vec<u64>, String) {
+    fn planned(
+        missed: &[Missed],
+        operations: OperationRequests,
+        permit: Option<Permit>,
+    ) -> (Vec<u64>, String) {
         let missed = |id| missed.iter().find(|missed| missed.id == id);
         let spec = KvClusterSpec {
             nodes: 3,
@@ -270,7 +274,7 @@ mod tests {
             started_revision: Some("before".into()),
             host: String::new(),
             addresses: Addresses::default(),
-            presence: Presence::Running,
+            phase: Phase::Running,
             disk: Disk::Used,
             pid: None,
             runs_for: missed(id).map(|missed| missed.runs_for),
@@ -313,7 +317,7 @@ mod tests {
             cluster: &cluster,
             inventory: &inventory,
             view: &view,
-            orders: &orders,
+            operations: &operations,
             now_ms: NOW_MS,
             fresh_id: "",
             soaking: None,
@@ -326,24 +330,24 @@ mod tests {
     }
 
     /// The order to end nodes as they run now.
-    fn ordered<const N: usize>(ids: [u64; N]) -> Orders {
-        Orders {
+    fn prepared<const N: usize>(ids: [u64; N]) -> OperationRequests {
+        OperationRequests {
             restart: ids.map(|id| (id, 1)).into(),
-            ..Orders::default()
+            ..OperationRequests::default()
         }
     }
 
     #[test]
     fn a_process_that_hangs_is_told_of_and_ended_once_a_person_orders_it() {
         let hangs = [Missed::of(2)];
-        let (restarted, waits) = planned(&hangs, Orders::default(), None);
+        let (restarted, waits) = planned(&hangs, OperationRequests::default(), None);
         assert_eq!(restarted, [0; 0]);
         assert!(
             waits.contains("rides-2 does not answer: `restart` ends"),
             "{waits}"
         );
 
-        let (restarted, waits) = planned(&hangs, ordered([2]), None);
+        let (restarted, waits) = planned(&hangs, prepared([2]), None);
         assert_eq!(restarted, [2], "before the first, which would wait for it");
         assert!(
             waits.contains("rides-2 does not answer: its process is ended"),
@@ -357,7 +361,7 @@ mod tests {
             expires_ms,
             ..Permit::default()
         };
-        let restarted = |permit| planned(&hangs, ordered([2]), Some(permit)).0;
+        let restarted = |permit| planned(&hangs, prepared([2]), Some(permit)).0;
         assert_eq!(restarted(permit(NOW_MS + 1)), [0; 0]);
         assert_eq!(restarted(permit(NOW_MS)), [2]);
     }
@@ -375,7 +379,7 @@ mod tests {
             ..hangs
         };
         for missed in [begins, just_missed] {
-            let (restarted, waits) = planned(&[missed], ordered([2]), None);
+            let (restarted, waits) = planned(&[missed], prepared([2]), None);
             assert_eq!(restarted, [0; 0]);
             assert!(
                 waits.contains("rides-1 is restarted once all other nodes are up"),
@@ -386,15 +390,15 @@ mod tests {
             runs_for: Duration::from_millis(SILENT_MS + 1),
             ..hangs
         };
-        assert_eq!(planned(&[was_up], ordered([2]), None).0, [2]);
+        assert_eq!(planned(&[was_up], prepared([2]), None).0, [2]);
     }
 
     #[test]
     fn of_two_that_hang_the_one_that_is_ordered_is_ended() {
         let hang = [2, 3].map(Missed::of);
-        let restarted = |orders| planned(&hang, orders, None).0;
-        assert_eq!(restarted(ordered([3])), [3]);
-        assert_eq!(restarted(ordered([2, 3])), [2], "the permit is for one");
-        assert_eq!(restarted(Orders::default()), [0; 0]);
+        let restarted = |operations| planned(&hang, operations, None).0;
+        assert_eq!(restarted(prepared([3])), [3]);
+        assert_eq!(restarted(prepared([2, 3])), [2], "the permit is for one");
+        assert_eq!(restarted(OperationRequests::default()), [0; 0]);
     }
 }

@@ -14,7 +14,7 @@ use kv_ring::NodeId;
 
 use super::{Activity, Plan, Step, World};
 use crate::model::tls::{Offered, Policy, Trust, is_due};
-use crate::model::{Certify, Presence};
+use crate::model::{Certify, Phase};
 
 /// How many nodes a message names.
 const NAMES_MAX: usize = 5;
@@ -110,7 +110,7 @@ fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
         .filter(|(id, _)| !gone.contains(&id.0))
         .map(|(&id, object)| {
             let answer = world.view.nodes.get(&id);
-            let state = match (answer, object.presence) {
+            let state = match (answer, object.phase) {
                 (Some(node), _) if node.is_late => State::Late,
                 (Some(node), _) => node.status.as_ref().map_or(State::Late, |status| {
                     let cas: BTreeSet<String> = status.ca_fingerprints.iter().cloned().collect();
@@ -124,7 +124,7 @@ fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
                     })
                 }),
                 // What it takes to start is among what it is given: somebody may have deleted that.
-                (None, Presence::Running | Presence::Starting) => State::Silent,
+                (None, Phase::Running | Phase::Starting) => State::Silent,
                 (None, _) => State::Away,
             };
             let name = object.name.clone();
@@ -148,7 +148,7 @@ fn decide(
     let issuing = trust.next.as_ref().filter(|_| trust.is_issuing);
     let issuer = &issuing.unwrap_or(&trust.current).fingerprint;
 
-    let is_young = |expires| !is_due(expires, policy.certificate_life, now);
+    let is_young = |expires| !is_due(expires, policy.certificate_duration, now);
     let has_own = |report: &Report| report.issuer == *issuer && report.cas.contains(&report.issuer);
     let is_right =
         |report: &Report| report.cas == trusted && has_own(report) && is_young(report.expires);
@@ -207,8 +207,8 @@ fn wants_another(trust: &Trust, policy: &Policy, now: i64) -> bool {
         Some(Offered::Fit(fingerprint)) => *fingerprint != trust.current.fingerprint,
         Some(Offered::Refused(_)) => false,
         None => {
-            let is_wanted = policy.rotated_at.is_some() && policy.rotated_at != trust.turned_for;
-            is_wanted || is_due(trust.current.expires, policy.ca_life, now)
+            let is_wanted = policy.rotated_at.is_some() && policy.rotated_at != trust.rotated_for;
+            is_wanted || is_due(trust.current.expires, policy.ca_duration, now)
         }
     }
 }

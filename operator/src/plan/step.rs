@@ -6,7 +6,7 @@ use kv_proto::admin::Settings;
 use kv_ring::NodeId;
 
 use super::tokens::RingChange;
-use crate::model::{Certify, Seat};
+use crate::model::{Certify, DesiredMember};
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +17,7 @@ pub enum Step {
         cluster_id: String,
     },
     /// Put aside what is left of a lost cluster and keep a new identity in its place.
-    Renew {
+    Reinitialize {
         /// The identity that is given up.
         old_id: String,
         /// The new one.
@@ -28,7 +28,7 @@ pub enum Step {
         /// The cluster that they belong to.
         cluster_id: String,
         /// The nodes.
-        seats: Vec<Seat>,
+        members: Vec<DesiredMember>,
     },
     /// Start a node's process, and note what it was started with.
     Start {

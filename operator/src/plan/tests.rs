@@ -4,16 +4,16 @@ use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
 use kv_ring::NodeId;
 use kv_ring::{MemberState, NodeSpec, Ring};
 
-use super::roster::{Have, roster};
+use super::membership::{ExistingMember, diff};
 use super::tokens::{Wishes, change};
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec, NodeGroup};
 use crate::model::WEIGHT_DEFAULT;
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::tls::Trust;
 use crate::model::validate::validate;
 use crate::model::{Addresses, ClusterIdentity, NodeView};
-use crate::model::{Certify, Cluster, ClusterView, Disk, Inventory, NodeObject, Presence};
+use crate::model::{Certify, Cluster, ClusterView, Disk, Inventory, NodeObject, Phase};
 use crate::platform::local;
 
 fn of_spec(spec: KvClusterSpec) -> Cluster {
@@ -27,7 +27,7 @@ fn cluster(nodes: i32) -> Cluster {
     })
 }
 
-fn object(id: u64, presence: Presence, disk: Disk) -> NodeObject {
+fn object(id: u64, phase: Phase, disk: Disk) -> NodeObject {
     NodeObject {
         id: NodeId(id),
         name: format!("rides-{id}"),
@@ -36,7 +36,7 @@ fn object(id: u64, presence: Presence, disk: Disk) -> NodeObject {
         started_revision: None,
         host: "localhost".into(),
         addresses: Addresses::default(),
-        presence,
+        phase,
         disk,
         pid: None,
         runs_for: None,
@@ -81,8 +81,8 @@ fn view(joined: &[bool]) -> ClusterView {
     }
 }
 
-fn three(presence: Presence, disk: Disk) -> [NodeObject; 3] {
-    [1, 2, 3].map(|id| object(id, presence, disk))
+fn three(phase: Phase, disk: Disk) -> [NodeObject; 3] {
+    [1, 2, 3].map(|id| object(id, phase, disk))
 }
 
 fn planned(inventory: &Inventory, view: &ClusterView) -> Plan {
@@ -90,7 +90,7 @@ fn planned(inventory: &Inventory, view: &ClusterView) -> Plan {
         cluster: &cluster(3),
         inventory,
         view,
-        orders: &Orders::default(),
+        operations: &OperationRequests::default(),
         now_ms: 0,
         fresh_id: "new",
         soaking: None,
@@ -115,7 +115,7 @@ fn from_nothing_the_identity_is_kept_before_all_else() {
         }
     );
     assert!(
-        matches!(&plan.steps[1], Step::Prepare { cluster_id, seats } if cluster_id == "new" && seats.len() == 3)
+        matches!(&plan.steps[1], Step::Prepare { cluster_id, members } if cluster_id == "new" && members.len() == 3)
     );
     assert_eq!(starts(&plan), [1, 2, 3]);
 }
@@ -125,7 +125,7 @@ fn a_cluster_is_made_only_when_all_nodes_answer_and_none_knows_one() {
     let bootstrap = Step::Bootstrap { on: NodeId(1) };
     let steps = |formed, joined: &[bool]| {
         planned(
-            &inventory(Some(formed), three(Presence::Running, Disk::Used)),
+            &inventory(Some(formed), three(Phase::Running, Disk::Used)),
             &view(joined),
         )
         .steps
@@ -151,27 +151,27 @@ fn a_cluster_is_made_only_when_all_nodes_answer_and_none_knows_one() {
 
 #[test]
 fn a_zone_is_corrected_until_the_cluster_is_made() {
-    let prepared = |formed, presence| {
-        let mut nodes = three(presence, Disk::Used);
+    let prepared = |formed, phase| {
+        let mut nodes = three(phase, Disk::Used);
         for (node, zone) in nodes.iter_mut().zip(["a", "b", "typo"]) {
             node.zone = zone.into();
         }
         let plan = planned(&inventory(Some(formed), nodes), &view(&[]));
-        let seats = plan.steps.into_iter().filter_map(|step| match step {
-            Step::Prepare { seats, .. } => Some(seats),
+        let members = plan.steps.into_iter().filter_map(|step| match step {
+            Step::Prepare { members, .. } => Some(members),
             _ => None,
         });
-        let seats = seats.flatten().map(|seat| (seat.id.0, seat.zone));
-        seats.collect::<Vec<_>>()
+        let members = members.flatten().map(|member| (member.id.0, member.zone));
+        members.collect::<Vec<_>>()
     };
-    assert_eq!(prepared(false, Presence::Absent), [(3, "c".to_owned())]);
-    assert_eq!(prepared(false, Presence::Running), [], "it lies there");
-    assert_eq!(prepared(true, Presence::Absent), []);
+    assert_eq!(prepared(false, Phase::Absent), [(3, "c".to_owned())]);
+    assert_eq!(prepared(false, Phase::Running), [], "it lies there");
+    assert_eq!(prepared(true, Phase::Absent), []);
 }
 
 #[test]
 fn a_late_answer_is_not_acted_on() {
-    let inventory = inventory(Some(true), three(Presence::Running, Disk::Used));
+    let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     for late in 1..=3 {
         let mut view = view(&[false; 3]);
         view.nodes.get_mut(&NodeId(late)).expect("asked").is_late = true;
@@ -182,7 +182,7 @@ fn a_late_answer_is_not_acted_on() {
 /// Its steps are calls to members, and there would be nobody to call.
 #[test]
 fn a_cluster_is_changed_only_while_one_of_its_members_answers() {
-    let inventory = inventory(Some(true), three(Presence::Running, Disk::Used));
+    let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     let mut view = view(&[true, false, false]);
     view.cluster = Some(GetClusterReply {
         nodes: vec![Node {
@@ -200,7 +200,7 @@ fn a_cluster_is_changed_only_while_one_of_its_members_answers() {
 
 #[test]
 fn partitions_that_wait_for_room_are_told_of() {
-    let inventory = inventory(Some(true), three(Presence::Running, Disk::Used));
+    let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     let member = |id| Node {
         id,
         name: format!("rides-{id}"),
@@ -224,7 +224,7 @@ fn partitions_that_wait_for_room_are_told_of() {
 }
 
 /// Three of the spec and a fourth that goes and is empty, as the metadata and the platform have it.
-fn fourth(presence: Presence, change: fn(&mut Node)) -> Vec<Step> {
+fn fourth(phase: Phase, change: fn(&mut Node)) -> Vec<Step> {
     let member = |id: u64| Node {
         id,
         name: format!("rides-{id}"),
@@ -241,12 +241,8 @@ fn fourth(presence: Presence, change: fn(&mut Node)) -> Vec<Step> {
     change(&mut nodes[3]);
     let objects = nodes.iter().map(|node| NodeObject {
         zone: node.zone.clone(),
-        presence: if node.id == 4 {
-            presence
-        } else {
-            Presence::Running
-        },
-        ..object(node.id, Presence::Running, Disk::Used)
+        phase: if node.id == 4 { phase } else { Phase::Running },
+        ..object(node.id, Phase::Running, Disk::Used)
     });
     let mut view = view(&[true; 3]);
     view.cluster = Some(GetClusterReply {
@@ -266,11 +262,11 @@ fn fourth(presence: Presence, change: fn(&mut Node)) -> Vec<Step> {
 #[test]
 fn who_is_empty_ends_before_it_is_removed() {
     let id = NodeId(4);
-    assert_eq!(fourth(Presence::Running, |_| {}), [Step::Stop(id)]);
-    assert_eq!(fourth(Presence::Terminating, |_| {}), []);
-    assert_eq!(fourth(Presence::Absent, |_| {}), [Step::Remove(id)]);
+    assert_eq!(fourth(Phase::Running, |_| {}), [Step::Stop(id)]);
+    assert_eq!(fourth(Phase::Terminating, |_| {}), []);
+    assert_eq!(fourth(Phase::Absent, |_| {}), [Step::Remove(id)]);
     let lost = |node: &mut Node| node.lost = true;
-    assert_eq!(fourth(Presence::Running, lost), [Step::Remove(id)]);
+    assert_eq!(fourth(Phase::Running, lost), [Step::Remove(id)]);
 }
 
 #[test]
@@ -279,13 +275,13 @@ fn who_was_given_up_is_started_only_while_data_are_nowhere_else() {
         (node.lost, node.replicas) = (true, 1);
         node.peer_address = "there".into();
     };
-    assert_eq!(fourth(Presence::Absent, lost), []);
+    assert_eq!(fourth(Phase::Absent, lost), []);
     let missed = |node: &mut Node| {
         (node.lost, node.missed, node.replicas) = (true, true, 1);
         node.peer_address = "there".into();
     };
     assert!(matches!(
-        fourth(Presence::Absent, missed)[..],
+        fourth(Phase::Absent, missed)[..],
         [Step::Start { .. }]
     ));
 }
@@ -295,7 +291,7 @@ fn who_was_given_up_is_started_only_while_data_are_nowhere_else() {
 fn who_was_given_up_gets_certificates_only_while_data_are_nowhere_else() {
     let silent = NodeId(2);
     let is_given = |missed| {
-        let objects = [1, 2].map(|id| object(id, Presence::Running, Disk::Used));
+        let objects = [1, 2].map(|id| object(id, Phase::Running, Disk::Used));
         let inventory = Inventory {
             trust: Some(Trust::default()),
             ..inventory(Some(true), objects)
@@ -333,11 +329,11 @@ fn who_is_about_to_start_is_given_what_it_takes() {
         incarnation: 1,
         ..Node::default()
     };
-    let nodes = [Presence::Running, Presence::Starting];
+    let nodes = [Phase::Running, Phase::Starting];
     let nodes = [1, 2]
         .into_iter()
         .zip(nodes)
-        .map(|(id, presence)| object(id, presence, Disk::Used));
+        .map(|(id, phase)| object(id, phase, Disk::Used));
     let inventory = Inventory {
         trust: Some(Trust::default()),
         ..inventory(Some(true), nodes)
@@ -354,9 +350,9 @@ fn who_is_about_to_start_is_given_what_it_takes() {
 #[test]
 fn dead_nodes_are_started_and_unknown_ones_are_not() {
     let nodes = [
-        object(1, Presence::Absent, Disk::Used),
-        object(2, Presence::Unknown, Disk::Used),
-        object(3, Presence::Absent, Disk::Unknown),
+        object(1, Phase::Absent, Disk::Used),
+        object(2, Phase::Unknown, Disk::Used),
+        object(3, Phase::Absent, Disk::Unknown),
     ];
     assert_eq!(
         starts(&planned(&inventory(Some(true), nodes), &view(&[]))),
@@ -367,9 +363,9 @@ fn dead_nodes_are_started_and_unknown_ones_are_not() {
 #[test]
 fn an_empty_disk_of_a_formed_cluster_is_not_started() {
     let nodes = [
-        object(1, Presence::Absent, Disk::Used),
-        object(2, Presence::Absent, Disk::Empty),
-        object(3, Presence::Absent, Disk::Used),
+        object(1, Phase::Absent, Disk::Used),
+        object(2, Phase::Absent, Disk::Empty),
+        object(3, Phase::Absent, Disk::Used),
     ];
     let plan = planned(&inventory(Some(true), nodes), &view(&[]));
     assert_eq!(plan.identity_lost, [NodeId(2)]);
@@ -381,12 +377,12 @@ fn when_every_disk_is_empty_nothing_happens() {
     let lost = Some(Blocked::DataLost {
         cluster_id: "c".into(),
     });
-    for nodes in [three(Presence::Absent, Disk::Empty).to_vec(), Vec::new()] {
+    for nodes in [three(Phase::Absent, Disk::Empty).to_vec(), Vec::new()] {
         let plan = planned(&inventory(Some(true), nodes), &view(&[]));
         assert_eq!((plan.blocked, plan.steps), (lost.clone(), Vec::new()));
     }
     let fresh = planned(
-        &inventory(Some(false), three(Presence::Absent, Disk::Empty)),
+        &inventory(Some(false), three(Phase::Absent, Disk::Empty)),
         &view(&[]),
     );
     assert_eq!(
@@ -398,7 +394,7 @@ fn when_every_disk_is_empty_nothing_happens() {
 /// Whatever the platform shows: nodes that run, tokens, members and volumes are left alone; what is down is started as it is wanted now.
 #[test]
 fn without_a_quorum_what_is_down_is_started_as_wanted_now_and_nothing_else_is_touched() {
-    use Presence::{Absent, Running, Starting, Terminating, Unknown};
+    use Phase::{Absent, Running, Starting, Terminating, Unknown};
     let wanted = of_spec(KvClusterSpec {
         nodes: 5,
         restarted_at: Some("now".into()),
@@ -409,16 +405,16 @@ fn without_a_quorum_what_is_down_is_started_as_wanted_now_and_nothing_else_is_to
     let all = || {
         states
             .iter()
-            .flat_map(|&presence| disks.map(|disk| (presence, disk)))
+            .flat_map(|&phase| disks.map(|disk| (phase, disk)))
     };
     for (first, second) in all().flat_map(|one| all().map(move |other| (one, other))) {
         let nodes = [(1, first), (2, second), (3, (Running, Disk::Used))];
-        let nodes = nodes.map(|(id, (presence, disk))| object(id, presence, disk));
+        let nodes = nodes.map(|(id, (phase, disk))| object(id, phase, disk));
         let plan = plan(&World {
             cluster: &wanted,
             inventory: &inventory(Some(true), nodes),
             view: &view(&[true, true, true]),
-            orders: &Orders::default(),
+            operations: &OperationRequests::default(),
             now_ms: 0,
             fresh_id: "new",
             soaking: None,
@@ -440,7 +436,7 @@ fn without_a_quorum_what_is_down_is_started_as_wanted_now_and_nothing_else_is_to
 #[test]
 fn data_without_an_identity_is_left_alone() {
     let plan = planned(
-        &inventory(None, three(Presence::Absent, Disk::Used)),
+        &inventory(None, three(Phase::Absent, Disk::Used)),
         &view(&[]),
     );
     assert_eq!(
@@ -451,25 +447,25 @@ fn data_without_an_identity_is_left_alone() {
 
 #[test]
 fn seats_are_dealt_to_zones_in_turn() {
-    let zones: Vec<String> = seats::seats(&cluster(5))
+    let zones: Vec<String> = members::initial(&cluster(5))
         .into_iter()
-        .map(|seat| seat.zone)
+        .map(|member| member.zone)
         .collect();
     assert_eq!(zones, ["a", "b", "c", "a", "b"]);
 }
 
 #[test]
 fn planned_tokens_are_the_same_each_time_and_never_shared() {
-    let seats = seats::seats(&cluster(3));
-    let plan = || tokens::initial(&seats, |_| "localhost".into(), |_| 1, 3).expect("planned");
+    let members = members::initial(&cluster(3));
+    let plan = || tokens::initial(&members, |_| "localhost".into(), |_| 1, 3).expect("planned");
     assert_eq!(plan(), plan());
     let all: Vec<String> = plan().into_values().flatten().collect();
     let distinct: BTreeSet<&String> = all.iter().collect();
     assert!(all.len() == distinct.len() && all.iter().all(|token| token.len() == 32));
 }
 
-fn have(id: u64, group: &str, zone: &str) -> Have {
-    Have {
+fn have(id: u64, group: &str, zone: &str) -> ExistingMember {
+    ExistingMember {
         id: NodeId(id),
         group: group.into(),
         zone: zone.into(),
@@ -485,27 +481,28 @@ fn the_youngest_of_the_fullest_zone_goes_first() {
         .into_iter()
         .zip(1..)
         .map(|(zone, id)| have(id, "default", zone));
-    let nodes: Vec<Have> = nodes.collect();
-    assert_eq!(roster(&cluster(4), &nodes).leave, [NodeId(5)]);
-    assert_eq!(roster(&cluster(3), &nodes).leave, [4, 5].map(NodeId));
+    let nodes: Vec<ExistingMember> = nodes.collect();
+    assert_eq!(diff(&cluster(4), &nodes).leave, [NodeId(5)]);
+    assert_eq!(diff(&cluster(3), &nodes).leave, [4, 5].map(NodeId));
     let two_in_b = [
         have(1, "default", "a"),
         have(3, "default", "c"),
         have(4, "default", "b"),
         have(2, "default", "b"),
     ];
-    assert_eq!(roster(&cluster(3), &two_in_b).leave, [NodeId(4)]);
+    assert_eq!(diff(&cluster(3), &two_in_b).leave, [NodeId(4)]);
 }
 
 #[test]
 fn who_never_served_goes_before_who_does() {
     let nodes = ["a", "b", "c", "a", "b"].into_iter().zip(1..);
-    let mut nodes: Vec<Have> = nodes.map(|(zone, id)| have(id, "default", zone)).collect();
+    let mut nodes: Vec<ExistingMember> =
+        nodes.map(|(zone, id)| have(id, "default", zone)).collect();
     nodes[3].is_new = true;
-    assert_eq!(roster(&cluster(4), &nodes).leave, [NodeId(4)]);
+    assert_eq!(diff(&cluster(4), &nodes).leave, [NodeId(4)]);
     // But not before who gives its data away already.
     nodes[4].is_draining = true;
-    assert_eq!(roster(&cluster(4), &nodes).leave, [NodeId(5)]);
+    assert_eq!(diff(&cluster(4), &nodes).leave, [NodeId(5)]);
 }
 
 #[test]
@@ -526,9 +523,9 @@ fn a_group_takes_over_nodes_before_new_ones_come() {
         have(2, "default", "b"),
         have(3, "default", "c"),
     ];
-    let roster = roster(&cluster, &nodes);
-    assert_eq!((roster.leave.len(), roster.join.len()), (0, 0));
-    let names: Vec<&str> = roster.keep.values().map(String::as_str).collect();
+    let membership = diff(&cluster, &nodes);
+    assert_eq!((membership.leave.len(), membership.join.len()), (0, 0));
+    let names: Vec<&str> = membership.keep.values().map(String::as_str).collect();
     assert_eq!(names, ["big", "rest", "rest"]);
 }
 
@@ -547,11 +544,11 @@ fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
     let nodes = (1..=6)
         .zip(zones)
         .map(|(id, zone)| have(id, "default", zone));
-    let nodes: Vec<Have> = nodes.collect();
+    let nodes: Vec<ExistingMember> = nodes.collect();
     for defaults in [kubernetes::DEFAULTS, local::DEFAULTS] {
         for (wanted, leave, join) in [(6, 0, 0), (8, 0, 2), (5, 1, 0)] {
-            let roster = roster(&cluster(wanted, defaults), &nodes);
-            let found = (roster.leave.len(), roster.join.len());
+            let membership = diff(&cluster(wanted, defaults), &nodes);
+            let found = (membership.leave.len(), membership.join.len());
             assert_eq!(found, (leave, join), "{wanted}");
         }
     }
@@ -560,16 +557,17 @@ fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
 #[test]
 fn the_last_of_a_zone_leaves_once_another_is_there_though_fewer_nodes_are_wanted() {
     let nodes = ["a", "b", "c", "a", "b"].into_iter().zip(1..);
-    let mut nodes: Vec<Have> = nodes.map(|(zone, id)| have(id, "default", zone)).collect();
+    let mut nodes: Vec<ExistingMember> =
+        nodes.map(|(zone, id)| have(id, "default", zone)).collect();
     nodes[2].must_go = true;
-    let roster = roster(&cluster(4), &nodes);
-    let zones: Vec<&str> = roster
+    let membership = diff(&cluster(4), &nodes);
+    let zones: Vec<&str> = membership
         .join
         .iter()
         .map(|place| place.zone.as_str())
         .collect();
     assert_eq!(
-        (roster.leave, zones),
+        (membership.leave, zones),
         ([3, 5].map(NodeId).to_vec(), vec!["c"])
     );
 }
@@ -589,8 +587,8 @@ fn ring(nodes: u64, tokens: impl Fn(u64) -> Vec<kv_ring::Token>) -> Ring {
     Ring::new(7, (1..=nodes).map(member).collect()).expect("a ring")
 }
 
-fn planned_ring(bearing: u64, all: u64) -> Ring {
-    let specs: Vec<NodeSpec> = ring(bearing, |_| Vec::new())
+fn planned_ring(with_data: u64, all: u64) -> Ring {
+    let specs: Vec<NodeSpec> = ring(with_data, |_| Vec::new())
         .members()
         .iter()
         .map(NodeSpec::from)
@@ -643,8 +641,8 @@ fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
     );
     let after = tokens::after(&before, &planned).expect("a ring");
     assert_eq!(after.epoch(), 8);
-    let bears = |id: u64| !after.member(NodeId(id)).expect("there").tokens.is_empty();
-    assert_eq!([6, 7, 8].map(bears), [false, true, true]);
+    let holds_data = |id: u64| !after.member(NodeId(id)).expect("there").tokens.is_empty();
+    assert_eq!([6, 7, 8].map(holds_data), [false, true, true]);
     assert_eq!(after.member(NodeId(1)).expect("there").weight, 3);
     assert_eq!(change(&before, &Wishes::default(), 3), Ok(None));
 }
@@ -652,14 +650,14 @@ fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
 #[test]
 fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
     let before = planned_ring(9_999, 10_000);
-    let nodes: Vec<Have> = (1..=9_999_u64)
+    let nodes: Vec<ExistingMember> = (1..=9_999_u64)
         .map(|id| have(id, "default", ["a", "b", "c"][(id % 3) as usize]))
         .collect();
     let mut cluster = cluster(1_000);
     (cluster.nodes, cluster.groups[0].count) = (10_000, 10_000);
     let start = std::time::Instant::now();
-    let roster = roster(&cluster, &nodes);
-    assert_eq!(roster.join.len(), 1);
+    let membership = diff(&cluster, &nodes);
+    assert_eq!(membership.join.len(), 1);
     let wishes = Wishes {
         join: vec![(NodeId(10_000), 1)],
         ..Wishes::default()

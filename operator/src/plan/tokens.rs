@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_proto::admin::{GetClusterReply, Node};
 use kv_ring::{Member, MemberState, NodeId, NodeSpec, Ring, RingDelta, Token};
 
-use crate::model::Seat;
+use crate::model::DesiredMember;
 
 /// Tokens by node. Deterministic: a second `Bootstrap` call says the same as the first.
 ///
 /// # Errors
 /// What `kv-ring` refuses; never for a validated cluster.
 pub fn initial(
-    seats: &[Seat],
+    members: &[DesiredMember],
     host: impl Fn(NodeId) -> String,
-    weight: impl Fn(&Seat) -> u32,
+    weight: impl Fn(&DesiredMember) -> u32,
     replicas: u32,
 ) -> Result<BTreeMap<NodeId, Vec<String>>, kv_ring::Error> {
-    let specs: Vec<NodeSpec> = seats
+    let specs: Vec<NodeSpec> = members
         .iter()
-        .map(|seat| NodeSpec {
-            id: seat.id,
-            zone: seat.zone.as_str().into(),
-            host: host(seat.id).into(),
-            weight: weight(seat),
+        .map(|member| NodeSpec {
+            id: member.id,
+            zone: member.zone.as_str().into(),
+            host: host(member.id).into(),
+            weight: weight(member),
         })
         .collect();
     let tokens = kv_ring::plan::initial(&specs, usize::try_from(replicas).unwrap_or(usize::MAX))?;
@@ -153,8 +153,8 @@ pub fn change(
         })?;
     }
     for &(id, weight) in reweight {
-        let is_bearing = next.member(id).is_some_and(Member::is_placeable);
-        if is_bearing {
+        let is_data_node = next.member(id).is_some_and(Member::is_placeable);
+        if is_data_node {
             next = applied(&next, |ring| {
                 kv_ring::plan::reweight(ring, id, weight, replicas)
             })?;
@@ -254,7 +254,7 @@ pub fn after(ring: &Ring, change: &RingChange) -> Result<Ring, kv_ring::Error> {
 
 /// Who bears data by the ring, leaving some out.
 #[must_use]
-pub fn bearers(ring: &Ring, without: &BTreeSet<NodeId>) -> usize {
-    let bears = |member: &&Member| member.is_placeable() && !without.contains(&member.id);
-    ring.members().iter().filter(bears).count()
+pub fn data_nodes(ring: &Ring, without: &BTreeSet<NodeId>) -> usize {
+    let holds_data = |member: &&Member| member.is_placeable() && !without.contains(&member.id);
+    ring.members().iter().filter(holds_data).count()
 }

@@ -25,8 +25,8 @@ pub struct Authorities {
     #[serde(default)]
     pub is_issuing: bool,
     /// The wish ([`Policy::rotated_at`]) that was met last, or is being met.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub turned_for: Option<String>,
+    #[serde(rename = "turnedFor", default, skip_serializing_if = "Option::is_none")]
+    pub rotated_for: Option<String>,
 }
 
 impl Authorities {
@@ -37,10 +37,10 @@ impl Authorities {
     pub fn new(cluster_id: &str, policy: &Policy, offered: Option<&Pair>) -> Result<Self, Error> {
         let current = match offered {
             Some(pair) => pair.clone(),
-            None => Authority::generate(cluster_id, policy.ca_life)?.1,
+            None => Authority::generate(cluster_id, policy.ca_duration)?.1,
         };
         Ok(Self {
-            turned_for: policy.rotated_at.clone(),
+            rotated_for: policy.rotated_at.clone(),
             ..Self::of(current)
         })
     }
@@ -52,7 +52,7 @@ impl Authorities {
             current,
             next: None,
             is_issuing: false,
-            turned_for: None,
+            rotated_for: None,
         }
     }
 
@@ -80,13 +80,14 @@ impl Authorities {
         subject: Subject<'_>,
         policy: &Policy,
     ) -> Result<Pair, Error> {
-        Authority::load(self.issuing())?.issue(cluster_id, subject, policy.certificate_life)
+        Authority::load(self.issuing())?.issue(cluster_id, subject, policy.certificate_duration)
     }
 
     /// Whether a certificate is as one that would be issued now, and has its key.
     #[must_use]
     pub fn is_good(&self, pair: &Pair, policy: &Policy, now: i64) -> bool {
-        let is_young = |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_life, now);
+        let is_young =
+            |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_duration, now);
         pki::facts(&pair.cert).as_ref().is_ok_and(is_young)
             && pki::is_issued_by(&pair.cert, &self.issuing().cert)
             && pki::fits(pair)
@@ -108,13 +109,13 @@ impl Authorities {
         }
         let next = match offered {
             Some(pair) => pair.clone(),
-            None => Authority::generate(cluster_id, policy.ca_life)?.1,
+            None => Authority::generate(cluster_id, policy.ca_duration)?.1,
         };
         Ok(Self {
             current: self.current.clone(),
             next: Some(next),
             is_issuing: false,
-            turned_for: policy.rotated_at.clone(),
+            rotated_for: policy.rotated_at.clone(),
         })
     }
 
@@ -132,7 +133,7 @@ impl Authorities {
     pub fn without_old(&self) -> Self {
         match &self.next {
             Some(next) if self.is_issuing => Self {
-                turned_for: self.turned_for.clone(),
+                rotated_for: self.rotated_for.clone(),
                 ..Self::of(next.clone())
             },
             _ => self.clone(),
@@ -164,7 +165,7 @@ impl Authorities {
             current,
             next,
             is_issuing: self.is_issuing,
-            turned_for: self.turned_for.clone(),
+            rotated_for: self.rotated_for.clone(),
             operator_issuer,
             operator_expires,
             offered: None,
@@ -186,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_in_the_last_third_of_its_life() {
-        let life = Duration::from_secs(300);
-        let due = |left: i64| is_due(1_000 + left, life, 1_000);
+        let validity = Duration::from_secs(300);
+        let due = |left: i64| is_due(1_000 + left, validity, 1_000);
         assert_eq!(
             [300, 101, 100, 0, -5].map(due),
             [false, false, true, true, true]
@@ -229,7 +230,7 @@ mod tests {
 
         let last = turning.without_old();
         assert_eq!((&last.next, last.is_issuing), (&None, false));
-        assert_eq!(last.turned_for.as_deref(), Some("now"));
+        assert_eq!(last.rotated_for.as_deref(), Some("now"));
         assert!(last.is_good(&new, &policy, now()) && !last.is_good(&old, &policy, now()));
         let mixed = Pair {
             cert: new.cert,

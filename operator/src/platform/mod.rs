@@ -6,7 +6,7 @@
 //! - [`node_config`]: the configuration file of a node.
 //!
 //! A platform never reports a process as absent when it merely cannot tell; it reports
-//! [`Presence::Unknown`](crate::model::Presence::Unknown).
+//! [`Phase::Unknown`](crate::model::Phase::Unknown).
 
 pub mod authorities;
 pub mod kubernetes;

@@ -57,9 +57,9 @@ impl Authority {
     ///
     /// # Errors
     /// The system gives no randomness.
-    pub fn generate(cluster_id: &str, life: Duration) -> Result<(Self, Pair), Error> {
+    pub fn generate(cluster_id: &str, validity: Duration) -> Result<(Self, Pair), Error> {
         let key = KeyPair::generate()?;
-        let mut params = params(&format!("ringkv CA of {cluster_id}"), life);
+        let mut params = params(&format!("ringkv CA of {cluster_id}"), validity);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let cert = params.self_signed(&key)?;
@@ -93,9 +93,9 @@ impl Authority {
         &self,
         cluster_id: &str,
         subject: Subject<'_>,
-        life: Duration,
+        validity: Duration,
     ) -> Result<Pair, Error> {
-        let mut params = leaf(cluster_id, subject, life)?;
+        let mut params = leaf(cluster_id, subject, validity)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         let key = KeyPair::generate()?;
         let cert = params.signed_by(&key, &self.issuer)?;
@@ -109,7 +109,7 @@ impl Authority {
 fn leaf(
     cluster_id: &str,
     subject: Subject<'_>,
-    life: Duration,
+    validity: Duration,
 ) -> Result<CertificateParams, Error> {
     let uri = |identity: Identity| identity.to_string().try_into().map(SanType::URI);
     let dns = |name: &str| name.try_into().map(SanType::DnsName);
@@ -134,14 +134,14 @@ fn leaf(
             vec![ExtendedKeyUsagePurpose::ClientAuth],
         ),
     };
-    let mut params = params(name, life);
+    let mut params = params(name, validity);
     params.subject_alt_names = names;
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
-fn params(common_name: &str, life: Duration) -> CertificateParams {
+fn params(common_name: &str, validity: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params
         .distinguished_name
@@ -149,7 +149,7 @@ fn params(common_name: &str, life: Duration) -> CertificateParams {
     let since_1970 = Duration::from_secs(u64::try_from(Timestamp::now().as_second()).unwrap_or(0));
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + since_1970.saturating_sub(BACKDATED);
-    params.not_after = epoch + since_1970.saturating_add(life);
+    params.not_after = epoch + since_1970.saturating_add(validity);
     params
 }
 

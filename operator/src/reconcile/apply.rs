@@ -15,34 +15,34 @@ pub struct Applied {
     failures: Vec<String>,
     waiting: Vec<String>,
     rejected_write: Option<String>,
-    look: Option<Look>,
+    dry_run: Option<DryRun>,
 }
 
 /// Who only looks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum DryRun {
     /// An operator is at work besides.
-    Tended,
+    WithOperator,
     /// Nobody starts what is down.
-    Untended,
+    WithoutOperator,
 }
 
 impl Applied {
     /// For a look that changes nothing.
     #[must_use]
-    pub const fn nothing(look: Look) -> Self {
+    pub const fn nothing(dry_run: DryRun) -> Self {
         Self {
             failures: Vec::new(),
             waiting: Vec::new(),
             rejected_write: None,
-            look: Some(look),
+            dry_run: Some(dry_run),
         }
     }
 
     /// Set if nothing was to be done, whatever was planned.
     #[must_use]
-    pub const fn look(&self) -> Option<Look> {
-        self.look
+    pub const fn dry_run(&self) -> Option<DryRun> {
+        self.dry_run
     }
 
     /// Why steps could not be taken yet, by the data plane's word.
@@ -129,8 +129,8 @@ async fn run_all<P: Platform, D: DataPlane>(
                 if !is_alone {
                     return applied;
                 }
-                if let Task::Platform(Action::Prepare { seats, .. }) = &task {
-                    unprepared.extend(seats.iter().map(|seat| seat.id));
+                if let Task::Platform(Action::Prepare { members, .. }) = &task {
+                    unprepared.extend(members.iter().map(|member| member.id));
                 }
             }
         }

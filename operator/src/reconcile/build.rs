@@ -12,9 +12,9 @@ use kv_ring::{NodeId, Token};
 use super::observe::Observed;
 use super::plan::Plan;
 use crate::admin_client::Call;
-use crate::model::{Action, Cluster, ResourceStep, Seat, WEIGHT_DEFAULT};
+use crate::model::{Action, Cluster, DesiredMember, ResourceStep, WEIGHT_DEFAULT};
 use crate::plan::tokens::RingChange;
-use crate::plan::{Step, seats, tokens};
+use crate::plan::{Step, members, tokens};
 
 /// How long a permit is good for, beyond the time for which a node serves on.
 const PERMIT: Duration = Duration::from_secs(120);
@@ -102,10 +102,16 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
 fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Error> {
     Ok(match step {
         Step::KeepIdentity { cluster_id } => Task::Platform(Action::KeepIdentity { cluster_id }),
-        Step::Renew { old_id, cluster_id } => Task::Platform(Action::Renew { old_id, cluster_id }),
-        Step::Prepare { cluster_id, seats } => {
-            Task::Platform(Action::Prepare { cluster_id, seats })
+        Step::Reinitialize { old_id, cluster_id } => {
+            Task::Platform(Action::Reinitialize { old_id, cluster_id })
         }
+        Step::Prepare {
+            cluster_id,
+            members,
+        } => Task::Platform(Action::Prepare {
+            cluster_id,
+            members,
+        }),
         Step::Start { id, revision } => {
             let drain_seconds = cluster.drain_seconds;
             Task::Platform(Action::Start {
@@ -224,10 +230,10 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
 /// The same for the same cluster each time, so that a repeated call says the same.
 fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest, Error> {
     let inventory = observed.inventory();
-    let seats = seats::founders(cluster, inventory);
+    let members = members::founders(cluster, inventory);
     let copies = cluster
         .replication_factor()
-        .min(u32::try_from(seats.len()).unwrap_or(u32::MAX));
+        .min(u32::try_from(members.len()).unwrap_or(u32::MAX));
     let host = |id| {
         inventory
             .nodes
@@ -235,25 +241,25 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             .map(|node| node.host.clone())
             .unwrap_or_default()
     };
-    let weight = |seat: &Seat| {
+    let weight = |member: &DesiredMember| {
         cluster
-            .group(&seat.group)
+            .group(&member.group)
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
-    let mut tokens = tokens::initial(&seats, host, weight, copies)?;
-    let nodes = seats.iter().filter_map(|seat| {
-        let object = inventory.nodes.get(&seat.id)?;
+    let mut tokens = tokens::initial(&members, host, weight, copies)?;
+    let nodes = members.iter().filter_map(|member| {
+        let object = inventory.nodes.get(&member.id)?;
         Some(Node {
-            id: seat.id.0,
-            name: seat.name.clone(),
+            id: member.id.0,
+            name: member.name.clone(),
             zone: object.zone.clone(),
             host: object.host.clone(),
-            weight: weight(seat),
+            weight: weight(member),
             state: "Joining".to_owned(),
             peer_address: object.addresses.peer.clone(),
             dynamo_address: object.addresses.dynamo.clone(),
             kv_address: object.addresses.kv.clone(),
-            tokens: tokens.remove(&seat.id).unwrap_or_default(),
+            tokens: tokens.remove(&member.id).unwrap_or_default(),
             ..Node::default()
         })
     });

@@ -22,4 +22,4 @@ mod pipeline;
 pub mod plan;
 pub mod status;
 
-pub use pipeline::{Outcome, Request, look, round};
+pub use pipeline::{Outcome, Request, dry_run, run};

@@ -1,7 +1,7 @@
 //! Second stage: what is there, as the platform and the nodes see it.
 
 use crate::admin_client::{ObserveNodes, Targets};
-use crate::model::{ClusterView, Inventory, NodeObject, Presence};
+use crate::model::{ClusterView, Inventory, NodeObject, Phase};
 use crate::platform::Observe;
 
 /// What is there.
@@ -41,7 +41,7 @@ pub async fn observe<P: Observe, D: ObserveNodes>(
     if let Some(identity) = &inventory.identity {
         targets.cluster_id.clone_from(&identity.cluster_id);
         let may_answer =
-            |node: &&NodeObject| !matches!(node.presence, Presence::Absent | Presence::Starting);
+            |node: &&NodeObject| !matches!(node.phase, Phase::Absent | Phase::Starting);
         let alive = inventory.nodes.values().filter(may_answer);
         targets.addresses = alive
             .map(|node| (node.id, node.addresses.peer.clone()))

@@ -3,14 +3,14 @@
 use jiff::Timestamp;
 use kv_proto::admin::Move;
 
-use super::apply::{self, Applied, Look};
+use super::apply::{self, Applied, DryRun};
 use super::observe::{self, Observed};
 use super::plan::{self, Plan};
 use super::{build, status};
 use crate::admin_client::{DataPlane, ObserveNodes};
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::Cluster;
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::plan::Activity;
 use crate::platform::{Observe, Platform};
 
@@ -22,9 +22,9 @@ pub struct Request<'a> {
     /// The object. Only its generation and its previous status are used.
     pub object: &'a KvCluster,
     /// The administrator's operation requests.
-    pub orders: &'a Orders,
+    pub operations: &'a OperationRequests,
     /// A newer spec that was rejected, on the local platform.
-    pub refused: Option<&'a status::Refused>,
+    pub refused: Option<&'a status::RejectedSpec>,
     /// The wall-clock time.
     pub now: Timestamp,
 }
@@ -54,7 +54,7 @@ pub struct Outcome {
 /// # Errors
 /// The platform could not be observed, or a resource step failed. The failures of other steps are
 /// reported in the status.
-pub async fn round<P: Platform, D: DataPlane>(
+pub async fn run<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
     request: &Request<'_>,
@@ -89,21 +89,21 @@ pub async fn round<P: Platform, D: DataPlane>(
 ///
 /// # Errors
 /// The platform could not be observed.
-pub async fn look<P: Observe, D: ObserveNodes>(
+pub async fn dry_run<P: Observe, D: ObserveNodes>(
     platform: &mut P,
     dataplane: &mut D,
     request: &Request<'_>,
-    look: Look,
+    dry_run: DryRun,
 ) -> Result<KvClusterStatus, P::Error> {
     let observed = observe::observe(platform, dataplane).await?;
     let plan = request.plan(&observed);
-    Ok(request.status(&observed, &plan, &Applied::nothing(look)))
+    Ok(request.status(&observed, &plan, &Applied::nothing(dry_run)))
 }
 
 impl Request<'_> {
     fn plan(&self, observed: &Observed) -> Plan {
         let previous = self.object.status.as_ref();
-        plan::plan(self.cluster, observed, self.orders, previous, self.now)
+        plan::plan(self.cluster, observed, self.operations, previous, self.now)
     }
 
     fn status(&self, observed: &Observed, plan: &Plan, applied: &Applied) -> KvClusterStatus {

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::observe::Observed;
 use crate::crd::KvClusterStatus;
 use crate::model::Cluster;
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::plan as pure;
 use crate::plan::resources::ResourcePlan;
 
@@ -36,7 +36,7 @@ impl Plan {
 pub fn plan(
     cluster: &Cluster,
     observed: &Observed,
-    orders: &Orders,
+    operations: &OperationRequests,
     before: Option<&KvClusterStatus>,
     now: Timestamp,
 ) -> Plan {
@@ -47,7 +47,7 @@ pub fn plan(
         cluster,
         inventory: observed.inventory(),
         view: observed.view(),
-        orders,
+        operations,
         now_ms: ms(now),
         fresh_id: &fresh_id,
         soaking: upgrade.map(|upgrade| (upgrade.version, ms(upgrade.since.0))),

@@ -18,9 +18,9 @@ fn a_killed_operator_leaves_its_nodes_and_the_next_takes_them_over() {
     assert!([1, 2, 3].into_iter().all(|id| cluster.is_alive(id)));
     send(pids[1], Signal::KILL);
     eventually("the node is gone", || (!cluster.is_alive(2)).then_some(()));
-    let looked = cluster.looked();
+    let dry_run_status = cluster.dry_run_status();
     let degraded =
-        condition::find(&looked.conditions, ConditionType::Degraded).expect("a condition");
+        condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
     assert_eq!(
         degraded.message,
         "rides-2 is down, and no operator is at work to start it again"

@@ -88,8 +88,11 @@ fn stop_and_delete_without_an_operator() {
     cluster.start();
     cluster.is_ready();
     cluster.kill_operator();
-    let looked = cluster.looked();
-    assert_eq!(looked.nodes_up, 3, "status looks for itself: {looked:#?}");
+    let dry_run_status = cluster.dry_run_status();
+    assert_eq!(
+        dry_run_status.nodes_up, 3,
+        "status looks for itself: {dry_run_status:#?}"
+    );
     let refused = operator(&["delete", "--yes"], &dir);
     assert!(
         stderr(&refused).contains("rides-1, rides-2, rides-3 still runs"),

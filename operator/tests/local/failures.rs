@@ -44,9 +44,9 @@ fn a_node_that_dies_is_started_again_with_back_off_and_its_last_words_are_told()
         "{message}"
     );
     cluster.waits_for(ConditionType::Ready, "False", "NodesNotUp");
-    let looked = cluster.looked();
+    let dry_run_status = cluster.dry_run_status();
     let degraded =
-        condition::find(&looked.conditions, ConditionType::Degraded).expect("a condition");
+        condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
     assert!(
         degraded.status == "True" && degraded.message.contains("rides-2 ended: exit status: 76"),
         "{degraded:?}"

@@ -35,10 +35,10 @@ pub fn fake_node() -> PathBuf {
 }
 
 /// Waits for a condition, with a deadline.
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < deadline, "waited in vain: {what}");
@@ -145,7 +145,7 @@ impl Cluster {
     }
 
     /// The status that `kv-operator local status` prints: it looks for itself.
-    pub fn looked(&self) -> KvClusterStatus {
+    pub fn dry_run_status(&self) -> KvClusterStatus {
         let output = operator(&["status", "-o", "json"], &self.dir());
         // Shown only if the test fails.
         println!("{}", stderr(&output));

@@ -24,13 +24,13 @@ fn mistakes_and_changes_that_are_not_supported_leave_the_cluster_alone() {
     );
     cluster.hears(&format!("{file}:6: spec.nodes: must be at least 1, got 0"));
     cluster.hears("the cluster stays as it is");
-    let looked = cluster.looked();
-    let progressing =
-        condition::find(&looked.conditions, ConditionType::Progressing).expect("a condition");
+    let dry_run_status = cluster.dry_run_status();
+    let progressing = condition::find(&dry_run_status.conditions, ConditionType::Progressing)
+        .expect("a condition");
     assert_eq!(
-        (progressing.reason.as_str(), looked.nodes_up),
+        (progressing.reason.as_str(), dry_run_status.nodes_up),
         ("InvalidSpec", 3),
-        "{looked:#?}"
+        "{dry_run_status:#?}"
     );
 
     cluster.write_spec("spec:\n  nodes: 3\n  replicas: 3\n");

@@ -267,9 +267,9 @@ impl Model {
             }
             Call::Configure(request) => {
                 let settings = request.settings.expect("settings");
-                let bearers = self.nodes.values().filter(|peer| bears(peer)).count();
+                let data_nodes = self.nodes.values().filter(|peer| holds_data(peer)).count();
                 if settings.replication_factor as usize
-                    > bearers.max(self.replication_factor as usize)
+                    > data_nodes.max(self.replication_factor as usize)
                 {
                     return Err(refused("more copies than nodes"));
                 }
@@ -340,7 +340,7 @@ impl Model {
         let others = self
             .nodes
             .iter()
-            .filter(|&(&other, peer)| other != id && bears(peer))
+            .filter(|&(&other, peer)| other != id && holds_data(peer))
             .count();
         let copies = self.replication_factor as usize;
         let peer = self.nodes.get_mut(&id).expect("a member");
@@ -352,10 +352,10 @@ impl Model {
                 peer.state = "Up".into();
             }
         } else {
-            if bears(peer) && others < copies {
+            if holds_data(peer) && others < copies {
                 return Err(refused(format!("{copies} copies need as many nodes")));
             }
-            if bears(peer) && loses_zone {
+            if holds_data(peer) && loses_zone {
                 return Err(refused("replicas would share a zone"));
             }
             peer.state = "Draining".into();
@@ -497,7 +497,7 @@ impl Model {
     }
 }
 
-fn bears(peer: &Peer) -> bool {
+fn holds_data(peer: &Peer) -> bool {
     !peer.tokens.is_empty() && peer.state != "Draining" && peer.state != "Removed"
 }
 

@@ -6,70 +6,70 @@ use super::*;
 #[test]
 fn a_node_on_a_worker_that_is_gone_is_told_of_until_it_is_back() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
-    let set = |run: &Run, presence| {
+    run.reconcile_times(10);
+    let set = |run: &Run, phase| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(2));
-        node.expect("there").presence = presence;
+        node.expect("there").phase = phase;
     };
-    set(&run, Presence::Terminating);
-    let status = run.rounds(2);
+    set(&run, Phase::Terminating);
+    let status = run.reconcile_times(2);
     assert_eq!(degraded(&status).0, "AsExpected", "it ends in order");
-    set(&run, Presence::Running);
-    run.round();
+    set(&run, Phase::Running);
+    run.reconcile();
     run.shared.get().silent = Some(NodeId(2));
-    for (presence, expected) in [
-        (Presence::Running, "though its process runs"),
-        (Presence::Terminating, "though its process runs"),
-        (Presence::Unknown, "nobody can tell whether"),
-        (Presence::Terminating, "nobody can tell whether"),
+    for (phase, expected) in [
+        (Phase::Running, "though its process runs"),
+        (Phase::Terminating, "though its process runs"),
+        (Phase::Unknown, "nobody can tell whether"),
+        (Phase::Terminating, "nobody can tell whether"),
     ] {
-        set(&run, presence);
-        let status = run.rounds(2);
+        set(&run, phase);
+        let status = run.reconcile_times(2);
         let (reason, message) = degraded(&status);
-        assert_eq!(reason, "NodesUnresponsive", "{presence:?}");
+        assert_eq!(reason, "NodesUnresponsive", "{phase:?}");
         assert!(message.starts_with("rides-2 does not answer"), "{message}");
         assert!(message.contains(expected), "{message}");
     }
-    set(&run, Presence::Running);
+    set(&run, Phase::Running);
     run.shared.get().silent = None;
-    assert_eq!(degraded(&run.rounds(3)).0, "AsExpected");
+    assert_eq!(degraded(&run.reconcile_times(3)).0, "AsExpected");
 }
 
 #[test]
 fn what_keeps_a_node_down_is_no_trouble_any_more_once_it_was_given_up() {
     let mut run = Run::new(spec(4));
-    run.rounds(15);
+    run.reconcile_times(15);
     let mut world = run.shared.get();
     let node = world.inventory.nodes.get_mut(&NodeId(4)).expect("there");
-    (node.presence, node.disk) = (Presence::Absent, Disk::Unknown);
+    (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
     node.trouble = Some(Trouble {
         reason: Reason::NodesDown,
         message: "it ends by itself".into(),
     });
     drop(world);
-    assert_eq!(degraded(&run.round()).0, "NodesDown");
+    assert_eq!(degraded(&run.reconcile()).0, "NodesDown");
     run.shared.get().now_ms += 600_000;
     let is_lost = |run: &Run| run.shared.get().model.nodes[&4].lost;
     while !is_lost(&run) {
-        run.round();
+        run.reconcile();
     }
-    assert_eq!(degraded(&run.round()).0, "NodesLost");
+    assert_eq!(degraded(&run.reconcile()).0, "NodesLost");
 }
 
 #[test]
 fn a_partition_whose_nodes_were_all_given_up_is_not_ready() {
     let mut run = Run::new(spec(5));
-    run.rounds(20);
+    run.reconcile_times(20);
     let gone = [4, 5].map(NodeId);
     for id in gone {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&id).expect("there");
-        (node.presence, node.disk) = (Presence::Absent, Disk::Unknown);
+        (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
     }
-    run.rounds(2);
+    run.reconcile_times(2);
     run.shared.get().now_ms += 600_000;
-    let status = run.rounds(30);
+    let status = run.reconcile_times(30);
     assert_eq!(degraded(&status).0, "QuorumLost");
     let ready = find(&status.conditions, ConditionType::Ready).expect("told");
     assert_eq!(
@@ -81,23 +81,23 @@ fn a_partition_whose_nodes_were_all_given_up_is_not_ready() {
         let mut world = run.shared.get();
         world.inventory.nodes.get_mut(&id).expect("kept").disk = Disk::Used;
     }
-    let status = run.rounds(40);
+    let status = run.reconcile_times(40);
     assert!(holds(&status.conditions, ConditionType::Ready));
 }
 
 #[test]
 fn a_node_that_is_gone_for_long_is_replaced_in_its_zone() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     // Its disk is empty: it is not started any more.
     let mut world = run.shared.get();
     let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
-    (node.presence, node.disk) = (Presence::Absent, Disk::Empty);
+    (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     drop(world);
-    let status = run.rounds(10);
+    let status = run.reconcile_times(10);
     assert_eq!(status.nodes_up, 2, "not before its time");
     run.shared.get().now_ms += 600_000;
-    let status = run.rounds(40);
+    let status = run.reconcile_times(40);
     run.is_as_asked(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
@@ -107,13 +107,13 @@ fn a_node_that_is_gone_for_long_is_replaced_in_its_zone() {
 #[test]
 fn a_node_whose_disk_is_retired_is_replaced_at_once() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     let mut world = run.shared.get();
     let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
-    (node.presence, node.is_retired) = (Presence::Absent, true);
+    (node.phase, node.is_retired) = (Phase::Absent, true);
     drop(world);
     // Of a second each: long before spec.repair.after.
-    let status = run.rounds(40);
+    let status = run.reconcile_times(40);
     run.is_as_asked(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
@@ -123,21 +123,21 @@ fn a_node_whose_disk_is_retired_is_replaced_at_once() {
 #[test]
 fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
     let mut run = Run::new(spec(3));
-    let id = run.rounds(10).cluster_id.expect("an id");
+    let id = run.reconcile_times(10).cluster_id.expect("an id");
     let told = |status: &KvClusterStatus, type_| {
         let found = find(&status.conditions, type_).expect("told");
         found.message.clone()
     };
     let identity = run.shared.get().inventory.identity.take();
-    let missing = told(&run.rounds(2), ConditionType::Degraded);
+    let missing = told(&run.reconcile_times(2), ConditionType::Degraded);
     for what in ["the Secret rides-identity", "the file cluster.json"] {
         assert!(missing.contains(what), "{missing}");
     }
     run.shared.get().inventory.identity = identity;
     for node in run.shared.get().inventory.nodes.values_mut() {
-        (node.presence, node.disk) = (Presence::Absent, Disk::Empty);
+        (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     }
-    let lost = told(&run.rounds(5), ConditionType::DataLost);
+    let lost = told(&run.reconcile_times(5), ConditionType::DataLost);
     let command = format!("`kubectl ringkv give-up --cluster-id {id}`");
     for what in [&command, "`kv-operator local give-up`"] {
         assert!(lost.contains(what), "{lost}");
@@ -147,16 +147,19 @@ fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
 #[test]
 fn a_lost_cluster_is_made_anew_under_a_new_id_once_a_person_says_so() {
     let mut run = Run::new(spec(3));
-    let old = run.rounds(10).cluster_id.expect("an id");
+    let old = run.reconcile_times(10).cluster_id.expect("an id");
     for node in run.shared.get().inventory.nodes.values_mut() {
-        (node.presence, node.disk) = (Presence::Absent, Disk::Empty);
+        (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     }
-    let status = run.rounds(5);
+    let status = run.reconcile_times(5);
     assert!(holds(&status.conditions, ConditionType::DataLost));
-    run.orders.give_up = Some("another".into());
-    assert!(holds(&run.rounds(5).conditions, ConditionType::DataLost));
-    run.orders.give_up = Some(old.clone());
-    let status = run.rounds(20);
+    run.operations.reinitialize = Some("another".into());
+    assert!(holds(
+        &run.reconcile_times(5).conditions,
+        ConditionType::DataLost
+    ));
+    run.operations.reinitialize = Some(old.clone());
+    let status = run.reconcile_times(20);
     run.is_as_asked(&status).expect("made anew");
     assert_ne!(status.cluster_id, Some(old));
 }

@@ -22,11 +22,11 @@ use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
     rules,
 };
-use kv_operator::model::orders::Orders;
+use kv_operator::model::operations::OperationRequests;
 use kv_operator::model::validate::validate;
 use kv_operator::model::{
-    Action, Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView,
-    Presence, Trouble,
+    Action, Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Phase,
+    Trouble,
 };
 use kv_operator::platform::{Observe, Platform};
 use kv_operator::reconcile;
@@ -83,8 +83,7 @@ impl World {
 
     /// Who is told to end serves on for a while.
     fn up(&self) -> BTreeSet<u64> {
-        let is_up =
-            |node: &&NodeObject| matches!(node.presence, Presence::Running | Presence::Terminating);
+        let is_up = |node: &&NodeObject| matches!(node.phase, Phase::Running | Phase::Terminating);
         let up = self.inventory.nodes.values().filter(is_up);
         up.map(|node| node.id.0).collect()
     }
@@ -103,7 +102,7 @@ impl World {
                     founders: BTreeSet::new(),
                 });
             }
-            Action::Renew { old_id, cluster_id } => {
+            Action::Reinitialize { old_id, cluster_id } => {
                 let identity = self.inventory.identity.as_mut().expect("kept");
                 assert_eq!((&identity.cluster_id, identity.is_formed), (old_id, true));
                 self.past.clear();
@@ -115,7 +114,10 @@ impl World {
                 self.inventory.nodes.clear();
                 self.model = Model::default();
             }
-            Action::Prepare { cluster_id, seats } => {
+            Action::Prepare {
+                cluster_id,
+                members,
+            } => {
                 assert_eq!(
                     self.inventory
                         .identity
@@ -123,33 +125,33 @@ impl World {
                         .map(|identity| &identity.cluster_id),
                     Some(cluster_id)
                 );
-                for seat in seats {
-                    if self.no_room.contains(&seat.id) {
-                        self.inventory.refused.insert(seat.id);
+                for member in members {
+                    if self.no_room.contains(&member.id) {
+                        self.inventory.refused.insert(member.id);
                         continue;
                     }
-                    self.inventory.refused.remove(&seat.id);
+                    self.inventory.refused.remove(&member.id);
                     let fresh = NodeObject {
-                        id: seat.id,
-                        name: seat.name.clone(),
-                        zone: seat.zone.clone(),
-                        group: seat.group.clone(),
+                        id: member.id,
+                        name: member.name.clone(),
+                        zone: member.zone.clone(),
+                        group: member.group.clone(),
                         started_revision: None,
                         host: "localhost".into(),
                         addresses: Addresses {
-                            peer: format!("localhost:{}", 7000 + seat.id.0),
+                            peer: format!("localhost:{}", 7000 + member.id.0),
                             ..Addresses::default()
                         },
-                        presence: Presence::Absent,
+                        phase: Phase::Absent,
                         disk: Disk::Empty,
                         pid: None,
                         runs_for: None,
                         trouble: None,
                         is_retired: false,
                     };
-                    let node = self.inventory.nodes.entry(seat.id).or_insert(fresh);
-                    node.group.clone_from(&seat.group);
-                    node.zone.clone_from(&seat.zone);
+                    let node = self.inventory.nodes.entry(member.id).or_insert(fresh);
+                    node.group.clone_from(&member.group);
+                    node.zone.clone_from(&member.zone);
                 }
             }
             Action::Start {
@@ -162,7 +164,7 @@ impl World {
                     .nodes
                     .get_mut(id)
                     .expect("prepared before it is started");
-                assert_eq!(node.presence, Presence::Absent, "one process a node");
+                assert_eq!(node.phase, Phase::Absent, "one process a node");
                 let registered = self
                     .model
                     .nodes
@@ -176,7 +178,7 @@ impl World {
                     // It says so again, and ends.
                     return;
                 }
-                (node.presence, node.disk) = (Presence::Running, Disk::Used);
+                (node.phase, node.disk) = (Phase::Running, Disk::Used);
                 node.started_revision = Some(revision.clone());
                 self.model.register(id.0);
             }
@@ -187,7 +189,7 @@ impl World {
                     peer.state == "Removed" || self.model.is_done(id.0) || has_permit,
                     "{id} is stopped without leave"
                 );
-                self.inventory.nodes.get_mut(id).expect("there").presence = Presence::Absent;
+                self.inventory.nodes.get_mut(id).expect("there").phase = Phase::Absent;
             }
             Action::Forget {
                 id,
@@ -398,7 +400,7 @@ impl DataPlane for Shared {
 struct Run {
     shared: Shared,
     object: KvCluster,
-    orders: Orders,
+    operations: OperationRequests,
 }
 
 impl Run {
@@ -410,11 +412,11 @@ impl Run {
         Self {
             shared,
             object,
-            orders: Orders::default(),
+            operations: OperationRequests::default(),
         }
     }
 
-    fn round(&mut self) -> KvClusterStatus {
+    fn reconcile(&mut self) -> KvClusterStatus {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .expect("runtime");
@@ -424,21 +426,21 @@ impl Run {
         let request = reconcile::Request {
             cluster: &cluster,
             object: &self.object,
-            orders: &self.orders,
+            operations: &self.operations,
             refused: None,
             now: Timestamp::from_millisecond(now_ms).expect("in range"),
         };
         let (mut platform, mut dataplane) = (self.shared.clone(), self.shared.clone());
         let outcome = runtime
-            .block_on(reconcile::round(&mut platform, &mut dataplane, &request))
+            .block_on(reconcile::run(&mut platform, &mut dataplane, &request))
             .expect("looked");
         self.object.status = Some(outcome.status.clone());
         self.shared.get().elapse();
         outcome.status
     }
 
-    fn rounds(&mut self, count: usize) -> KvClusterStatus {
-        (0..count).map(|_| self.round()).last().expect("rounds")
+    fn reconcile_times(&mut self, count: usize) -> KvClusterStatus {
+        (0..count).map(|_| self.reconcile()).last().expect("rounds")
     }
 
     /// Takes a new spec if admission lets it through.
@@ -454,7 +456,7 @@ impl Run {
     }
 
     /// Nodes by zone that bear data.
-    fn bearers(&self) -> BTreeMap<String, usize> {
+    fn data_nodes(&self) -> BTreeMap<String, usize> {
         let mut zones = BTreeMap::new();
         for peer in self
             .shared
@@ -495,7 +497,7 @@ impl Run {
             ));
         }
         drop(world);
-        let zones = self.bearers();
+        let zones = self.data_nodes();
         let spread = zones.values().max().unwrap_or(&0) - zones.values().min().unwrap_or(&0);
         // Where the spec names no zones, who is there stays wherever it is.
         let is_even = self.object.spec.zones.is_some() && self.object.spec.node_groups.is_none();
@@ -581,30 +583,30 @@ proptest! {
             at += gap;
             due.push((at, spec));
         }
-        for round in 0..100 {
-            for (_, spec) in due.iter().filter(|(when, _)| *when == round) {
+        for reconcile in 0..100 {
+            for (_, spec) in due.iter().filter(|(when, _)| *when == reconcile) {
                 run.apply(spec.clone());
             }
-            if let Some((_, id)) = replaced.filter(|&(when, _)| when == round) {
-                run.orders.replace.insert(id);
+            if let Some((_, id)) = replaced.filter(|&(when, _)| when == reconcile) {
+                run.operations.replace.insert(id);
             }
             let mut world = run.shared.get();
-            for &(_, id) in kills.iter().filter(|&&(when, _)| when == round) {
+            for &(_, id) in kills.iter().filter(|&&(when, _)| when == reconcile) {
                 if let Some(node) = world.inventory.nodes.get_mut(&NodeId(id)) {
-                    node.presence = Presence::Absent;
+                    node.phase = Phase::Absent;
                 }
             }
-            world.silent = silences.iter().find(|&&(when, _)| when == round).map(|&(_, id)| NodeId(id));
-            let lag = lags.iter().find(|&&(when, _)| when == round);
+            world.silent = silences.iter().find(|&&(when, _)| when == reconcile).map(|&(_, id)| NodeId(id));
+            let lag = lags.iter().find(|&&(when, _)| when == reconcile);
             world.lag = lag.map_or(0, |&(_, lag)| lag);
-            world.late = lates.iter().filter(|&&(when, _)| when == round).map(|&(_, id)| NodeId(id)).collect();
+            world.late = lates.iter().filter(|&&(when, _)| when == reconcile).map(|&(_, id)| NodeId(id)).collect();
             drop(world);
-            let status = run.round();
+            let status = run.reconcile();
             prop_assert!(!holds(&status.conditions, ConditionType::DataLost));
         }
         // One copy on one node can't be restarted; the condition says so.
         run.object.spec.disruption = Some(kv_operator::crd::Disruption { allow_unavailable: Some(true) });
-        let status = run.rounds(120);
+        let status = run.reconcile_times(120);
         if let Err(why) = run.is_as_asked(&status) {
             prop_assert!(false, "{why}\n{:?}\n{:#?}", run.object.spec, run.shared.get().model.reply().nodes);
         }
@@ -646,7 +648,7 @@ impl Run {
         nodes.map(|peer| peer.incarnation).collect()
     }
 
-    fn turn_clock_to(&self, time: &str) {
+    fn set_clock(&self, time: &str) {
         let time: Timestamp = time.parse().expect("a time");
         self.shared.get().now_ms = u64::try_from(time.as_millisecond()).expect("after 1970");
     }

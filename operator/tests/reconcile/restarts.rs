@@ -5,20 +5,20 @@ use super::*;
 #[test]
 fn restarts_go_one_by_one_and_end() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
         ..spec(3)
     });
     for _ in 0..20 {
-        run.round();
+        run.reconcile();
         let down = run
             .shared
             .get()
             .inventory
             .nodes
             .values()
-            .filter(|node| node.presence == Presence::Absent)
+            .filter(|node| node.phase == Phase::Absent)
             .count();
         assert!(down <= 1, "{down} are down at a time");
     }
@@ -37,20 +37,20 @@ fn restarts_go_one_by_one_and_end() {
 #[test]
 fn the_next_restart_waits_until_peers_see_the_one_before_caught_up() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     // By its own word it is ready as soon as it runs.
     run.shared.get().model.behind.insert(1);
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
         ..spec(3)
     });
-    let status = run.rounds(20);
+    let status = run.reconcile_times(20);
     assert_eq!(run.incarnations(), [2, 1, 1]);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "Waiting");
     assert!(message.contains("another node has the permit"), "{message}");
     run.shared.get().model.behind.clear();
-    let status = run.rounds(20);
+    let status = run.reconcile_times(20);
     run.is_as_asked(&status).expect("rolled");
     assert_eq!(run.incarnations(), [2, 2, 2]);
 }
@@ -59,16 +59,16 @@ fn the_next_restart_waits_until_peers_see_the_one_before_caught_up() {
 #[test]
 fn a_newcomer_that_finds_no_room_holds_up_no_restart() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
         ..spec(4)
     });
     for _ in 0..30 {
-        run.round();
+        run.reconcile();
         let mut world = run.shared.get();
         if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
-            (node.presence, node.disk) = (Presence::Absent, Disk::Unknown);
+            (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
             world.inventory.refused.insert(NodeId(4));
         }
     }
@@ -81,14 +81,14 @@ fn a_newer_spec_overtakes_an_unfinished_roll() {
         restarted_at: Some(at.into()),
         ..spec(3)
     };
-    for rounds in 0..12 {
+    for reconcile_times in 0..12 {
         let mut run = Run::new(spec(3));
-        run.rounds(10);
+        run.reconcile_times(10);
         run.apply(restarted("1"));
-        (0..rounds).for_each(|_| drop(run.round()));
+        (0..reconcile_times).for_each(|_| drop(run.reconcile()));
         let rolled: Vec<u64> = run.incarnations();
         run.apply(restarted("2"));
-        let status = run.rounds(40);
+        let status = run.reconcile_times(40);
         run.is_as_asked(&status).expect("rolled");
         let ends = run.incarnations();
         // Who was not restarted for the first wish by then, nor is just being so, is restarted once, for the second.
@@ -96,7 +96,7 @@ fn a_newer_spec_overtakes_an_unfinished_roll() {
         let once = ends.iter().filter(|&&incarnation| incarnation == 2);
         assert!(
             once.count() + 1 >= late.count(),
-            "{rounds}: {rolled:?} {ends:?}"
+            "{reconcile_times}: {rolled:?} {ends:?}"
         );
         assert!(
             ends.iter().all(|incarnation| (2..=3).contains(incarnation)),
@@ -112,9 +112,9 @@ fn a_newer_spec_overtakes_an_unfinished_roll() {
 #[test]
 fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(to_restart_at("23:00", "1h"));
-    let status = run.rounds(10);
+    let status = run.reconcile_times(10);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert_eq!(
@@ -123,10 +123,10 @@ fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
          (spec.maintenance)"
     );
     assert!(holds(&status.conditions, ConditionType::Ready));
-    assert_eq!(run.rounds(30), status, "a steady word");
+    assert_eq!(run.reconcile_times(30), status, "a steady word");
     assert_eq!(run.incarnations(), [1, 1, 1]);
-    run.turn_clock_to("2023-11-14T23:00:00Z");
-    let status = run.rounds(30);
+    run.set_clock("2023-11-14T23:00:00Z");
+    let status = run.reconcile_times(30);
     run.is_as_asked(&status).expect("rolled");
     assert_eq!(run.incarnations(), [2, 2, 2]);
 }
@@ -134,15 +134,15 @@ fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
 #[test]
 fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(to_restart_at("22:13", "1m"));
     // The permit is given, and the operator dies before it ends the process.
     run.shared.get().fates = vec![Fate::Failed, Fate::Done];
-    run.round();
+    run.reconcile();
     assert_eq!(run.incarnations(), [1, 1, 1]);
     assert!(run.shared.get().model.permit.is_some());
-    run.turn_clock_to("2023-11-14T22:14:00Z");
-    let status = run.rounds(20);
+    run.set_clock("2023-11-14T22:14:00Z");
+    let status = run.reconcile_times(20);
     assert_eq!(run.incarnations(), [2, 1, 1]);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
@@ -157,10 +157,10 @@ fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
 #[test]
 fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(to_restart_at("23:00", "1h"));
-    run.orders.restart.insert(2, 1);
-    run.rounds(10);
+    run.operations.restart.insert(2, 1);
+    run.reconcile_times(10);
     assert_eq!(run.incarnations(), [1, 2, 1], "a person's order");
     let mut world = run.shared.get();
     world
@@ -168,9 +168,9 @@ fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
         .nodes
         .get_mut(&NodeId(3))
         .expect("there")
-        .presence = Presence::Absent;
+        .phase = Phase::Absent;
     drop(world);
-    let status = run.rounds(10);
+    let status = run.reconcile_times(10);
     assert_eq!(
         run.incarnations(),
         [1, 2, 2],
@@ -186,7 +186,7 @@ fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
         nodes: 4,
         ..to_restart_at("23:00", "1h")
     });
-    run.rounds(30);
-    assert_eq!(run.bearers().values().sum::<usize>(), 4, "scaled");
+    run.reconcile_times(30);
+    assert_eq!(run.data_nodes().values().sum::<usize>(), 4, "scaled");
     assert_eq!(run.incarnations(), [1, 2, 2, 1]);
 }

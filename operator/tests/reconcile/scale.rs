@@ -12,9 +12,9 @@ fn who_was_prepared_and_never_started_is_no_founder() {
             (fates[failed], fates[lost]) = (Fate::Failed, Fate::ReplyLost);
             fates.reverse();
             run.shared.get().fates = fates;
-            run.round();
+            run.reconcile();
             run.apply(spec(3));
-            let status = run.rounds(40);
+            let status = run.reconcile_times(40);
             run.is_as_asked(&status)
                 .unwrap_or_else(|why| panic!("step {failed} failed, {lost} lost: {why}"));
         }
@@ -31,19 +31,19 @@ fn counts_of_groups_that_change_on_the_way_replace_nobody_without_end() {
         ..spec(nodes)
     };
     let mut run = Run::new(spec(1));
-    for (rounds, next) in [
+    for (reconcile_times, next) in [
         (3, spec(2)),
         (2, grouped(3, 1)),
         (1, grouped(4, 3)),
         (6, grouped(3, 3)),
     ] {
-        run.rounds(rounds);
+        run.reconcile_times(reconcile_times);
         run.apply(next);
     }
     run.object.spec.disruption = Some(kv_operator::crd::Disruption {
         allow_unavailable: Some(true),
     });
-    let status = run.rounds(60);
+    let status = run.reconcile_times(60);
     run.is_as_asked(&status).expect("three");
     let world = run.shared.get();
     assert!(world.model.nodes.keys().all(|&id| id <= 5), "few came");
@@ -52,17 +52,17 @@ fn counts_of_groups_that_change_on_the_way_replace_nobody_without_end() {
 #[test]
 fn three_to_five_and_back_takes_the_youngest() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(spec(5));
-    let status = run.rounds(30);
+    let status = run.reconcile_times(30);
     run.is_as_asked(&status).expect("five");
     assert_eq!((status.nodes_ready.as_str(), status.zones), ("5/5", 3));
     assert_eq!(
-        run.bearers().values().copied().collect::<Vec<_>>(),
+        run.data_nodes().values().copied().collect::<Vec<_>>(),
         [2, 2, 1]
     );
     run.apply(spec(3));
-    let status = run.rounds(30);
+    let status = run.reconcile_times(30);
     run.is_as_asked(&status).expect("three");
     let ids: Vec<u64> = run
         .shared
@@ -74,7 +74,7 @@ fn three_to_five_and_back_takes_the_youngest() {
         .collect();
     assert_eq!(ids, [1, 2, 3]);
     run.apply(spec(4));
-    let status = run.rounds(30);
+    let status = run.reconcile_times(30);
     run.is_as_asked(&status).expect("four");
     let ids: Vec<u64> = run
         .shared
@@ -91,45 +91,45 @@ fn three_to_five_and_back_takes_the_youngest() {
 #[test]
 fn what_is_left_of_a_removed_node_on_a_machine_that_is_gone_keeps_nothing_from_being_done() {
     let mut run = Run::new(spec(4));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(spec(3));
     let is_removed = |run: &Run| run.shared.get().model.nodes[&4].state == "Removed";
     while !is_removed(&run) {
-        run.round();
+        run.reconcile();
     }
-    let presence = |run: &Run, presence| {
+    let phase = |run: &Run, phase| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(4));
-        node.expect("not forgotten").presence = presence;
+        node.expect("not forgotten").phase = phase;
     };
-    presence(&run, Presence::Terminating);
-    let status = run.rounds(3);
+    phase(&run, Phase::Terminating);
+    let status = run.reconcile_times(3);
     let reason = |status: &KvClusterStatus| {
         let progressing = find(&status.conditions, ConditionType::Progressing);
         progressing.expect("told").reason.clone()
     };
     assert_eq!(reason(&status), Reason::Scaling.to_string());
-    presence(&run, Presence::Unknown);
-    let status = run.rounds(3);
+    phase(&run, Phase::Unknown);
+    let status = run.reconcile_times(3);
     assert_eq!(reason(&status), Reason::UpToDate.to_string());
     assert_eq!(status.plan, None);
     // Once the machine is back, what was left is taken away.
-    presence(&run, Presence::Running);
-    let status = run.rounds(5);
+    phase(&run, Phase::Running);
+    let status = run.reconcile_times(5);
     run.is_as_asked(&status).expect("three");
 }
 
 #[test]
 fn a_plan_is_cancelled_after_any_round() {
-    for round in 0..20 {
+    for reconcile in 0..20 {
         let mut run = Run::new(spec(3));
-        run.rounds(10);
+        run.reconcile_times(10);
         run.apply(spec(6));
-        (0..round).for_each(|_| drop(run.round()));
+        (0..reconcile).for_each(|_| drop(run.reconcile()));
         run.apply(spec(3));
-        let status = run.rounds(40);
+        let status = run.reconcile_times(40);
         run.is_as_asked(&status)
-            .unwrap_or_else(|why| panic!("cancelled after {round} rounds: {why}"));
+            .unwrap_or_else(|why| panic!("cancelled after {reconcile} rounds: {why}"));
         let ids: Vec<u64> = run
             .shared
             .get()
@@ -146,17 +146,17 @@ fn a_plan_is_cancelled_after_any_round() {
 fn nobody_is_drained_while_one_that_stays_is_down() {
     for comes_back in [true, false] {
         let mut run = Run::new(spec(4));
-        run.rounds(15);
+        run.reconcile_times(15);
         // Down, and nothing can be said of its disk: it is not started.
-        let set = |run: &Run, presence, disk| {
+        let set = |run: &Run, phase, disk| {
             let mut world = run.shared.get();
             let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
-            (node.presence, node.disk) = (presence, disk);
+            (node.phase, node.disk) = (phase, disk);
         };
-        set(&run, Presence::Absent, Disk::Unknown);
-        run.rounds(2);
+        set(&run, Phase::Absent, Disk::Unknown);
+        run.reconcile_times(2);
         run.apply(spec(3));
-        let status = run.rounds(10);
+        let status = run.reconcile_times(10);
         let (reason, message) = progressing(&status);
         assert_eq!(reason, "Waiting");
         assert!(
@@ -165,11 +165,11 @@ fn nobody_is_drained_while_one_that_stays_is_down() {
         );
         assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
         if comes_back {
-            set(&run, Presence::Running, Disk::Used);
+            set(&run, Phase::Running, Disk::Used);
         } else {
             run.shared.get().now_ms += 600_000;
         }
-        let status = run.rounds(40);
+        let status = run.reconcile_times(40);
         run.is_as_asked(&status).expect("three");
         let left = run.shared.get().inventory.nodes.len();
         assert_eq!(left, 3);
@@ -181,10 +181,10 @@ fn nobody_is_drained_while_one_that_stays_is_down() {
 #[test]
 fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
     let mut run = Run::new(spec(4));
-    run.rounds(15);
+    run.reconcile_times(15);
     run.shared.get().disk = (1 << 30, 256 << 20);
     run.apply(spec(3));
-    let status = run.rounds(10);
+    let status = run.reconcile_times(10);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "Waiting");
     assert!(
@@ -193,12 +193,20 @@ fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
         "{message}"
     );
     assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
-    assert_eq!(run.rounds(5).conditions, status.conditions, "a steady word");
+    assert_eq!(
+        run.reconcile_times(5).conditions,
+        status.conditions,
+        "a steady word"
+    );
     run.shared.get().model.balancing = 2;
-    assert_eq!(run.rounds(2).conditions, status.conditions, "beside moves");
+    assert_eq!(
+        run.reconcile_times(2).conditions,
+        status.conditions,
+        "beside moves"
+    );
     run.shared.get().model.balancing = 0;
     run.shared.get().disk = (2 << 30, 1 << 30);
-    let status = run.rounds(40);
+    let status = run.reconcile_times(40);
     run.is_as_asked(&status).expect("three");
 }
 
@@ -209,24 +217,24 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
         ..spec(6)
     };
     let mut run = Run::new(zones(["a", "b", "c"]));
-    run.rounds(20);
+    run.reconcile_times(20);
     run.apply(zones(["a", "b", "typo"]));
     let set = |run: &Run, disk, trouble: Option<Trouble>| {
         let mut world = run.shared.get();
         let newcomers = world.inventory.nodes.range_mut(NodeId(7)..);
         for (_, node) in newcomers {
-            (node.presence, node.disk, node.trouble) = (Presence::Absent, disk, trouble.clone());
+            (node.phase, node.disk, node.trouble) = (Phase::Absent, disk, trouble.clone());
         }
     };
-    let no_worker = Trouble {
+    let unschedulable = Trouble {
         reason: Reason::CannotStart,
         message: "no worker to run on".into(),
     };
     for _ in 0..20 {
-        run.round();
-        set(&run, Disk::Unknown, Some(no_worker.clone()));
+        run.reconcile();
+        set(&run, Disk::Unknown, Some(unschedulable.clone()));
     }
-    let status = run.round();
+    let status = run.reconcile();
     let (_, message) = progressing(&status);
     assert!(message.contains("is drained once rides-7"), "{message}");
     let states: Vec<String> = (1..=6)
@@ -234,20 +242,20 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
         .collect();
     assert_eq!(states, ["Up"; 6]);
     set(&run, Disk::Empty, None);
-    let status = run.rounds(60);
+    let status = run.reconcile_times(60);
     run.is_as_asked(&status).expect("in the other zone");
 }
 
 #[test]
 fn who_can_not_be_made_keeps_no_other_from_bearing_data() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().no_room.insert(NodeId(5));
     run.apply(spec(5));
-    run.rounds(20);
-    assert_eq!(run.bearers().values().sum::<usize>(), 4);
+    run.reconcile_times(20);
+    assert_eq!(run.data_nodes().values().sum::<usize>(), 4);
     run.shared.get().no_room.clear();
-    let status = run.rounds(30);
+    let status = run.reconcile_times(30);
     run.is_as_asked(&status).expect("five");
 }
 
@@ -258,10 +266,10 @@ fn nobody_is_drained_whose_successor_can_not_be_made() {
         ..spec(6)
     };
     let mut run = Run::new(zones(["a", "b", "c"]));
-    run.rounds(20);
+    run.reconcile_times(20);
     run.shared.get().no_room.extend([7, 8].map(NodeId));
     run.apply(zones(["a", "b", "d"]));
-    let status = run.rounds(20);
+    let status = run.reconcile_times(20);
     let waits = status.plan.and_then(|plan| plan.waiting_for);
     let waits = waits.expect("told");
     assert!(
@@ -273,29 +281,29 @@ fn nobody_is_drained_whose_successor_can_not_be_made() {
         .collect();
     assert_eq!(states, ["Up"; 6]);
     run.shared.get().no_room.clear();
-    let status = run.rounds(60);
+    let status = run.reconcile_times(60);
     run.is_as_asked(&status).expect("in the other zone");
 }
 
 #[test]
 fn one_fewer_takes_back_the_newcomer_that_found_no_worker() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.apply(spec(5));
     for _ in 0..20 {
-        run.round();
+        run.reconcile();
         let mut world = run.shared.get();
         if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
-            (node.presence, node.disk) = (Presence::Absent, Disk::Unknown);
+            (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
             node.trouble = Some(Trouble {
                 reason: Reason::CannotStart,
                 message: "no worker to run on".into(),
             });
         }
     }
-    assert_eq!(run.bearers().values().sum::<usize>(), 4);
+    assert_eq!(run.data_nodes().values().sum::<usize>(), 4);
     run.apply(spec(4));
-    let status = run.rounds(20);
+    let status = run.reconcile_times(20);
     run.is_as_asked(&status).expect("four");
     assert!(!run.shared.get().inventory.nodes.contains_key(&NodeId(4)));
 }
@@ -303,26 +311,26 @@ fn one_fewer_takes_back_the_newcomer_that_found_no_worker() {
 #[test]
 fn who_is_wanted_again_while_it_ends_bears_data_only_once_it_is_back() {
     let mut run = Run::new(spec(4));
-    run.rounds(15);
+    run.reconcile_times(15);
     run.apply(spec(3));
-    let presence = |run: &Run| run.shared.get().inventory.nodes[&NodeId(4)].presence;
-    while presence(&run) != Presence::Absent {
-        run.round();
+    let phase = |run: &Run| run.shared.get().inventory.nodes[&NodeId(4)].phase;
+    while phase(&run) != Phase::Absent {
+        run.reconcile();
     }
-    let set = |run: &Run, presence| {
+    let set = |run: &Run, phase| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(4));
-        node.expect("there").presence = presence;
+        node.expect("there").phase = phase;
     };
     // It was told to end, and serves on.
-    set(&run, Presence::Terminating);
+    set(&run, Phase::Terminating);
     run.apply(spec(4));
-    let status = run.rounds(5);
+    let status = run.reconcile_times(5);
     assert!(holds(&status.conditions, ConditionType::Ready));
     let peer = run.shared.get().model.nodes[&4].clone();
     assert_eq!((peer.state.as_str(), peer.tokens.len()), ("Up", 0));
-    set(&run, Presence::Absent);
-    let status = run.rounds(20);
+    set(&run, Phase::Absent);
+    let status = run.reconcile_times(20);
     run.is_as_asked(&status).expect("four");
     assert_eq!(run.shared.get().model.nodes.len(), 4, "nobody else came");
 }

@@ -5,10 +5,10 @@ use super::*;
 #[test]
 fn a_steady_cluster_has_a_steady_status_and_takes_no_step() {
     let mut run = Run::new(spec(3));
-    let settled = run.rounds(15);
+    let settled = run.reconcile_times(15);
     assert!(holds(&settled.conditions, ConditionType::Ready));
     let revision = run.shared.get().model.reply().ring_epoch;
-    assert_eq!(run.rounds(10), settled, "nothing to write");
+    assert_eq!(run.reconcile_times(10), settled, "nothing to write");
     assert_eq!(run.shared.get().model.reply().ring_epoch, revision);
 }
 
@@ -16,7 +16,7 @@ fn a_steady_cluster_has_a_steady_status_and_takes_no_step() {
 fn the_status_of_a_large_cluster_is_bounded() {
     let mut run = Run::new(spec(150));
     run.object.metadata.name = Some("r".repeat(40));
-    let formed = run.rounds(3);
+    let formed = run.reconcile_times(3);
     assert_eq!((formed.replicas, formed.nodes.len()), (150, 100));
     let json = |status: &KvClusterStatus| serde_json::to_string(status).expect("JSON").len();
     assert!(json(&formed) <= 64 << 10, "{} bytes", json(&formed));
@@ -29,7 +29,7 @@ fn the_status_of_a_large_cluster_is_bounded() {
             message: "it ends by itself ".repeat(100),
         });
     }
-    let troubled = run.round();
+    let troubled = run.reconcile();
     assert!(holds(&troubled.conditions, ConditionType::Degraded));
     assert!(json(&troubled) <= 64 << 10, "{} bytes", json(&troubled));
 }

@@ -5,11 +5,11 @@ use super::*;
 #[test]
 fn a_newer_version_is_used_within_a_window_only() {
     let mut run = Run::new(to_restart_at("23:00", "1h"));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
-    assert_eq!(progressing(&run.rounds(5)).0, "Upgrading");
-    run.turn_clock_to("2023-11-14T22:30:00Z");
-    let status = run.rounds(5);
+    assert_eq!(progressing(&run.reconcile_times(5)).0, "Upgrading");
+    run.set_clock("2023-11-14T22:30:00Z");
+    let status = run.reconcile_times(5);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
@@ -17,8 +17,8 @@ fn a_newer_version_is_used_within_a_window_only() {
         "{message}"
     );
     assert_eq!(run.shared.get().model.version, 1);
-    run.turn_clock_to("2023-11-14T23:59:00Z");
-    run.rounds(5);
+    run.set_clock("2023-11-14T23:59:00Z");
+    run.reconcile_times(5);
     assert_eq!(run.shared.get().model.version, 2);
 }
 
@@ -26,21 +26,21 @@ fn a_newer_version_is_used_within_a_window_only() {
 #[test]
 fn a_newer_version_is_not_used_while_nodes_are_to_be_restarted() {
     let mut run = Run::new(to_restart_at("23:00", "1h"));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
-    run.rounds(5);
-    run.turn_clock_to("2023-11-14T22:30:00Z");
+    run.reconcile_times(5);
+    run.set_clock("2023-11-14T22:30:00Z");
     run.apply(KvClusterSpec {
         restarted_at: Some("back".into()),
         ..to_restart_at("23:00", "1h")
     });
-    assert_eq!(progressing(&run.rounds(5)).0, "OutsideWindow");
-    run.turn_clock_to("2023-11-14T23:00:00Z");
-    run.round();
+    assert_eq!(progressing(&run.reconcile_times(5)).0, "OutsideWindow");
+    run.set_clock("2023-11-14T23:00:00Z");
+    run.reconcile();
     assert_eq!(run.shared.get().model.version, 1);
     // The first is back, as a build that can write no more than version 1.
     run.shared.get().newer = 0;
-    run.rounds(30);
+    run.reconcile_times(30);
     assert_eq!(run.incarnations(), [2, 2, 2]);
     assert_eq!(run.shared.get().model.version, 1);
 }
@@ -49,12 +49,12 @@ fn a_newer_version_is_not_used_while_nodes_are_to_be_restarted() {
 #[test]
 fn a_newer_version_is_not_used_while_nodes_run_another_image_than_they_would_start_with() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
-    run.rounds(5);
+    run.reconcile_times(5);
     run.shared.get().inventory.other_image = [1, 2].map(NodeId).into();
     run.shared.get().now_ms += 600_000;
-    let status = run.rounds(5);
+    let status = run.reconcile_times(5);
     let waits =
         "the use of version 2 waits until rides-1, rides-2 runs the image that is the default now";
     let (reason, message) = progressing(&status);
@@ -67,26 +67,26 @@ fn a_newer_version_is_not_used_while_nodes_run_another_image_than_they_would_sta
     assert!(holds(&status.conditions, ConditionType::Ready));
     assert_eq!(run.shared.get().model.version, 1);
     run.shared.get().inventory.other_image.clear();
-    run.rounds(2);
+    run.reconcile_times(2);
     assert_eq!(run.shared.get().model.version, 2);
 }
 
 #[test]
 fn a_soak_goes_on_though_answers_are_late_and_ends_once_all_answer_that_have_run_for_so_long() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
     let since = |status: KvClusterStatus| status.upgrade.map(|upgrade| upgrade.since);
-    let begun = since(run.rounds(5));
+    let begun = since(run.reconcile_times(5));
     assert!(begun.is_some());
     for late in [vec![2], vec![1, 2, 3]] {
         run.shared.get().late = late.into_iter().map(NodeId).collect();
-        assert_eq!(since(run.rounds(3)), begun);
+        assert_eq!(since(run.reconcile_times(3)), begun);
     }
     run.shared.get().late.clear();
     run.shared.get().silent = Some(NodeId(3));
     run.shared.get().now_ms += 600_000;
-    assert_eq!(since(run.rounds(3)), begun);
+    assert_eq!(since(run.reconcile_times(3)), begun);
     assert_eq!(run.shared.get().model.version, 1, "one may have gone back");
     run.shared.get().silent = None;
     // One that has begun just now may end again and again.
@@ -95,7 +95,7 @@ fn a_soak_goes_on_though_answers_are_late_and_ends_once_all_answer_that_have_run
         let node = world.inventory.nodes.get_mut(&NodeId(2));
         node.expect("there").runs_for = Some(Duration::from_secs(seconds));
         drop(world);
-        run.rounds(2);
+        run.reconcile_times(2);
         assert_eq!(run.shared.get().model.version, version, "{seconds}");
     }
 }
@@ -109,9 +109,9 @@ fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_fo
         }),
         ..spec(3)
     });
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
-    run.rounds(5);
+    run.reconcile_times(5);
     run.shared.get().now_ms += 7_200_000;
     let runs_for = |run: &Run, seconds| {
         let mut world = run.shared.get();
@@ -120,26 +120,29 @@ fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_fo
     };
     runs_for(&run, 599);
     run.shared.get().late = [NodeId(3)].into();
-    let told = run.rounds(2).plan.and_then(|plan| plan.waiting_for);
+    let told = run
+        .reconcile_times(2)
+        .plan
+        .and_then(|plan| plan.waiting_for);
     let waits = "the use of version 2 waits until rides-2, rides-3 answers and has run for 600 s";
     assert_eq!(told.as_deref(), Some(waits));
     assert_eq!(run.shared.get().model.version, 1);
     run.shared.get().late.clear();
     runs_for(&run, 600);
-    run.rounds(2);
+    run.reconcile_times(2);
     assert_eq!(run.shared.get().model.version, 2);
 }
 
 #[test]
 fn a_soak_begins_anew_with_a_node_that_can_write_less_or_that_comes() {
     let mut run = Run::new(spec(3));
-    run.rounds(10);
+    run.reconcile_times(10);
     run.shared.get().newer = 1;
-    assert!(run.rounds(5).upgrade.is_some());
+    assert!(run.reconcile_times(5).upgrade.is_some());
     run.shared.get().newer = 0;
-    assert!(run.rounds(1).upgrade.is_none());
+    assert!(run.reconcile_times(1).upgrade.is_none());
     run.shared.get().newer = 1;
-    assert!(run.rounds(1).upgrade.is_some());
+    assert!(run.reconcile_times(1).upgrade.is_some());
     run.apply(spec(4));
-    assert!(run.rounds(1).upgrade.is_none());
+    assert!(run.reconcile_times(1).upgrade.is_none());
 }

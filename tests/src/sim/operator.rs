@@ -1,4 +1,4 @@
-//! An operator of few lines: it keeps as many nodes as it is told, and as many copies, in the way of `operator/src/plan/life.rs`.
+//! An operator of few lines: it keeps as many nodes as it is told, and as many copies, in the way of `operator/src/plan/lifecycle.rs`.
 //!
 //! ```text
 //! come: ReserveNode ─► DescribeNode ─► its process starts and registers ─► ChangeRing gives it tokens: of one that is lost, or new ones

@@ -24,5 +24,5 @@ counts! {
     changes_late, changes_repeated, compactions, crashes, crashes_after_a_step, lease_changes, two_at_work, evictions,
     evictions_held, pods_killed, processes_crashed, workers_away, workers_unknown, permits_given, permits_refused, nodes_calls_lost,
     scaled_out, scaled_in, turned_back, restarts_wanted, operators_upgraded, deleted_and_made_again, adopted, nodes_made,
-    nodes_removed, nodes_given_up, volumes_retired, volumes_deleted, foreign_changes,
+    nodes_removed, nodes_marked_failed, volumes_retired, volumes_deleted, foreign_changes,
 }

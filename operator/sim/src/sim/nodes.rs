@@ -174,7 +174,7 @@ impl DataPlane for Nodes {
             let mut state = self.shared.get();
             match counted {
                 "remove" => state.counts.nodes_removed += 1,
-                "lost" => state.counts.nodes_given_up += 1,
+                "lost" => state.counts.nodes_marked_failed += 1,
                 "reserve" => state.counts.nodes_made += 1,
                 _ => {}
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_operator::controller::http::Readiness;
-use kv_operator::controller::{self, Options as ControllerOptions, Outside};
+use kv_operator::controller::{self, Environment, Options as ControllerOptions};
 use kv_operator::crd::condition::{ConditionType, find, holds};
 use kv_operator::metrics::Metrics;
 use serde_json::json;
@@ -94,7 +94,7 @@ impl Run {
             lease_name: "ringkv-operator".to_owned(),
             identity: format!("operator-{who}"),
         };
-        let outside = Outside {
+        let environment = Environment {
             dataplane: Arc::new(move || Nodes {
                 shared: shared.clone(),
                 who,
@@ -106,9 +106,11 @@ impl Run {
             let readiness = Readiness::default();
             if has_lease {
                 // Who has lost it begins anew, as its pod does.
-                let _ = controller::lead(&options, &client, &metrics, &readiness, &outside).await;
+                let _ =
+                    controller::lead(&options, &client, &metrics, &readiness, &environment).await;
             } else {
-                controller::tend_all(&options, &client, &metrics, &readiness, &outside).await;
+                controller::run_controllers(&options, &client, &metrics, &readiness, &environment)
+                    .await;
             }
         });
         (who, task)

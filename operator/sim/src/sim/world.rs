@@ -297,8 +297,8 @@ pub fn second(shared: &Shared) {
         let process = state.processes.get(id);
         let is_ready = process.is_some_and(|process| process.ready_at <= now);
         let peer = state.model.nodes.get(id);
-        let is_given_up = peer.is_none_or(|peer| peer.lost || peer.state == "Removed");
-        (is_ready && up.contains(id)) || is_given_up
+        let is_marked_failed = peer.is_none_or(|peer| peer.lost || peer.state == "Removed");
+        (is_ready && up.contains(id)) || is_marked_failed
     };
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
     for id in back {

@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// There is no such order to be taken back, and the node goes for another reason.
     #[error("there is no order to {what} {name}: {why}")]
-    NotOrdered {
+    NotRequested {
         /// The command that gives such an order.
         what: &'static str,
         /// The node.
@@ -112,7 +112,7 @@ impl Error {
             Self::Mistake(_)
             | Self::NoNode { .. }
             | Self::Needed { .. }
-            | Self::NotOrdered { .. }
+            | Self::NotRequested { .. }
             | Self::OtherIdentity { .. }
             | Self::NotLost { .. } => Exit::Usage,
             Self::Output(_) => Exit::Io,

@@ -3,7 +3,7 @@
 
 mod error;
 pub mod manifest_file;
-pub mod order;
+pub mod operation;
 pub mod plan;
 mod seen;
 pub mod show;

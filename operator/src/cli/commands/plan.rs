@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::show::{Format, size};
 use super::{Error, Seen};
 use crate::crd::KvCluster;
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::{Defaults, validate};
 use crate::plan::preview::{Preview, preview};
 
@@ -17,7 +17,7 @@ pub fn plan(
     cluster: &Seen,
     object: &KvCluster,
     defaults: Defaults,
-    orders: &Orders,
+    operations: &OperationRequests,
     format: Format,
 ) -> Result<String, Error> {
     cluster.addresses()?;
@@ -25,7 +25,7 @@ pub fn plan(
     let known = known.ok_or_else(|| cluster.nobody())?;
     let wanted = validate::validate(object, defaults)?;
     let progress = cluster.view.progress.as_ref();
-    let preview = preview(&cluster.world(&wanted, orders), known, progress);
+    let preview = preview(&cluster.world(&wanted, operations), known, progress);
     match format {
         Format::Json => Ok(serde_json::to_string_pretty(&preview).map_err(Error::Json)? + "\n"),
         Format::Yaml => serde_yaml::to_string(&preview).map_err(Error::Yaml),

@@ -6,7 +6,7 @@ use kv_ring::NodeId;
 
 use super::Error;
 use crate::admin_client::AdminClients;
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Inventory};
 use crate::plan::World;
 
@@ -55,12 +55,16 @@ impl Seen {
 
     /// What a plan is made of for this spec and these orders.
     #[must_use]
-    pub fn world<'a>(&'a self, cluster: &'a Cluster, orders: &'a Orders) -> World<'a> {
+    pub fn world<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        operations: &'a OperationRequests,
+    ) -> World<'a> {
         World {
             cluster,
             inventory: &self.inventory,
             view: &self.view,
-            orders,
+            operations,
             now_ms: u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0),
             fresh_id: "",
             soaking: None,
@@ -114,9 +118,9 @@ pub mod example {
 
     use super::*;
     use crate::admin_client::TlsSource;
-    use crate::model::{Addresses, ClusterIdentity, Disk, NodeObject, NodeView, Presence};
+    use crate::model::{Addresses, ClusterIdentity, Disk, NodeObject, NodeView, Phase};
 
-    pub fn object(id: u64, zone: &str, presence: Presence, disk: Disk) -> NodeObject {
+    pub fn object(id: u64, zone: &str, phase: Phase, disk: Disk) -> NodeObject {
         NodeObject {
             id: NodeId(id),
             name: format!("rides-{id}"),
@@ -128,7 +132,7 @@ pub mod example {
                 peer: format!("there:{id}"),
                 ..Addresses::default()
             },
-            presence,
+            phase,
             disk,
             pid: None,
             runs_for: None,
@@ -187,7 +191,7 @@ pub mod example {
             },
             ..NodeView::default()
         };
-        let objects = zones.map(|(id, zone)| object(id, zone, Presence::Running, Disk::Used));
+        let objects = zones.map(|(id, zone)| object(id, zone, Phase::Running, Disk::Used));
         Seen {
             view: ClusterView {
                 nodes: (1..=4).map(|id| (NodeId(id), answer.clone())).collect(),

@@ -41,10 +41,10 @@ pub async fn top<E: From<Error> + std::error::Error>(
     let is_live = format == Format::Table && out.is_terminal();
     let mut cluster = cluster;
     if is_live {
-        let ask = async |cluster: &mut Seen| look(cluster, kind, limit, format).await;
+        let ask = async |cluster: &mut Seen| query(cluster, kind, limit, format).await;
         return live(cluster, ask, again, PACE, &mut out).await;
     }
-    let text = look(&mut cluster, kind, limit, format).await?;
+    let text = query(&mut cluster, kind, limit, format).await?;
     Ok(print(&mut out, &text).map_err(Error::Output)?)
 }
 
@@ -75,7 +75,12 @@ async fn live<E: From<Error> + std::error::Error>(
     }
 }
 
-async fn look(cluster: &mut Seen, kind: Kind, limit: u32, format: Format) -> Result<String, Error> {
+async fn query(
+    cluster: &mut Seen,
+    kind: Kind,
+    limit: u32,
+    format: Format,
+) -> Result<String, Error> {
     let name = match kind {
         Kind::Partitions => "partitions",
         Kind::Keys => "keys",

@@ -91,7 +91,7 @@ pub fn run(arguments: Kubectl) -> Exit {
         Ok(()) => Exit::Ok,
         Err(error) => {
             // As kubectl begins what it says.
-            crate::cli::entry::say(format_args!("error: {}", chain(&error)));
+            crate::cli::entry::print_line(format_args!("error: {}", chain(&error)));
             error.exit()
         }
     }
@@ -114,7 +114,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             return ask::top(&reach, name.as_deref(), kind, limit, shown.output).await;
         }
         KubectlCommand::Ask(asked) => line(match asked.take().0 {
-            Asked::Order(wanted) => ask::order(&reach, wanted).await?,
+            Asked::Operation(wanted) => ask::operation(&reach, wanted).await?,
             Asked::Split(place) => ask::split(&reach, place).await?,
         }),
     };
@@ -144,7 +144,7 @@ fn line(text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::commands::order::Order;
+    use crate::cli::commands::operation::Operation;
     use crate::cli::commands::show::Format;
     use crate::cli::commands::top::Kind;
 
@@ -182,7 +182,7 @@ mod tests {
         ] {
             let (reach, command) = parse(line).expect("a command");
             assert_eq!(reach, expected, "{line}");
-            let restart = Asked::Order(Order::Restart(Some("rides-2".into())));
+            let restart = Asked::Operation(Operation::Restart(Some("rides-2".into())));
             assert_eq!(asked(command), restart, "{line}");
         }
     }
@@ -208,7 +208,7 @@ mod tests {
             command("plan --filename new.yaml"),
             KubectlCommand::Plan { .. }
         ));
-        let undrain = Asked::Order(Order::Undrain("2".into()));
+        let undrain = Asked::Operation(Operation::Undrain("2".into()));
         assert_eq!(asked(command("drain 2 --undo")), undrain);
         assert!(matches!(
             asked(command("split rides --at {\"id\":{\"S\":\"m\"}}")),

@@ -10,10 +10,10 @@ use kube::ResourceExt;
 
 use super::choose::{find, named};
 use super::error::listed;
-use super::look::{ALL, ANY, look, stored};
+use super::observe::{ALL, ANY, observe, stored};
 use super::reach::Server;
-use super::{Error, Reach, orders};
-use crate::cli::commands::order::{self, Order};
+use super::{Error, Reach, operations};
+use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, Where};
 use crate::cli::commands::top::{self, Kind};
@@ -46,8 +46,8 @@ pub async fn status(reach: &Reach, name: Option<&str>, format: Format) -> Result
     }
     let (name, place) = (object.name_any(), &server.namespace);
     let command = |words: &str| format!("kubectl ringkv {words} -n {place} -c {name}");
-    match orders::of(&object) {
-        Ok(orders) => text.push_str(&order::in_force(&orders, &object, command)),
+    match operations::of(&object) {
+        Ok(operations) => text.push_str(&operation::in_force(&operations, &object, command)),
         // Writing to a String does not fail.
         Err(error) => _ = writeln!(text, "{error}"),
     }
@@ -127,9 +127,9 @@ pub async fn plan(reach: &Reach, file: &Path, format: Format) -> Result<String, 
     };
     let (server, old) = cluster(&reach, meta.name.as_deref()).await?;
     let object = manifest_file::parse(file, &text, Some(&old))?;
-    let seen = look(&server, &old, ALL).await?;
-    let orders = orders::of(&old)?;
-    Ok(plan::plan(&seen, &object, DEFAULTS, &orders, format)?)
+    let seen = observe(&server, &old, ALL).await?;
+    let operations = operations::of(&old)?;
+    Ok(plan::plan(&seen, &object, DEFAULTS, &operations, format)?)
 }
 
 /// Prints the load once, or in a terminal again and again until the program is ended.
@@ -144,11 +144,11 @@ pub async fn top(
     format: Format,
 ) -> Result<(), Error> {
     let (server, object) = cluster(reach, name).await?;
-    let seen = look(&server, &object, ANY).await?;
+    let seen = observe(&server, &object, ANY).await?;
     let again = async |seen: Option<Seen>| match seen {
         // Connections that break are made anew by themselves.
         Some(seen) => Ok(seen),
-        None => look(&server, &object, ANY).await,
+        None => observe(&server, &object, ANY).await,
     };
     top::top(seen, kind, limit, format, again).await
 }
@@ -159,7 +159,7 @@ pub async fn top(
 /// Nobody answers, or the cluster refuses.
 pub async fn split(reach: &Reach, place: Where) -> Result<String, Error> {
     let (server, object) = cluster(reach, None).await?;
-    let mut seen = look(&server, &object, ANY).await?;
+    let mut seen = observe(&server, &object, ANY).await?;
     Ok(split::split(&mut seen, place).await?)
 }
 
@@ -167,18 +167,18 @@ pub async fn split(reach: &Reach, place: Where) -> Result<String, Error> {
 ///
 /// # Errors
 /// There is no such cluster or node, or nobody answers that should know.
-pub async fn order(reach: &Reach, wanted: Order) -> Result<String, Error> {
+pub async fn operation(reach: &Reach, wanted: Operation) -> Result<String, Error> {
     let (server, object) = cluster(reach, None).await?;
     // Whether there is room for what a node gives away, the others say.
     let asked_max = match wanted {
-        Order::Drain(_) => ALL,
+        Operation::Drain(_) => ALL,
         _ => ANY,
     };
-    let seen = look(&server, &object, asked_max).await?;
-    let before = orders::of(&object)?;
-    let ordered = order::order(&seen, &object, DEFAULTS, &before, wanted)?;
-    orders::write(&server, object, &ordered).await?;
-    Ok(ordered.said)
+    let seen = observe(&server, &object, asked_max).await?;
+    let before = operations::of(&object)?;
+    let prepared = operation::operation(&seen, &object, DEFAULTS, &before, wanted)?;
+    operations::write(&server, object, &prepared).await?;
+    Ok(prepared.said)
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ pub enum Error {
     },
     /// Somebody wrote what the operator can't read either.
     #[error("the annotation {annotation} of {name} can't be read: mend or remove it")]
-    Orders {
+    OperationRequests {
         /// The annotation.
         annotation: &'static str,
         /// The cluster.
@@ -161,7 +161,7 @@ impl Error {
     pub fn exit(&self) -> Exit {
         match self {
             Self::Command(error) => error.exit(),
-            Self::Platform(_) | Self::Orders { .. } => Exit::DataError,
+            Self::Platform(_) | Self::OperationRequests { .. } => Exit::DataError,
             Self::Kubeconfig(error) => of_kubeconfig(error),
             Self::NoServer(_) | Self::NoCluster { .. } | Self::NoClusters { .. } => Exit::NoInput,
             Self::Forbidden { .. } => Exit::NoPermission,

@@ -97,7 +97,7 @@ mod tests {
     use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 
     use super::*;
-    use crate::admin_client::dial::Way;
+    use crate::admin_client::dial::Transport;
     use crate::admin_client::{AdminClients, Error};
     use crate::platform::kubernetes::names;
     use crate::platform::pki::{Authority, Pair, Subject};
@@ -184,7 +184,8 @@ mod tests {
         let forward = Forward::new(Api::namespaced(client, "there"));
         let address = [names::addresses("there", "rides", "rides-1").peer];
         let ask = async |tls: ClientTls| {
-            let mut clients = AdminClients::forwarded(tls, Way::Over(Arc::new(forward.clone())));
+            let mut clients =
+                AdminClients::forwarded(tls, Transport::Over(Arc::new(forward.clone())));
             let said = clients.top(&address, GetTopRequest::default()).await;
             said.expect_err("it serves nothing")
         };

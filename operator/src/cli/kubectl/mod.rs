@@ -17,8 +17,8 @@ pub mod ask;
 mod choose;
 mod error;
 mod forward;
-mod look;
-mod orders;
+mod observe;
+mod operations;
 mod proxy;
 mod reach;
 #[cfg(test)]

@@ -14,16 +14,16 @@ use serde_json::{Value, json};
 
 use super::ask::unnoted;
 use super::choose::find;
-use super::look::{ANY, look};
+use super::observe::{ANY, observe};
 use super::reach::Server;
-use super::{Error, orders};
+use super::{Error, operations};
 use crate::admin_client::{AdminClients, TlsSource};
 use crate::cli::commands::Seen;
-use crate::cli::commands::order::{self, Order, Ordered};
+use crate::cli::commands::operation::{self, Operation, PreparedOperation};
 use crate::crd::KvCluster;
 use crate::exit::Exit;
-use crate::model::orders::Orders;
-use crate::model::{ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Presence};
+use crate::model::operations::OperationRequests;
+use crate::model::{ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Phase};
 use crate::platform::kubernetes::{DEFAULTS, names};
 
 /// A server whose answers `answer` makes, of method, path and body.
@@ -56,9 +56,9 @@ fn refusal(code: StatusCode, reason: &str) -> (StatusCode, Value) {
     (code, status)
 }
 
-fn object(version: u64, orders: Option<&str>) -> Value {
-    let annotations: BTreeMap<&str, &str> = orders
-        .map(|text| (names::ORDERS, text))
+fn object(version: u64, operations: Option<&str>) -> Value {
+    let annotations: BTreeMap<&str, &str> = operations
+        .map(|text| (names::OPERATIONS, text))
         .into_iter()
         .collect();
     json!({
@@ -74,16 +74,22 @@ fn cluster(value: Value) -> KvCluster {
     serde_json::from_value(value).expect("a KvCluster")
 }
 
-fn ordered(seen: &Seen, wanted: Order) -> Ordered {
+fn prepared(seen: &Seen, wanted: Operation) -> PreparedOperation {
     let object = cluster(object(1, None));
     let defaults = DEFAULTS;
-    let ordered = order::order(seen, &object, defaults, &Orders::default(), wanted);
-    ordered
+    let prepared = operation::operation(
+        seen,
+        &object,
+        defaults,
+        &OperationRequests::default(),
+        wanted,
+    );
+    prepared
         .map_err(|error| error.to_string())
         .expect("it can be")
 }
 
-fn given_up() -> Ordered {
+fn reinitialized() -> PreparedOperation {
     let identity = ClusterIdentity {
         cluster_id: "c-1".into(),
         is_formed: true,
@@ -99,11 +105,11 @@ fn given_up() -> Ordered {
         view: ClusterView::default(),
         clients: AdminClients::with(TlsSource::Nothing),
     };
-    ordered(&seen, Order::GiveUp("c-1".into()))
+    prepared(&seen, Operation::Reinitialize("c-1".into()))
 }
 
 /// The order to drain one of two nodes.
-fn drained() -> Ordered {
+fn drained() -> PreparedOperation {
     let name = |id: u64| format!("rides-{id}");
     let node = |id| Node {
         id,
@@ -129,7 +135,7 @@ fn drained() -> Ordered {
         started_revision: None,
         host: String::new(),
         addresses: names::addresses("there", "rides", &name(1)),
-        presence: Presence::Running,
+        phase: Phase::Running,
         disk: Disk::Used,
         pid: None,
         runs_for: None,
@@ -150,7 +156,7 @@ fn drained() -> Ordered {
         },
         clients: AdminClients::with(TlsSource::Nothing),
     };
-    ordered(&seen, Order::Drain(name(1)))
+    prepared(&seen, Operation::Drain(name(1)))
 }
 
 #[tokio::test]
@@ -171,17 +177,17 @@ async fn orders_that_somebody_else_gives_at_the_same_time_are_kept() {
             if meta["resourceVersion"].as_str() != Some(version.as_str()) {
                 return refusal(StatusCode::CONFLICT, "Conflict");
             }
-            let text = meta["annotations"][names::ORDERS].as_str();
+            let text = meta["annotations"][names::OPERATIONS].as_str();
             *kept = (kept.0 + 1, text.map(str::to_owned));
         }
         (StatusCode::OK, object(kept.0, kept.1.as_deref()))
     });
-    let ordered = drained();
-    orders::write(&server, read, &ordered)
+    let prepared = drained();
+    operations::write(&server, read, &prepared)
         .await
         .expect("written");
     let (version, text) = kept.lock().expect("no panic").clone();
-    let after = orders::of(&cluster(object(version, text.as_deref()))).expect("readable");
+    let after = operations::of(&cluster(object(version, text.as_deref()))).expect("readable");
     assert_eq!((version, after.drain), (3, [1, 9].into()));
 }
 
@@ -192,7 +198,7 @@ async fn a_cluster_that_always_changes_is_given_up_after_some_tries() {
         _ => (StatusCode::OK, object(7, None)),
     });
     let read = cluster(object(1, None));
-    let error = orders::write(&server, read, &given_up()).await;
+    let error = operations::write(&server, read, &reinitialized()).await;
     let error = error.expect_err("always another version");
     assert_eq!(error.exit(), Exit::TemporaryFailure, "{error}");
 }
@@ -203,7 +209,7 @@ async fn who_may_not_read_the_secret_is_told_which_permission_is_missing() {
         assert!(path.ends_with("/secrets/rides-identity"), "{path}");
         refusal(StatusCode::FORBIDDEN, "Forbidden")
     });
-    let error = look(&server, &cluster(object(1, None)), ANY).await;
+    let error = observe(&server, &cluster(object(1, None)), ANY).await;
     let error = error.expect_err("forbidden");
     assert_eq!(error.exit(), Exit::NoPermission);
     let text = error.to_string();
@@ -216,7 +222,7 @@ async fn who_may_not_read_the_secret_is_told_which_permission_is_missing() {
 #[tokio::test]
 async fn a_cluster_that_is_not_made_yet_and_a_missing_definition_are_told() {
     let nothing = server(|_, _, _| refusal(StatusCode::NOT_FOUND, "NotFound"));
-    let error = look(&nothing, &cluster(object(1, None)), ANY).await;
+    let error = observe(&nothing, &cluster(object(1, None)), ANY).await;
     assert!(matches!(error, Err(Error::NotMade { .. })), "{error:?}");
     let error = find(&nothing, Some("rides")).await;
     assert!(matches!(error, Err(Error::NotInstalled)), "{error:?}");

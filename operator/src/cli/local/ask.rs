@@ -2,21 +2,21 @@
 
 use std::path::Path;
 
-use super::{Error, orders, program, run, status};
+use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
-use crate::cli::commands::order::{self, Order};
+use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, Where};
 use crate::cli::commands::top::{self, Kind};
 use crate::cli::commands::{Seen, manifest_file, plan};
 use crate::crd::KvCluster;
-use crate::model::Presence;
+use crate::model::Phase;
 use crate::platform::Observe;
 use crate::platform::local::dir::Dir;
 use crate::platform::local::{self, LocalPlatform, tls};
 
 /// Looks at the cluster of a directory.
-async fn look(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
+async fn observe(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
     let (dir, object) = status::open(root)?;
     let inventory = LocalPlatform::reader(dir.clone()).observe().await?;
     let mut targets = Targets::default();
@@ -26,7 +26,7 @@ async fn look(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
     let alive = inventory
         .nodes
         .values()
-        .filter(|node| node.presence != Presence::Absent);
+        .filter(|node| node.phase != Phase::Absent);
     targets.addresses = alive
         .map(|node| (node.id, node.addresses.peer.clone()))
         .collect();
@@ -47,15 +47,15 @@ async fn look(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
 /// # Errors
 /// The file has mistakes, or nobody answers.
 pub async fn plan(root: &Path, file: &Path, format: Format) -> Result<String, Error> {
-    let (dir, old, seen) = look(root).await?;
+    let (dir, old, seen) = observe(root).await?;
     let text = manifest_file::read(file)?;
     let object = run::parse(file, &text, Some(&old))?;
-    let orders = orders::read(&dir)?;
+    let operations = operations::read(&dir)?;
     Ok(plan::plan(
         &seen,
         &object,
         local::DEFAULTS,
-        &orders,
+        &operations,
         format,
     )?)
 }
@@ -65,8 +65,8 @@ pub async fn plan(root: &Path, file: &Path, format: Format) -> Result<String, Er
 /// # Errors
 /// Nobody answers, or the output can't be written.
 pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<(), Error> {
-    let (_, _, seen) = look(root).await?;
-    let again = async |_: Option<Seen>| Ok::<_, Error>(look(root).await?.2);
+    let (_, _, seen) = observe(root).await?;
+    let again = async |_: Option<Seen>| Ok::<_, Error>(observe(root).await?.2);
     top::top(seen, kind, limit, format, again).await
 }
 
@@ -75,7 +75,7 @@ pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<
 /// # Errors
 /// Nobody answers, or the cluster refuses.
 pub async fn split(root: &Path, place: Where) -> Result<String, Error> {
-    let (_, _, mut seen) = look(root).await?;
+    let (_, _, mut seen) = observe(root).await?;
     Ok(split::split(&mut seen, place).await?)
 }
 
@@ -83,12 +83,12 @@ pub async fn split(root: &Path, place: Where) -> Result<String, Error> {
 ///
 /// # Errors
 /// There is no such cluster or node, or nobody answers that should know.
-pub async fn order(root: &Path, wanted: Order) -> Result<String, Error> {
-    let (dir, object, seen) = look(root).await?;
-    let before = orders::read(&dir)?;
-    let ordered = order::order(&seen, &object, local::DEFAULTS, &before, wanted)?;
-    orders::change(&dir, |orders| ordered.apply(orders))?;
-    let said = ordered.said;
+pub async fn operation(root: &Path, wanted: Operation) -> Result<String, Error> {
+    let (dir, object, seen) = observe(root).await?;
+    let before = operations::read(&dir)?;
+    let prepared = operation::operation(&seen, &object, local::DEFAULTS, &before, wanted)?;
+    operations::change(&dir, |operations| prepared.apply(operations))?;
+    let said = prepared.said;
     if dir.operator().is_some() {
         return Ok(said);
     }

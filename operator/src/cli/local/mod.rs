@@ -4,7 +4,7 @@ pub mod ask;
 pub mod delete;
 pub mod error;
 pub mod object;
-pub mod orders;
+pub mod operations;
 pub mod run;
 pub mod shutdown;
 mod signals;

@@ -20,7 +20,7 @@ use super::shutdown::{self, GRACE};
 use super::signals::Signals;
 use super::terminal::Terminal;
 use super::watch::{Change, Watch};
-use super::{Error, orders, status};
+use super::{Error, operations, status};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::{self, manifest_file};
 use crate::crd::condition::{self, ConditionType, Reason};
@@ -32,7 +32,7 @@ use crate::platform::local::dir::{Dir, Lock};
 use crate::platform::local::launch::Programs;
 use crate::platform::local::ports::Preference;
 use crate::platform::local::{self, LocalPlatform, Options, identity, tls};
-use crate::reconcile::status::Refused;
+use crate::reconcile::status::RejectedSpec;
 use crate::reconcile::{self, Outcome};
 
 /// How often the file is looked at; and the cluster, while it comes up.
@@ -72,7 +72,7 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
             biased;
             () = signals.stop() => true,
             _ = children.recv() => {
-                operator.last_round = None;
+                operator.last_reconcile = None;
                 false
             }
             _ = ticks.tick() => false,
@@ -88,7 +88,7 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
         tokio::select! {
             biased;
             () = signals.stop() => break,
-            result = operator.round() => operator.judge(Task::Round, result)?,
+            result = operator.reconcile() => operator.judge(Task::Reconcile, result)?,
         }
     }
     operator.stop(&mut signals).await
@@ -98,7 +98,7 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     File,
-    Round,
+    Reconcile,
 }
 
 /// All that the loop owns.
@@ -111,8 +111,8 @@ struct Operator {
     platform: LocalPlatform,
     dataplane: AdminClients,
     terminal: Terminal,
-    refused: Option<Refused>,
-    last_round: Option<Instant>,
+    refused: Option<RejectedSpec>,
+    last_reconcile: Option<Instant>,
     not_ready_since: Option<Instant>,
     told: KvClusterStatus,
     /// Of each task that fails, how it did the last time.
@@ -132,7 +132,7 @@ impl Operator {
         let name = object.metadata.name.clone().unwrap_or_default();
         let programs = Programs::find(node_binary.as_deref())?;
         let dir = Dir::create(&dir.unwrap_or_else(|| default_dir(&file, &name)))?;
-        let lock = dir.tend()?;
+        let lock = dir.lock_as_operator()?;
         check_owner(&dir, &name)?;
         let mut store = Store::open(dir.clone())?;
         // What may not change is checked against what is in force.
@@ -144,7 +144,7 @@ impl Operator {
             ports,
         };
         let terminal = Terminal::new();
-        terminal.say(&format!("cluster {name} in {}", dir.root().display()));
+        terminal.print_line(&format!("cluster {name} in {}", dir.root().display()));
         Ok(Self {
             watch: Watch::new(&file, text),
             platform: LocalPlatform::new(dir.clone(), options),
@@ -155,7 +155,7 @@ impl Operator {
             store,
             terminal,
             refused: None,
-            last_round: None,
+            last_reconcile: None,
             not_ready_since: None,
             told: KvClusterStatus::default(),
             failures: BTreeMap::new(),
@@ -165,7 +165,7 @@ impl Operator {
     /// A file that was saved is applied, or refused while the spec before it stays in force.
     fn watch_file(&mut self) -> Result<(), Error> {
         let file = self.file.display().to_string();
-        let (reason, message) = match self.watch.look() {
+        let (reason, message) = match self.watch.poll() {
             Change::None => return Ok(()),
             Change::Gone => (
                 Reason::InvalidSpec,
@@ -181,20 +181,20 @@ impl Operator {
                     let is_new = applied.inspect_err(|_| self.watch.forget())?;
                     let was_refused = self.refused.take().is_some();
                     if is_new {
-                        self.terminal.say(&format!("{file} applied"));
+                        self.terminal.print_line(&format!("{file} applied"));
                     } else if was_refused {
-                        self.terminal.say(&format!("{file} is right again"));
+                        self.terminal.print_line(&format!("{file} is right again"));
                     }
-                    self.last_round = None;
+                    self.last_reconcile = None;
                     return Ok(());
                 }
                 Err(error) => (reason_of(&error), error.to_string()),
             },
         };
         self.terminal
-            .say(&format!("{message}\nthe cluster stays as it is"));
-        self.refused = Some(Refused { reason, message });
-        self.last_round = None;
+            .print_line(&format!("{message}\nthe cluster stays as it is"));
+        self.refused = Some(RejectedSpec { reason, message });
+        self.last_reconcile = None;
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl Operator {
             Some(since) if since.elapsed() > EAGER_FOR => PATIENT,
             Some(_) => TICK,
         };
-        self.last_round
+        self.last_reconcile
             .is_none_or(|last| last.elapsed() + TICK / 2 >= pace)
     }
 
@@ -224,7 +224,7 @@ impl Operator {
                     .unwrap_or_default();
                 let failure = format!("{}{advice}", chain(&error));
                 if !self.failures.values().any(|told| *told == failure) {
-                    self.terminal.say(&format!("{failure}; tried again"));
+                    self.terminal.print_line(&format!("{failure}; tried again"));
                 }
                 self.failures.insert(task, failure);
             }
@@ -232,8 +232,8 @@ impl Operator {
         Ok(())
     }
 
-    async fn round(&mut self) -> Result<(), Error> {
-        self.last_round = Some(Instant::now());
+    async fn reconcile(&mut self) -> Result<(), Error> {
+        self.last_reconcile = Some(Instant::now());
         let Some(object) = self.store.get().cloned() else {
             return Ok(());
         };
@@ -242,11 +242,11 @@ impl Operator {
         let request = reconcile::Request {
             cluster: &cluster,
             object: &object,
-            orders: &orders::read(&self.dir)?,
+            operations: &operations::read(&self.dir)?,
             refused: self.refused.as_ref(),
             now: seconds(Timestamp::now()),
         };
-        let result = reconcile::round(&mut self.platform, &mut self.dataplane, &request).await;
+        let result = reconcile::run(&mut self.platform, &mut self.dataplane, &request).await;
         for event in self.platform.take_events() {
             self.terminal.event(&event);
         }
@@ -275,7 +275,7 @@ impl Operator {
 
     async fn stop(mut self, signals: &mut Signals) -> Result<(), Error> {
         self.terminal
-            .say("stopping all nodes; a second Ctrl-C leaves at once");
+            .print_line("stopping all nodes; a second Ctrl-C leaves at once");
         let terminal = &self.terminal;
         let left = tokio::select! {
             biased;
@@ -294,7 +294,7 @@ impl Operator {
         }
         self.platform.end_strays()?;
         status::note_stopped(&self.dir).await;
-        self.terminal.say(&format!(
+        self.terminal.print_line(&format!(
             "stopped; the data stay in {}",
             self.dir.root().display()
         ));

@@ -5,16 +5,16 @@ use std::path::Path;
 use jiff::Timestamp;
 
 use super::object::{Store, seconds};
-use super::{Error, orders, program};
+use super::{Error, operations, program};
 use crate::admin_client::AdminClients;
-use crate::cli::commands::order;
+use crate::cli::commands::operation;
 use crate::cli::commands::show::{self, Format};
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, NodeDir};
 use crate::platform::local::{self, LocalPlatform, identity, node_config, tls};
 use crate::reconcile;
-use crate::reconcile::apply::Look;
+use crate::reconcile::apply::DryRun;
 
 /// The text to print.
 ///
@@ -22,19 +22,19 @@ use crate::reconcile::apply::Look;
 /// There is no cluster in the directory.
 pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
     let (dir, mut object) = open(dir)?;
-    let tended = if dir.operator().is_some() {
-        Look::Tended
+    let mode = if dir.operator().is_some() {
+        DryRun::WithOperator
     } else {
-        Look::Untended
+        DryRun::WithoutOperator
     };
-    object.status = Some(look(&dir, &object, tended).await?);
+    object.status = Some(dry_run(&dir, &object, mode).await?);
     let text = show::status(&object, format)?;
     if format != Format::Table {
         return Ok(text);
     }
     let (program, root) = (program(), dir.root().display());
     let command = |words: &str| format!("{program} local {words} --dir {root}");
-    Ok(text + &order::in_force(&orders::read(&dir)?, &object, command))
+    Ok(text + &operation::in_force(&operations::read(&dir)?, &object, command))
 }
 
 /// The object of a directory.
@@ -81,7 +81,7 @@ pub(super) async fn note_stopped(dir: &Dir) {
     let note = async {
         let mut store = Store::open(dir.clone())?;
         if let Some(object) = store.get().cloned() {
-            let after = look(dir, &object, Look::Untended).await?;
+            let after = dry_run(dir, &object, DryRun::WithoutOperator).await?;
             store.set_status(after)?;
         }
         Ok::<_, Error>(())
@@ -95,19 +95,19 @@ pub(super) async fn note_stopped(dir: &Dir) {
 }
 
 /// What is the case now.
-pub(super) async fn look(
+pub(super) async fn dry_run(
     dir: &Dir,
     object: &KvCluster,
-    look: Look,
+    dry_run: DryRun,
 ) -> Result<KvClusterStatus, Error> {
     let mut platform = LocalPlatform::reader(dir.clone());
     let mut dataplane = AdminClients::patient(tls::operator_paths(dir));
     let request = reconcile::Request {
         cluster: &validate(object, local::DEFAULTS)?,
         object,
-        orders: &orders::read(dir)?,
+        operations: &operations::read(dir)?,
         refused: None,
         now: seconds(Timestamp::now()),
     };
-    Ok(reconcile::look(&mut platform, &mut dataplane, &request, look).await?)
+    Ok(reconcile::dry_run(&mut platform, &mut dataplane, &request, dry_run).await?)
 }

@@ -53,7 +53,7 @@ impl Terminal {
     }
 
     /// A line.
-    pub fn say(&self, line: &str) {
+    pub fn print_line(&self, line: &str) {
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
             None => print(line),
@@ -77,37 +77,37 @@ impl Terminal {
     /// Something that the platform did or found.
     pub fn event(&mut self, event: &Event) {
         match event {
-            Event::CertificatesMade => self.say("certificates made"),
-            Event::Started { name, pid } => self.say(&format!("{name} started (pid {pid})")),
+            Event::CertificatesMade => self.print_line("certificates made"),
+            Event::Started { name, pid } => self.print_line(&format!("{name} started (pid {pid})")),
             Event::Adopted { name, pid } => {
-                self.say(&format!("{name} was running already (pid {pid}), adopted"))
+                self.print_line(&format!("{name} was running already (pid {pid}), adopted"))
             }
             Event::Ended {
                 name,
                 how,
                 again_in,
             } => {
-                self.say(&format!(
+                self.print_line(&format!(
                     "{name} ended: {how}; started again in {}",
                     span(*again_in)
                 ));
             }
             Event::PutAside { name, to } => {
-                self.say(&format!(
+                self.print_line(&format!(
                     "{name} has left; what it kept lies in {}",
                     to.display()
                 ));
             }
             Event::Deleted { name } => {
-                self.say(&format!("{name} has left; what it kept is deleted"))
+                self.print_line(&format!("{name} has left; what it kept is deleted"))
             }
-            Event::Stopped { name } => self.say(&format!("{name} stopped")),
+            Event::Stopped { name } => self.print_line(&format!("{name} stopped")),
             Event::CannotStart {
                 name,
                 why,
                 again_in,
             } => {
-                self.say(&format!(
+                self.print_line(&format!(
                     "{name} can't be started: {why}; tried again in {}",
                     span(*again_in)
                 ));
@@ -127,10 +127,12 @@ impl Terminal {
                 continue;
             }
             match node.state {
-                NodeState::Up => self.say(&format!("{} joined", node.name)),
-                NodeState::Draining => self.say(&format!("{} gives its data away", node.name)),
-                NodeState::Removed => self.say(&format!("{} is removed", node.name)),
-                NodeState::Unresponsive => self.say(&format!(
+                NodeState::Up => self.print_line(&format!("{} joined", node.name)),
+                NodeState::Draining => {
+                    self.print_line(&format!("{} gives its data away", node.name))
+                }
+                NodeState::Removed => self.print_line(&format!("{} is removed", node.name)),
+                NodeState::Unresponsive => self.print_line(&format!(
                     "{} does not answer, though its process runs",
                     node.name
                 )),
@@ -152,18 +154,18 @@ impl Terminal {
                     now.reason.as_str(),
                     "NodesDown" | "CannotStart" | "NodesUnresponsive" | "StepFailed"
                 ) {
-                    self.say(&format!("{}: {}", now.reason, now.message));
+                    self.print_line(&format!("{}: {}", now.reason, now.message));
                 }
             }
         }
         let is_ready = condition::holds(&after.conditions, ConditionType::Ready);
         match (self.is_ready, is_ready) {
             (false, true) => {
-                self.say(&format!(
+                self.print_line(&format!(
                     "leaders elected, ready in {}",
                     span(self.since.elapsed())
                 ));
-                self.say(&hints(after, dir, &program()));
+                self.print_line(&hints(after, dir, &program()));
             }
             (true, false) => self.since = Instant::now(),
             _ => {}
@@ -183,9 +185,9 @@ impl Terminal {
         let step = plan.map(|plan| (plan.step.clone(), plan.waiting_for.clone()));
         if step != self.step {
             if let Some(line) = &line {
-                self.say(line);
+                self.print_line(line);
             } else if self.step.is_some() {
-                self.say("done: all is where it should be");
+                self.print_line("done: all is where it should be");
             }
             self.step = step;
         }
@@ -222,7 +224,7 @@ impl Terminal {
     /// A step of the shutdown.
     pub fn shutdown(&self, progress: &Progress) {
         self.wait_for(None);
-        self.say(&progress.to_string());
+        self.print_line(&progress.to_string());
     }
 
     /// Leaves the terminal as it was.

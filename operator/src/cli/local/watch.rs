@@ -55,7 +55,7 @@ impl Watch {
     }
 
     /// Looks.
-    pub fn look(&mut self) -> Change {
+    pub fn poll(&mut self) -> Change {
         if self.is_pipe {
             return Change::None;
         }
@@ -119,17 +119,17 @@ mod tests {
         let path = dir.path().join("cluster.yaml");
         std::fs::write(&path, "a").expect("written");
         let mut watch = Watch::new(&path, "a".into());
-        assert!(matches!(watch.look(), Change::None));
+        assert!(matches!(watch.poll(), Change::None));
         std::fs::write(&path, "b").expect("written");
-        assert!(matches!(watch.look(), Change::Text(text) if text == "b"));
-        assert!(matches!(watch.look(), Change::None));
+        assert!(matches!(watch.poll(), Change::Text(text) if text == "b"));
+        assert!(matches!(watch.poll(), Change::None));
         watch.forget();
-        assert!(matches!(watch.look(), Change::Text(text) if text == "b"));
+        assert!(matches!(watch.poll(), Change::Text(text) if text == "b"));
         std::fs::remove_file(&path).expect("removed");
-        assert!(matches!(watch.look(), Change::Gone));
-        assert!(matches!(watch.look(), Change::None));
+        assert!(matches!(watch.poll(), Change::Gone));
+        assert!(matches!(watch.poll(), Change::None));
         std::fs::write(&path, "b").expect("written");
-        assert!(matches!(watch.look(), Change::Text(_)));
+        assert!(matches!(watch.poll(), Change::Text(_)));
     }
 
     #[test]
@@ -147,14 +147,14 @@ mod tests {
         let mut watch = Watch::new(&link, "a".into());
         std::fs::remove_file(&link).expect("removed");
         std::os::unix::fs::symlink("b", &link).expect("linked");
-        assert!(matches!(watch.look(), Change::Text(text) if text == "b"));
+        assert!(matches!(watch.poll(), Change::Text(text) if text == "b"));
     }
 
     #[test]
     fn what_is_no_file_is_read_once() {
         for path in ["/dev/null", "-"] {
             let mut watch = Watch::new(Path::new(path), "a".into());
-            assert!(matches!(watch.look(), Change::None), "{path}");
+            assert!(matches!(watch.poll(), Change::None), "{path}");
         }
     }
 }

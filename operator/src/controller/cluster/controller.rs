@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use super::reconciler::{ClusterReconciler, Failure};
 use super::requeue;
 use crate::admin_client::DataPlane;
-use crate::controller::ways::Ways;
+use crate::controller::connections::ConnectionPool;
 use crate::crd::KvCluster;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::Caches;
-use crate::platform::kubernetes::wanted::NodeDefaults;
+use crate::platform::kubernetes::desired::NodeDefaults;
 
 /// The maximum number of clusters that are reconciled at a time.
 const CONCURRENCY: u16 = 64;
@@ -42,7 +42,7 @@ pub struct Context<D> {
     /// Creates the admin client of a cluster.
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
     /// Receives each cluster's client certificate, for the other controllers.
-    pub ways: Ways,
+    pub connections: ConnectionPool,
     pub reconcilers: std::sync::Mutex<Reconcilers<D>>,
 }
 
@@ -93,7 +93,7 @@ async fn reconcile<D: DataPlane>(
         context.forget(&name, &namespace);
         return Ok(Action::await_change());
     }
-    context.caches.wait_until_shown().await;
+    context.caches.wait_until_synced().await;
 
     let new_reconciler = || ClusterReconciler::new(&object, (context.dataplane)());
     let reconciler = Arc::clone(context.reconcilers().entry(key.clone()).or_insert_with(|| {
@@ -114,7 +114,7 @@ async fn reconcile<D: DataPlane>(
         metrics.panicked(start.elapsed());
         return Err(Error::Panicked);
     };
-    context.ways.note(key, reconciler.certificates());
+    context.connections.note(key, reconciler.certificates());
     let outcome = if result.is_ok() { "done" } else { "failed" };
     metrics.reconciled(outcome, start.elapsed());
     metrics.set_conditions(&namespace, &name, reconciler.conditions());
@@ -162,7 +162,7 @@ impl<D> Context<D> {
         if self.reconcilers().remove(&key).is_some() {
             self.metrics.add_clusters(-1);
         }
-        self.ways.forget(&key);
+        self.connections.forget(&key);
         self.metrics.forget_cluster(namespace, name);
     }
 

@@ -105,15 +105,15 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::crd::condition::{ConditionType, Reason, Verdict};
+    use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 
     fn condition(type_: ConditionType, holds: bool, reason: Reason) -> Condition {
-        let verdict = if holds {
-            Verdict::yes(type_, reason, "why")
+        let update = if holds {
+            ConditionUpdate::yes(type_, reason, "why")
         } else {
-            Verdict::no(type_, reason, "why")
+            ConditionUpdate::no(type_, reason, "why")
         };
-        verdict.into_condition(&[], 1, Timestamp::UNIX_EPOCH)
+        update.into_condition(&[], 1, Timestamp::UNIX_EPOCH)
     }
 
     #[test]

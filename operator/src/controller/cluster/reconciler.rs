@@ -10,14 +10,14 @@ use kv_proto::client::ClientTls;
 use super::requeue::{BACKOFF_MAX, Requeue};
 use super::{Context, events};
 use crate::admin_client::DataPlane;
-use crate::controller::status::Written;
+use crate::controller::status::StatusWriter;
 use crate::crd::{KvCluster, KvClusterStatus};
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::platform::Observe;
 use crate::platform::kubernetes::api::Writer;
+use crate::platform::kubernetes::desired::Desired;
 use crate::platform::kubernetes::error::Class;
-use crate::platform::kubernetes::wanted::Wanted;
 use crate::platform::kubernetes::{self, KubernetesPlatform, names};
 use crate::reconcile::{self, Request, status};
 
@@ -39,7 +39,7 @@ pub struct ClusterReconciler<D> {
     /// `None` until a spec has passed validation.
     platform: Option<KubernetesPlatform>,
     dataplane: D,
-    written: Written<KvClusterStatus>,
+    written: StatusWriter<KvClusterStatus>,
     requeue: Requeue,
     volumes_grow: bool,
     failures: u32,
@@ -51,7 +51,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             uid: object.uid(),
             platform: None,
             dataplane,
-            written: Written::default(),
+            written: StatusWriter::default(),
             requeue: Requeue::default(),
             volumes_grow: false,
             failures: 0,
@@ -118,21 +118,21 @@ impl<D: DataPlane> ClusterReconciler<D> {
                 return Ok(BACKOFF_MAX);
             }
         };
-        let wanted = Wanted::new(&cluster, &context.node_defaults);
+        let desired = Desired::new(&cluster, &context.node_defaults);
         let platform = self.platform.get_or_insert_with(|| {
             let (client, metrics) = (context.client.clone(), context.metrics.clone());
-            let writer = Writer::new(client, &wanted.namespace, metrics);
-            KubernetesPlatform::new(context.caches.clone(), writer, wanted.clone())
+            let writer = Writer::new(client, &desired.namespace, metrics);
+            KubernetesPlatform::new(context.caches.clone(), writer, desired.clone())
         });
-        platform.set_desired(wanted, now);
+        platform.set_desired(desired, now);
         let request = Request {
             cluster: &cluster,
             object: &latest,
-            orders: &orders(object),
+            operations: &operations(object),
             refused: None,
             now,
         };
-        let outcome = match reconcile::round(platform, &mut self.dataplane, &request).await {
+        let outcome = match reconcile::run(platform, &mut self.dataplane, &request).await {
             Ok(outcome) => outcome,
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
@@ -181,18 +181,18 @@ impl<D: DataPlane> ClusterReconciler<D> {
 }
 
 /// Reads the operation requests. An unreadable annotation is logged and ignored.
-fn orders(object: &KvCluster) -> Orders {
-    let Some(text) = names::annotation(&object.metadata, names::ORDERS) else {
-        return Orders::default();
+fn operations(object: &KvCluster) -> OperationRequests {
+    let Some(text) = names::annotation(&object.metadata, names::OPERATIONS) else {
+        return OperationRequests::default();
     };
     serde_json::from_str(text).unwrap_or_else(|error| {
         tracing::warn!(
             cluster = object.name_any(),
             %error,
             "the annotation {} can't be read",
-            names::ORDERS
+            names::OPERATIONS
         );
-        Orders::default()
+        OperationRequests::default()
     })
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::crd::KvCluster;
 use crate::crd::condition::{self, ConditionType};
-use crate::model::Presence;
+use crate::model::Phase;
 use crate::platform::kubernetes::KubernetesPlatform;
 use crate::platform::kubernetes::api::SENT_KEPT;
 use crate::platform::kubernetes::error::Class;
@@ -43,7 +43,7 @@ struct Unchanged {
     since: Instant,
     /// The number of attempted writes.
     writes: u64,
-    presences: Vec<(NodeId, Presence)>,
+    phases: Vec<(NodeId, Phase)>,
 }
 
 impl Requeue {
@@ -55,11 +55,11 @@ impl Requeue {
         object: &KvCluster,
     ) -> Duration {
         let nodes = outcome.observed.inventory().nodes.values();
-        let presences: Vec<_> = nodes.map(|node| (node.id, node.presence)).collect();
-        let has_pod = presences
+        let phases: Vec<_> = nodes.map(|node| (node.id, node.phase)).collect();
+        let has_pod = phases
             .iter()
-            .any(|(_, presence)| matches!(presence, Presence::Running | Presence::Starting));
-        let unchanged = self.unchanged_for(platform.writes(), presences);
+            .any(|(_, phase)| matches!(phase, Phase::Running | Phase::Starting));
+        let unchanged = self.unchanged_for(platform.writes(), phases);
         let is_ready = condition::holds(&outcome.status.conditions, ConditionType::Ready);
 
         let interval = if is_ready && !outcome.is_busy && !outcome.is_budget_tight {
@@ -81,21 +81,21 @@ impl Requeue {
         } else {
             dormant(object)
         };
-        let pod_retry = platform.observer().asks_again_in();
+        let pod_retry = platform.observer().next_pod_retry_in();
         pod_retry.map_or(interval, |retry| interval.min(retry.max(BUSY)))
     }
 
-    fn unchanged_for(&mut self, writes: u64, presences: Vec<(NodeId, Presence)>) -> Duration {
+    fn unchanged_for(&mut self, writes: u64, phases: Vec<(NodeId, Phase)>) -> Duration {
         if let Some(unchanged) = &self.unchanged
             && unchanged.writes == writes
-            && unchanged.presences == presences
+            && unchanged.phases == phases
         {
             return unchanged.since.elapsed();
         }
         self.unchanged = Some(Unchanged {
             since: Instant::now(),
             writes,
-            presences,
+            phases,
         });
         Duration::ZERO
     }

@@ -11,8 +11,8 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, ResourceExt};
 use tokio::sync::Mutex;
 
-use super::reconciler::{Error, Tended};
-use crate::controller::ways::Ways;
+use super::reconciler::{Error, TableReconciler};
+use crate::controller::connections::ConnectionPool;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Listed;
@@ -25,12 +25,12 @@ pub struct Context {
     pub client: Client,
     pub metrics: Metrics,
     pub recorder: Recorder,
-    pub ways: Ways,
+    pub connections: ConnectionPool,
     pub clusters: Store<KvCluster>,
     /// Signals that `clusters` has received its initial list.
     pub clusters_listed: Listed,
     pub tables: Store<KvTable>,
-    pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<Tended>>>>,
+    pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<TableReconciler>>>>,
 }
 
 /// A failed reconcile.
@@ -59,7 +59,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
 async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Failure> {
     // Before the watch of clusters has shown what is there, what is missing may be there.
     context.clusters_listed.wait().await;
-    let tended = {
+    let reconciler = {
         let mut all = context.reconcilers.lock().await;
         if all.len() > context.tables.len() {
             all.retain(|key, _| {
@@ -71,21 +71,23 @@ async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action
             });
         }
         let key = ObjectRef::from_obj(&*object);
-        let tended = all.entry(key).or_insert_with(|| {
+        let reconciler = all.entry(key).or_insert_with(|| {
             context.metrics.add_tables(1);
             Arc::default()
         });
-        Arc::clone(tended)
+        Arc::clone(reconciler)
     };
-    let mut tended = tended.lock().await;
-    let elder = elder(&context.tables, &object);
-    let result = tended.look(&context, &object, elder.as_deref()).await;
+    let mut reconciler = reconciler.lock().await;
+    let older_duplicate = older_duplicate(&context.tables, &object);
+    let result = reconciler
+        .reconcile(&context, &object, older_duplicate.as_deref())
+        .await;
     let outcome = if result.is_ok() { "done" } else { "failed" };
     context.metrics.table_reconciled(outcome);
     match result {
         Ok(interval) => Ok(interval.map_or_else(Action::await_change, Action::requeue)),
         Err(error) => Err(Failure {
-            backoff: tended.failed(&error),
+            backoff: reconciler.failed(&error),
             error,
         }),
     }
@@ -103,7 +105,7 @@ fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Act
 }
 
 /// An older `KvTable` that declares the same table. The older one counts; of one second, the one whose name comes first.
-fn elder(all: &Store<KvTable>, object: &KvTable) -> Option<Arc<KvTable>> {
+fn older_duplicate(all: &Store<KvTable>, object: &KvTable) -> Option<Arc<KvTable>> {
     let age = |one: &KvTable| (one.creation_timestamp().map(|time| time.0), one.name_any());
     let table = |one: &KvTable| {
         (

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::Context;
 use super::status::{self, Difference, Seen};
 use crate::admin_client::tables::{self, Tables};
-use crate::controller::status::Written;
-use crate::controller::ways::Way;
+use crate::controller::connections::ClusterConnection;
+use crate::controller::status::StatusWriter;
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
 use crate::plan::table::{Change, Declared, End, Found, Step};
@@ -27,15 +27,15 @@ const BUSY: Duration = Duration::from_millis(500);
 /// The same where its cluster has to be ready first, or its connections are in use.
 const WAITING: Duration = Duration::from_secs(2);
 /// How soon one is looked at again that is as it should be: what the other API does to it is seen then.
-const CALM: Duration = Duration::from_secs(30);
+const STEADY: Duration = Duration::from_secs(30);
 /// Where a person must do something first, or nodes are in trouble.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long another table of the cluster is waited for.
-const PATIENCE: Duration = Duration::from_millis(250);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Settings are few: who changes more in one look is in a circle.
 const CHANGES_MAX: usize = 8;
 /// What was said of a table stands for as many failures: nodes that restart are no news about it.
-const FAILURES_FORGIVEN: u32 = 5;
+const FAILURES_TOLERATED: u32 = 5;
 
 /// Why a look failed.
 #[derive(Debug, thiserror::Error)]
@@ -50,27 +50,27 @@ pub enum Error {
 
 /// One table, with what is remembered between looks.
 #[derive(Debug, Default)]
-pub struct Tended {
+pub struct TableReconciler {
     uid: Option<String>,
-    written: Written<KvTableStatus>,
+    written: StatusWriter<KvTableStatus>,
     failures: u32,
 }
 
 /// Whom a look asks.
-struct Reach {
-    way: Way,
+struct Target {
+    connection: ClusterConnection,
     addresses: Vec<String>,
 }
 
 /// Why nodes can't be asked.
-struct Shut {
+struct Unreachable {
     reason: Reason,
     why: String,
     /// Whether it is over by itself before long, and says nothing of tables that were ready.
     is_brief: bool,
 }
 
-impl Tended {
+impl TableReconciler {
     /// How soon the table is to be looked at again after a failure.
     pub fn failed(&mut self, error: &Error) -> Duration {
         self.failures = self.failures.saturating_add(1);
@@ -89,11 +89,11 @@ impl Tended {
     ///
     /// # Errors
     /// The API server or the nodes do not answer, or refuse.
-    pub async fn look(
+    pub async fn reconcile(
         &mut self,
         context: &Context,
         object: &KvTable,
-        elder: Option<&KvTable>,
+        older_duplicate: Option<&KvTable>,
     ) -> Result<Option<Duration>, Error> {
         if self.uid != object.uid() {
             *self = Self {
@@ -106,41 +106,42 @@ impl Tended {
         }
         // Before there is a table: one that is made for this KvTable must not outlive it.
         set_finalizer(context, object, object.is_deleting_table()).await?;
-        if let Some((reason, why)) = unfit(object, elder) {
+        if let Some((reason, why)) = rejection(object, older_duplicate) {
             self.write(context, object, Seen::Nothing(reason, why), &[])
                 .await?;
             return Ok(Some(BACKOFF_MAX));
         }
         let cluster = context.clusters.get(&cluster_of(object));
-        let reach = match reach(context, object, cluster.as_deref()).await {
-            Ok(reach) => reach,
-            Err(Shut { is_brief: true, .. }) if self.was_judged(object) => {
+        let target = match target(context, object, cluster.as_deref()).await {
+            Ok(target) => target,
+            Err(Unreachable { is_brief: true, .. }) if self.is_settled(object) => {
                 return Ok(Some(WAITING));
             }
-            Err(Shut { reason, why, .. }) => {
+            Err(Unreachable { reason, why, .. }) => {
                 self.write(context, object, Seen::Nothing(reason, why), &[])
                     .await?;
                 return Ok(Some(WAITING));
             }
         };
         let mut changes = Vec::new();
-        let result = bring_about(object, &reach, &mut changes).await;
+        let result = converge(object, &target, &mut changes).await;
         match result {
             Ok(None) => Ok(Some(WAITING)),
-            Ok(Some((seen, pause))) => {
+            Ok(Some((seen, interval))) => {
                 self.write(context, object, seen, &changes).await?;
                 self.failures = 0;
-                Ok(Some(pause))
+                Ok(Some(interval))
             }
             Err(error) => {
-                self.tell_failure(context, object, &error, &changes).await?;
+                self.report_failure(context, object, &error, &changes)
+                    .await?;
                 Err(error.into())
             }
         }
     }
 
     /// Whether a look has shown, for this very spec, that its table is ready or another one.
-    fn was_judged(&self, object: &KvTable) -> bool {
+    fn is_settled(&self, object: &KvTable) -> bool {
         let before = self.written.get().or(object.status.as_ref());
         let Some(before) = before else {
             return false;
@@ -152,7 +153,7 @@ impl Tended {
             })
     }
 
-    async fn tell_failure(
+    async fn report_failure(
         &mut self,
         context: &Context,
         object: &KvTable,
@@ -161,7 +162,7 @@ impl Tended {
     ) -> Result<(), Error> {
         let reason = if error.is_refusal() {
             Reason::Refused
-        } else if self.failures < FAILURES_FORGIVEN && self.was_judged(object) {
+        } else if self.failures < FAILURES_TOLERATED && self.is_settled(object) {
             return Ok(());
         } else {
             Reason::NodesNotAnswering
@@ -201,15 +202,15 @@ impl Tended {
             set_finalizer(context, object, false).await?;
             return Ok(None);
         }
-        let reach = match reach(context, object, cluster.as_ref()).await {
-            Ok(reach) => reach,
-            Err(Shut { reason, why, .. }) => {
+        let target = match target(context, object, cluster.as_ref()).await {
+            Ok(target) => target,
+            Err(Unreachable { reason, why, .. }) => {
                 self.write(context, object, Seen::Nothing(reason, why), &[])
                     .await?;
                 return Ok(Some(WAITING));
             }
         };
-        match delete(object, &reach).await {
+        match delete(object, &target).await {
             Ok(None) => Ok(Some(WAITING)),
             Ok(Some(End::Release)) => {
                 set_finalizer(context, object, false).await?;
@@ -219,8 +220,8 @@ impl Tended {
                 let table = object.table_name();
                 if step == End::Delete {
                     let note = format!("deleted table {table}, as spec.deletionPolicy says");
-                    let told = status::event(EventType::Normal, "TableDeleted", note);
-                    publish(context, object, vec![told]).await;
+                    let event = status::event(EventType::Normal, "TableDeleted", note);
+                    publish(context, object, vec![event]).await;
                 }
                 let why = format!("table {table} is being deleted");
                 let seen = Seen::Nothing(Reason::TableDeleting, why);
@@ -229,7 +230,7 @@ impl Tended {
                 Ok(Some(BUSY))
             }
             Err(error) => {
-                self.tell_failure(context, object, &error, &[]).await?;
+                self.report_failure(context, object, &error, &[]).await?;
                 Err(error.into())
             }
         }
@@ -258,7 +259,7 @@ impl Tended {
 }
 
 /// Why nothing may be done for a `KvTable`.
-fn unfit(object: &KvTable, elder: Option<&KvTable>) -> Option<(Reason, String)> {
+fn rejection(object: &KvTable, older_duplicate: Option<&KvTable>) -> Option<(Reason, String)> {
     // The API server refuses such specs, unless its definition is an older one.
     let broken = table_rules::violations(&object.spec, None);
     let name = table_rules::name_violation(&object.name_any(), &object.spec);
@@ -266,10 +267,10 @@ fn unfit(object: &KvTable, elder: Option<&KvTable>) -> Option<(Reason, String)> 
         let why = format!("{} {}", broken.path, broken.message);
         return Some((Reason::InvalidSpec, why));
     }
-    let elder = elder?;
+    let older_duplicate = older_duplicate?;
     let why = format!(
         "KvTable {} declares table {} too and is older: delete one of them",
-        elder.name_any(),
+        older_duplicate.name_any(),
         object.table_name()
     );
     Some((Reason::DeclaredTwice, why))
@@ -280,25 +281,25 @@ fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {
 }
 
 /// The nodes to ask.
-async fn reach(
+async fn target(
     context: &Context,
     object: &KvTable,
     cluster: Option<&KvCluster>,
-) -> Result<Reach, Shut> {
+) -> Result<Target, Unreachable> {
     let name = &object.spec.cluster_name;
-    let cluster = cluster.ok_or_else(|| Shut {
+    let cluster = cluster.ok_or_else(|| Unreachable {
         reason: Reason::ClusterMissing,
         why: format!("there is no KvCluster {name} in this namespace"),
         is_brief: false,
     })?;
     if cluster.metadata.deletion_timestamp.is_some() {
-        return Err(Shut {
+        return Err(Unreachable {
             reason: Reason::ClusterMissing,
             why: format!("KvCluster {name} is being deleted"),
             is_brief: false,
         });
     }
-    let not_ready = |why: &str, is_brief| Shut {
+    let not_ready = |why: &str, is_brief| Unreachable {
         reason: Reason::ClusterNotReady,
         why: format!("KvCluster {name} is not Ready: {why}"),
         is_brief,
@@ -326,31 +327,35 @@ async fn reach(
     if addresses.is_empty() {
         return Err(not_ready("no node is up", true));
     }
-    let way = context.ways.to(&cluster_of(object));
+    let connection = context.connections.to(&cluster_of(object));
     // After a start of the operator: the first round brings them.
-    let way = way.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
-    Ok(Reach { way, addresses })
+    let connection =
+        connection.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
+    Ok(Target {
+        connection,
+        addresses,
+    })
 }
 
 /// Looks, and does what is missing, until all is done or takes time; nothing if the connections are in use.
-async fn bring_about(
+async fn converge(
     object: &KvTable,
-    reach: &Reach,
+    target: &Target,
     changes: &mut Vec<Change>,
 ) -> Result<Option<(Seen, Duration)>, tables::Error> {
-    let Ok(mut clients) = timeout(PATIENCE, reach.way.clients.lock()).await else {
+    let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
         return Ok(None);
     };
-    clients.set_certificates(reach.way.certificates.clone());
-    clients.keep_only(&reach.addresses);
+    clients.set_certificates(target.connection.certificates.clone());
+    clients.keep_only(&target.addresses);
     let mut tables = Tables {
         clients: &mut clients,
-        addresses: &reach.addresses,
+        addresses: &target.addresses,
         account: ACCOUNT,
     };
     let declared = Declared::of(object);
     loop {
-        let found = tables.look(&declared).await?;
+        let found = tables.observe(&declared).await?;
         match (declared.step(found.as_ref()), found) {
             (Step::Create, _) => {
                 tables.create(&declared).await?;
@@ -375,8 +380,8 @@ async fn bring_about(
 
 fn settled(step: Step, found: Found) -> (Seen, Duration) {
     match step {
-        Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), CALM),
-        Step::Done => (Seen::Table(found, None), CALM),
+        Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
+        Step::Done => (Seen::Table(found, None), STEADY),
         Step::Create | Step::Change(_) | Step::Wait => {
             (Seen::Table(found, Some(Difference::Pending)), BUSY)
         }
@@ -384,19 +389,19 @@ fn settled(step: Step, found: Found) -> (Seen, Duration) {
 }
 
 /// Deletes the table, if it is the `KvTable`'s own; nothing if the connections are in use.
-async fn delete(object: &KvTable, reach: &Reach) -> Result<Option<End>, tables::Error> {
-    let Ok(mut clients) = timeout(PATIENCE, reach.way.clients.lock()).await else {
+async fn delete(object: &KvTable, target: &Target) -> Result<Option<End>, tables::Error> {
+    let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
         return Ok(None);
     };
-    clients.set_certificates(reach.way.certificates.clone());
-    clients.keep_only(&reach.addresses);
+    clients.set_certificates(target.connection.certificates.clone());
+    clients.keep_only(&target.addresses);
     let mut tables = Tables {
         clients: &mut clients,
-        addresses: &reach.addresses,
+        addresses: &target.addresses,
         account: ACCOUNT,
     };
     let declared = Declared::of(object);
-    let found = tables.look(&declared).await?;
+    let found = tables.observe(&declared).await?;
     let end = declared.end(found.as_ref());
     match end {
         End::Delete => tables.delete(&declared.name).await?,

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
-use crate::crd::condition::{ConditionType, Reason, Verdict, find};
+use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use crate::crd::{KvTable, KvTableStatus, TableOrigin};
 use crate::plan::table::{Change, Declared, Found, State};
 
@@ -44,8 +44,9 @@ pub fn status(
         table_name: Some(declared.name.clone()),
         ..before.clone()
     };
-    let ready = |reason, message: String| Verdict::no(ConditionType::Ready, reason, message);
-    let verdicts = match seen {
+    let ready =
+        |reason, message: String| ConditionUpdate::no(ConditionType::Ready, reason, message);
+    let updates = match seen {
         // What was known of the table still is.
         Seen::Nothing(reason, why) => vec![ready(reason, why)],
         Seen::Absent => {
@@ -62,54 +63,66 @@ pub fn status(
                 status.origin = is_known.then(|| declared.origin(&found));
             }
             status.table_status = Some(found.state.name().to_owned());
-            let verdicts = of_table(&declared, &found, difference);
+            let updates = of_table(&declared, &found, difference);
             (status.table_id, status.table_arn) = (Some(found.id), Some(found.arn));
-            verdicts
+            updates
         }
     };
-    for verdict in verdicts {
-        replace(&mut status.conditions, verdict, object, now);
+    for update in updates {
+        replace(&mut status.conditions, update, object, now);
     }
     status
 }
 
-fn of_table(declared: &Declared, found: &Found, difference: Option<Difference>) -> Vec<Verdict> {
+fn of_table(
+    declared: &Declared,
+    found: &Found,
+    difference: Option<Difference>,
+) -> Vec<ConditionUpdate> {
     let name = &declared.name;
     let (drifted, ready) = (ConditionType::Drifted, ConditionType::Ready);
-    let as_declared = Verdict::no(drifted, Reason::AsDeclared, "");
+    let as_declared = ConditionUpdate::no(drifted, Reason::AsDeclared, "");
     match (found.state, difference) {
         (_, Some(Difference::Keys(why))) => vec![
-            Verdict::no(ready, Reason::KeysDiffer, why.clone()),
-            Verdict::yes(drifted, Reason::KeysDiffer, why),
+            ConditionUpdate::no(ready, Reason::KeysDiffer, why.clone()),
+            ConditionUpdate::yes(drifted, Reason::KeysDiffer, why),
         ],
-        (State::Deleting, _) => vec![Verdict::no(
+        (State::Deleting, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableDeleting,
             format!("table {name} is being deleted"),
         )],
-        (State::Creating, _) => vec![Verdict::no(
+        (State::Creating, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableCreating,
             format!("table {name} is being made"),
         )],
         // It serves, though not quite as declared.
         (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
-            Verdict::yes(ready, Reason::TableActive, ""),
-            Verdict::yes(drifted, Reason::SettingsDiffer, why),
+            ConditionUpdate::yes(ready, Reason::TableActive, ""),
+            ConditionUpdate::yes(drifted, Reason::SettingsDiffer, why),
         ],
         (State::Active | State::Updating, None) => {
-            vec![Verdict::yes(ready, Reason::TableActive, ""), as_declared]
+            vec![
+                ConditionUpdate::yes(ready, Reason::TableActive, ""),
+                as_declared,
+            ]
         }
         (State::Active | State::Updating, Some(Difference::Pending)) => {
-            vec![Verdict::yes(ready, Reason::TableActive, "")]
+            vec![ConditionUpdate::yes(ready, Reason::TableActive, "")]
         }
     }
 }
 
 /// Puts a verdict in the place of the one of its type.
-fn replace(conditions: &mut Vec<Condition>, verdict: Verdict, object: &KvTable, now: Timestamp) {
+fn replace(
+    conditions: &mut Vec<Condition>,
+    update: ConditionUpdate,
+    object: &KvTable,
+    now: Timestamp,
+) {
     let generation = object.metadata.generation.unwrap_or(1);
-    let condition = verdict.into_condition(conditions, generation, now);
+    let condition = update.into_condition(conditions, generation, now);
     match conditions
         .iter_mut()
         .find(|other| other.type_ == condition.type_)
@@ -228,8 +241,8 @@ mod tests {
 
     fn after(before: &KvTableStatus, seen: Seen) -> (KvTableStatus, Vec<String>) {
         let after = status(&object(), before, seen, Timestamp::UNIX_EPOCH);
-        let told = events(before, &after, &[]);
-        (after, told.into_iter().map(|event| event.reason).collect())
+        let event = events(before, &after, &[]);
+        (after, event.into_iter().map(|event| event.reason).collect())
     }
 
     fn reasons(status: &KvTableStatus) -> Vec<(String, String)> {
@@ -240,29 +253,29 @@ mod tests {
     #[test]
     fn a_table_that_is_made_is_told_once() {
         let waiting = Seen::Nothing(Reason::ClusterNotReady, "why".into());
-        let (first, told) = after(&KvTableStatus::default(), waiting);
-        assert_eq!(told, ["ClusterNotReady"]);
+        let (first, event) = after(&KvTableStatus::default(), waiting);
+        assert_eq!(event, ["ClusterNotReady"]);
         let creating = found(State::Creating, None);
-        let (second, told) = after(&first, Seen::Table(creating, None));
-        assert_eq!((told, second.origin), (vec![], None));
+        let (second, event) = after(&first, Seen::Table(creating, None));
+        assert_eq!((event, second.origin), (vec![], None));
         let active = found(State::Active, Some("uid-1"));
-        let (third, told) = after(&second, Seen::Table(active.clone(), None));
-        assert_eq!(told, ["TableCreated"]);
+        let (third, event) = after(&second, Seen::Table(active.clone(), None));
+        assert_eq!(event, ["TableCreated"]);
         assert_eq!(third.origin, Some(TableOrigin::Created));
         assert_eq!(
             (third.observed_generation, third.table_status.as_deref()),
             (Some(3), Some("ACTIVE"))
         );
-        let (fourth, told) = after(&third, Seen::Table(active, None));
-        assert_eq!((told, &fourth), (vec![], &third), "nothing new");
+        let (fourth, event) = after(&third, Seen::Table(active, None));
+        assert_eq!((event, &fourth), (vec![], &third), "nothing new");
     }
 
     #[test]
     fn drift_is_a_warning_and_its_end_is_told() {
         let other = found(State::Active, None);
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
-        let (first, told) = after(&KvTableStatus::default(), drifted);
-        assert_eq!(told, ["KeysDiffer"]);
+        let (first, event) = after(&KvTableStatus::default(), drifted);
+        assert_eq!(event, ["KeysDiffer"]);
         assert_eq!(first.origin, None, "it is not ours");
         assert_eq!(
             reasons(&first),
@@ -271,11 +284,11 @@ mod tests {
                 ("True".into(), "KeysDiffer".into())
             ]
         );
-        let (second, told) = after(&first, Seen::Table(other.clone(), None));
-        assert_eq!(told, ["TableAdopted", "AsDeclared"]);
+        let (second, event) = after(&first, Seen::Table(other.clone(), None));
+        assert_eq!(event, ["TableAdopted", "AsDeclared"]);
         let refused = Seen::Table(other, Some(Difference::Setting("why".into())));
-        let (third, told) = after(&second, refused);
-        assert_eq!(told, ["SettingsDiffer"]);
+        let (third, event) = after(&second, refused);
+        assert_eq!(event, ["SettingsDiffer"]);
         assert_eq!(
             reasons(&third)[0],
             ("True".into(), "TableActive".into()),
@@ -288,9 +301,9 @@ mod tests {
         let active = found(State::Active, Some("uid-1"));
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
         let silent = Seen::Nothing(Reason::NodesNotAnswering, "why".into());
-        let (unseen, told) = after(&there, silent);
+        let (unseen, event) = after(&there, silent);
         assert_eq!(
-            (told, &unseen.table_id),
+            (event, &unseen.table_id),
             (vec!["NodesNotAnswering".to_owned()], &there.table_id)
         );
         let (gone, _) = after(&unseen, Seen::Absent);

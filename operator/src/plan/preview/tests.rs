@@ -5,10 +5,10 @@ use kv_proto::admin::{Node, Permit};
 
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec};
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::model::{
-    Addresses, Cluster, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, Presence,
+    Addresses, Cluster, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, Phase,
 };
 use crate::platform::local;
 
@@ -21,35 +21,35 @@ fn cluster(spec: &str) -> Cluster {
 struct There {
     inventory: Inventory,
     known: GetClusterReply,
-    orders: Orders,
+    operations: OperationRequests,
     now_ms: u64,
 }
 
 impl There {
     fn of(spec: &str, now: &str) -> Self {
         let cluster = cluster(spec);
-        let seats = seats::seats(&cluster);
-        let planned = tokens::initial(&seats, |id| format!("h{id}"), |_| 1, 3).expect("planned");
-        let member = |seat: &Seat| Node {
-            id: seat.id.0,
-            name: seat.name.clone(),
-            zone: seat.zone.clone(),
-            host: format!("h{}", seat.id),
+        let members = members::initial(&cluster);
+        let planned = tokens::initial(&members, |id| format!("h{id}"), |_| 1, 3).expect("planned");
+        let member = |member: &DesiredMember| Node {
+            id: member.id.0,
+            name: member.name.clone(),
+            zone: member.zone.clone(),
+            host: format!("h{}", member.id),
             weight: 1,
             state: "Up".into(),
-            tokens: planned[&seat.id].clone(),
+            tokens: planned[&member.id].clone(),
             incarnation: 1,
             ..Node::default()
         };
-        let object = |seat: &Seat| NodeObject {
-            id: seat.id,
-            name: seat.name.clone(),
-            zone: seat.zone.clone(),
-            group: seat.group.clone(),
+        let object = |member: &DesiredMember| NodeObject {
+            id: member.id,
+            name: member.name.clone(),
+            zone: member.zone.clone(),
+            group: member.group.clone(),
             started_revision: Some(cluster.groups[0].revision.clone()),
-            host: format!("h{}", seat.id),
+            host: format!("h{}", member.id),
             addresses: Addresses::default(),
-            presence: Presence::Running,
+            phase: Phase::Running,
             disk: Disk::Used,
             pid: None,
             runs_for: None,
@@ -64,16 +64,19 @@ impl There {
                     is_formed: true,
                     founders: BTreeSet::new(),
                 }),
-                nodes: seats.iter().map(|seat| (seat.id, object(seat))).collect(),
+                nodes: members
+                    .iter()
+                    .map(|member| (member.id, object(member)))
+                    .collect(),
                 ..Inventory::default()
             },
             known: GetClusterReply {
-                nodes: seats.iter().map(member).collect(),
+                nodes: members.iter().map(member).collect(),
                 ring_epoch: 1,
                 replication_factor: 3,
                 ..GetClusterReply::default()
             },
-            orders: Orders::default(),
+            operations: OperationRequests::default(),
             now_ms: u64::try_from(now.as_millisecond()).expect("after 1970"),
         }
     }
@@ -84,7 +87,7 @@ impl There {
             cluster: &cluster,
             inventory: &self.inventory,
             view: &ClusterView::default(),
-            orders: &self.orders,
+            operations: &self.operations,
             now_ms: self.now_ms,
             fresh_id: "",
             soaking: None,
@@ -109,7 +112,7 @@ fn restarts_outside_of_windows_say_when_they_begin() {
     assert_eq!(waiting.until, "2026-11-28T03:00:00Z");
 
     // What a person ordered and what is under way does not wait.
-    there.orders.restart.insert(2, 1);
+    there.operations.restart.insert(2, 1);
     there.known.permit = Some(Permit {
         node_id: 1,
         incarnation: 1,

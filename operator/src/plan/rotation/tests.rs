@@ -102,7 +102,7 @@ impl Cluster {
                 assert!(self.trust.next.is_none(), "one at a time");
                 self.made += 1;
                 self.trust.next = Some(ca(self.made, self.now));
-                self.trust.turned_for.clone_from(&policy.rotated_at);
+                self.trust.rotated_for.clone_from(&policy.rotated_at);
             }
             Certify::IssueByNext => self.trust.is_issuing = true,
             Certify::DropOld => {
@@ -140,7 +140,7 @@ impl Cluster {
     }
 
     /// A round that dies after some of its steps; then some nodes load what they were given.
-    fn round(&mut self, policy: &Policy, steps: usize, loading: u8) {
+    fn reconcile(&mut self, policy: &Policy, steps: usize, loading: u8) {
         for step in self.decide(policy).steps.iter().take(steps) {
             self.take(step, policy);
             self.check();
@@ -155,7 +155,7 @@ impl Cluster {
 
     fn settle(&mut self, policy: &Policy) {
         for _ in 0..20 {
-            self.round(policy, usize::MAX, u8::MAX);
+            self.reconcile(policy, usize::MAX, u8::MAX);
         }
         assert_eq!(self.decide(policy), Decision::default(), "{self:?}");
     }
@@ -164,21 +164,21 @@ impl Cluster {
 proptest! {
     #[test]
     fn nobody_is_shut_out_whenever_the_operator_dies_and_however_nodes_lag(
-        rounds in prop::collection::vec((0_usize..4, any::<u8>(), 0_u8..20, 0_i64..200), 0..60),
+        reconciles in prop::collection::vec((0_usize..4, any::<u8>(), 0_u8..20, 0_i64..200), 0..60),
     ) {
         let mut cluster = Cluster::new(3);
         let mut policy = Policy::default();
-        for (steps, loading, wished, days) in rounds {
+        for (steps, loading, wished, days) in reconciles {
             if wished < 3 {
                 policy = wish(&format!("wish {wished}"));
             }
             cluster.now += days / 50 * 10 * DAY;
-            cluster.round(&policy, steps, loading);
+            cluster.reconcile(&policy, steps, loading);
         }
         cluster.settle(&policy);
         prop_assert_eq!(&cluster.trust.next, &None);
         if policy.rotated_at.is_some() {
-            prop_assert_eq!(&cluster.trust.turned_for, &policy.rotated_at);
+            prop_assert_eq!(&cluster.trust.rotated_for, &policy.rotated_at);
         }
     }
 }
@@ -187,21 +187,21 @@ proptest! {
 fn a_ca_is_turned_in_three_steps_each_after_every_node_has_said_so() {
     let (mut cluster, policy) = (Cluster::new(3), wish("now"));
     assert_eq!(cluster.decide(&policy).steps, [Certify::TrustNext]);
-    cluster.round(&policy, 1, 0);
+    cluster.reconcile(&policy, 1, 0);
     let all = Certify::Give([1, 2, 3].map(NodeId).into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
     // One lags.
-    cluster.round(&policy, 1, 0b011);
+    cluster.reconcile(&policy, 1, 0b011);
     let third = Certify::Give([NodeId(3)].into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&third));
     assert_eq!(cluster.decide(&policy).waiting, None, "it is on its way");
-    cluster.round(&policy, 1, 0b100);
+    cluster.reconcile(&policy, 1, 0b100);
     assert_eq!(cluster.decide(&policy).steps, [Certify::IssueByNext]);
-    cluster.round(&policy, 1, 0);
+    cluster.reconcile(&policy, 1, 0);
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
-    cluster.round(&policy, 1, 0b111);
+    cluster.reconcile(&policy, 1, 0b111);
     assert_eq!(cluster.decide(&policy).steps, [Certify::DropOld]);
-    cluster.round(&policy, 1, 0);
+    cluster.reconcile(&policy, 1, 0);
     assert_eq!(cluster.decide(&policy).steps, [all], "they drop it too");
     assert_eq!(cluster.decide(&policy).told, Some("nodes drop the old CA"));
     cluster.settle(&policy);
@@ -228,7 +228,7 @@ fn a_node_that_is_down_blocks_until_it_is_back() {
         let mut cluster = Cluster::new(3);
         cluster.nodes[1].state = Some(state);
         for _ in 0..10 {
-            cluster.round(&policy, usize::MAX, u8::MAX);
+            cluster.reconcile(&policy, usize::MAX, u8::MAX);
         }
         let decision = cluster.decide(&policy);
         assert_eq!(decision.waiting.as_deref(), Some(why));
@@ -243,8 +243,8 @@ fn a_node_that_is_down_blocks_until_it_is_back() {
 fn a_late_answer_holds_a_rotation_up_and_is_nothing_to_tell() {
     let policy = wish("now");
     let mut cluster = Cluster::new(3);
-    cluster.round(&policy, usize::MAX, u8::MAX);
-    cluster.round(&policy, usize::MAX, u8::MAX);
+    cluster.reconcile(&policy, usize::MAX, u8::MAX);
+    cluster.reconcile(&policy, usize::MAX, u8::MAX);
     cluster.nodes[1].state = Some(State::Late);
     let decision = cluster.decide(&policy);
     assert_eq!((decision.steps, decision.waiting), (Vec::new(), None));
@@ -297,7 +297,7 @@ fn a_ca_that_is_offered_is_taken_and_one_that_does_not_fit_changes_nothing() {
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
     cluster.trust.offered = Some(Offered::Fit("ca-3".into()));
-    cluster.round(&policy, usize::MAX, u8::MAX);
+    cluster.reconcile(&policy, usize::MAX, u8::MAX);
     // What has begun is ended, whatever is offered meanwhile.
     cluster.trust.offered = Some(Offered::Refused("no CA".into()));
     cluster.settle(&policy);

@@ -6,23 +6,23 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use super::desired::Desired;
 use super::names;
-use super::objects::NodeSeat;
-use super::wanted::Wanted;
+use super::objects::NodeRef;
 
 /// In its zone for certain, and away from the cluster's other nodes where that is possible; what the spec asks for must hold besides.
-pub fn affinity(wanted: &Wanted, seat: &NodeSeat) -> Affinity {
-    let mut affinity = wanted.pod.affinity.clone().unwrap_or_default();
-    if wanted.is_zone_of_workers(&seat.zone) {
+pub fn affinity(desired: &Desired, member: &NodeRef) -> Affinity {
+    let mut affinity = desired.pod.affinity.clone().unwrap_or_default();
+    if desired.is_topology_zone(&member.zone) {
         let nodes = affinity.node_affinity.get_or_insert_default();
-        bind_to_zone(nodes, &seat.zone);
+        bind_to_zone(nodes, &member.zone);
     }
     let apart = WeightedPodAffinityTerm {
         weight: 100,
         pod_affinity_term: PodAffinityTerm {
             topology_key: names::HOSTNAME.to_owned(),
             label_selector: Some(LabelSelector {
-                match_labels: Some(names::pod_selector(&wanted.name)),
+                match_labels: Some(names::pod_selector(&desired.name)),
                 ..LabelSelector::default()
             }),
             ..PodAffinityTerm::default()
@@ -76,14 +76,14 @@ mod tests {
 
     fn made_in(zone: &str, spec: &Value) -> Value {
         let spec = serde_json::from_value(spec.clone()).expect("a spec");
-        let wanted = Wanted::of(&KvCluster::new("rides", spec), "ringkv/kv-node:1");
-        let seat = NodeSeat {
+        let desired = Desired::of(&KvCluster::new("rides", spec), "ringkv/kv-node:1");
+        let member = NodeRef {
             id: 7,
             name: "rides-7".into(),
             zone: zone.into(),
             group: "default".into(),
         };
-        serde_json::to_value(affinity(&wanted, &seat)).expect("JSON")
+        serde_json::to_value(affinity(&desired, &member)).expect("JSON")
     }
 
     #[test]

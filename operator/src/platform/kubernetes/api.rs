@@ -171,29 +171,29 @@ impl Writer {
     ///
     /// # Errors
     /// What the API server says.
-    pub async fn apply<K: Kind>(&mut self, wanted: &K, there: Option<&K>) -> Result<bool, Error> {
-        self.apply_at(wanted, there, None).await
+    pub async fn apply<K: Kind>(&mut self, desired: &K, there: Option<&K>) -> Result<bool, Error> {
+        self.apply_at(desired, there, None).await
     }
 
     /// The same, only while the object is as it was seen.
     ///
     /// # Errors
     /// What the API server says; [`Class::Conflict`] if it has changed since.
-    pub async fn apply_unchanged<K: Kind>(&mut self, wanted: &K, seen: &K) -> Result<bool, Error> {
-        self.apply_at(wanted, Some(seen), seen.resource_version())
+    pub async fn apply_unchanged<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
+        self.apply_at(desired, Some(seen), seen.resource_version())
             .await
     }
 
     async fn apply_at<K: Kind>(
         &mut self,
-        wanted: &K,
+        desired: &K,
         there: Option<&K>,
         resource_version: Option<String>,
     ) -> Result<bool, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
-        let name = wanted.name_any();
+        let name = desired.name_any();
         let mut value =
-            serde_json::to_value(wanted).map_err(|source| Error::Json { kind, source })?;
+            serde_json::to_value(desired).map_err(|source| Error::Json { kind, source })?;
         let digest = Token::of(value.to_string().as_bytes()).to_string();
         if let Some(there) = there
             && names::annotation(there.meta(), names::APPLIED) == Some(&digest)
@@ -217,7 +217,7 @@ impl Writer {
             }
         };
         if let Some(found) = there.or(found.as_ref())
-            && !names::is_alike(wanted.meta(), found.meta())
+            && !names::is_alike(desired.meta(), found.meta())
         {
             return Err(Error::Foreign { kind, name });
         }
@@ -398,23 +398,23 @@ fn preconditions<K: Kind>(seen: &K) -> Preconditions {
 }
 
 /// Whether all that `wanted` says stands in `there`, which may say more. Lists must be as long, their elements within each other.
-fn is_within(wanted: &Value, there: &Value) -> bool {
-    match (wanted, there) {
-        (Value::Object(wanted), Value::Object(there)) => wanted.iter().all(|(key, value)| {
+fn is_within(desired: &Value, there: &Value) -> bool {
+    match (desired, there) {
+        (Value::Object(desired), Value::Object(there)) => desired.iter().all(|(key, value)| {
             there
                 .get(key)
                 .is_some_and(|there| is_within(value, there))
                 // What is empty is left out.
                 || (!there.contains_key(key) && is_empty(value))
         }),
-        (Value::Array(wanted), Value::Array(there)) => {
-            wanted.len() == there.len()
-                && wanted
+        (Value::Array(desired), Value::Array(there)) => {
+            desired.len() == there.len()
+                && desired
                     .iter()
                     .zip(there)
-                    .all(|(wanted, there)| is_within(wanted, there))
+                    .all(|(desired, there)| is_within(desired, there))
         }
-        _ => wanted == there,
+        _ => desired == there,
     }
 }
 
@@ -538,12 +538,12 @@ mod tests {
 
     #[test]
     fn what_the_server_adds_makes_no_difference() {
-        let wanted = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}, "metadata": {"labels": {}}});
+        let desired = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}, "metadata": {"labels": {}}});
         let there = json!({
             "spec": {"ports": [{"port": 1, "protocol": "TCP"}], "selector": {"a": "b"}, "clusterIP": "10.0.0.1"},
             "metadata": {"uid": "1"}
         });
-        assert!(is_within(&wanted, &there));
+        assert!(is_within(&desired, &there));
         for (pointer, value) in [
             ("/spec/selector/a", json!("c")),
             ("/spec/ports", json!([])),
@@ -551,7 +551,7 @@ mod tests {
         ] {
             let mut other = there.clone();
             *other.pointer_mut(pointer).expect("there") = value;
-            assert!(!is_within(&wanted, &other), "{pointer}");
+            assert!(!is_within(&desired, &other), "{pointer}");
         }
     }
 }

@@ -22,20 +22,20 @@ use super::{names, watches};
 #[derive(Clone, Debug)]
 pub struct Caches {
     /// Of nodes.
-    pub stateful_sets: Shown<StatefulSet>,
+    pub stateful_sets: Cache<StatefulSet>,
     /// Of nodes; of their specs only what [`prune_pod`] leaves.
-    pub pods: Shown<Pod>,
+    pub pods: Cache<Pod>,
     /// Of nodes.
-    pub volumes: Shown<PersistentVolumeClaim>,
+    pub volumes: Cache<PersistentVolumeClaim>,
     /// Of clusters.
-    pub services: Shown<Service>,
+    pub services: Cache<Service>,
     /// Of clusters.
-    pub budgets: Shown<PodDisruptionBudget>,
+    pub budgets: Cache<PodDisruptionBudget>,
 }
 
 impl Caches {
     /// Returns once every watch has shown what is there: before that, what is missing may be there.
-    pub async fn wait_until_shown(&self) {
+    pub async fn wait_until_synced(&self) {
         let Self {
             stateful_sets,
             pods,
@@ -44,11 +44,11 @@ impl Caches {
             budgets,
         } = self;
         tokio::join!(
-            stateful_sets.wait_until_shown(),
-            pods.wait_until_shown(),
-            volumes.wait_until_shown(),
-            services.wait_until_shown(),
-            budgets.wait_until_shown(),
+            stateful_sets.wait_until_synced(),
+            pods.wait_until_synced(),
+            volumes.wait_until_synced(),
+            services.wait_until_synced(),
+            budgets.wait_until_synced(),
         );
     }
 }
@@ -58,13 +58,13 @@ type Names = HashMap<(String, String), BTreeSet<String>>;
 
 /// Objects of a kind. Its clones are the same.
 #[derive(Clone, Debug)]
-pub struct Shown<K: Kind> {
+pub struct Cache<K: Kind> {
     store: Store<K>,
     names: Arc<RwLock<Names>>,
     listed: Listed,
 }
 
-impl<K: Kind> Shown<K> {
+impl<K: Kind> Cache<K> {
     fn new(store: Store<K>) -> Self {
         Self {
             store,
@@ -84,7 +84,7 @@ impl<K: Kind> Shown<K> {
             writer.apply_watcher_event(&Event::InitApply(object));
         }
         writer.apply_watcher_event(&Event::InitDone);
-        shown.listed.tell();
+        shown.listed.notify();
         shown
     }
 
@@ -119,7 +119,7 @@ impl<K: Kind> Shown<K> {
                 Event::Delete(object) => after.forget(object),
                 Event::InitDone => {
                     after.forget_missing();
-                    after.listed.tell();
+                    after.listed.notify();
                 }
                 Event::Init | Event::InitApply(_) | Event::Apply(_) => {}
             });
@@ -145,7 +145,7 @@ impl<K: Kind> Shown<K> {
         objects.collect()
     }
 
-    async fn wait_until_shown(&self) {
+    async fn wait_until_synced(&self) {
         self.listed.wait().await;
     }
 
@@ -222,14 +222,14 @@ mod tests {
         serde_json::from_value(json!({"metadata": meta})).expect("a Service")
     }
 
-    fn names_of(shown: &Shown<Service>, cluster: &str) -> Vec<String> {
+    fn names_of(shown: &Cache<Service>, cluster: &str) -> Vec<String> {
         let found = shown.of_cluster("there", cluster);
         found.iter().map(|object| object.name_any()).collect()
     }
 
     #[test]
     fn objects_are_found_by_their_cluster() {
-        let shown = Shown::of([
+        let shown = Cache::of([
             service("a", "one"),
             service("b", "two"),
             service("c", "one"),

@@ -7,10 +7,10 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use tokio::time::Instant;
 
-use super::identity::Kept;
-use super::objects::NodeSeat;
+use super::desired::Desired;
+use super::identity::IdentitySecret;
+use super::objects::NodeRef;
 use super::observer::IDENTITY_KEPT;
-use super::wanted::Wanted;
 use super::{Error, Observer};
 use crate::model::tls::Offered;
 use crate::platform::pki;
@@ -26,19 +26,19 @@ pub(super) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
 /// # Errors
 /// The CA is damaged.
 pub(super) fn files(
-    kept: &Kept,
+    kept: &IdentitySecret,
     there: Option<&Secret>,
-    seat: &NodeSeat,
-    wanted: &Wanted,
+    member: &NodeRef,
+    desired: &Desired,
     config: String,
 ) -> Result<BTreeMap<String, ByteString>, Error> {
     let pair = text(there, "tls.crt").zip(text(there, "tls.key"));
     let pair = pair.map(|(cert, key)| pki::Pair { cert, key });
     let now = Timestamp::now().as_second();
-    let good = pair.filter(|pair| kept.authorities().is_good(pair, &wanted.tls, now));
+    let good = pair.filter(|pair| kept.authorities().is_good(pair, &desired.tls, now));
     let pair = match good {
         Some(pair) => pair,
-        None => kept.issue(seat.id, &seat.name, &wanted.tls)?,
+        None => kept.issue(member.id, &member.name, &desired.tls)?,
     };
     let files = [
         ("node.json", config),
@@ -77,7 +77,7 @@ impl Observer {
     /// # Errors
     /// What the API server says.
     pub(super) async fn read_offer(&mut self) -> Result<(), Error> {
-        let Some(name) = self.wanted.tls.secret_name.clone() else {
+        let Some(name) = self.desired.tls.secret_name.clone() else {
             self.offer = None;
             return Ok(());
         };

@@ -11,8 +11,8 @@ use kube::ResourceExt;
 use kv_proto::client::ClientTls;
 use serde::{Deserialize, Serialize};
 
+use super::desired::Desired;
 use super::error::Error;
-use super::wanted::Wanted;
 use super::{names, objects};
 use crate::model::Certify;
 use crate::model::tls::{Ca, Policy, Trust};
@@ -32,7 +32,7 @@ const SALT: &str = "salt";
 
 /// What the Secret holds.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct IdentitySecret {
     /// As it was read, for the next write.
     secret: Secret,
     /// The identity, in the format of the local platform's file.
@@ -52,38 +52,38 @@ pub struct Kept {
 #[serde(rename_all = "camelCase", default)]
 struct Rotation {
     is_issuing: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    turned_for: Option<String>,
+    #[serde(rename = "turnedFor", skip_serializing_if = "Option::is_none")]
+    rotated_for: Option<String>,
 }
 
 /// A Secret for a new identity.
 ///
 /// # Errors
 /// Certificates can't be made.
-pub fn make(wanted: &Wanted, cluster_id: &str, offered: Option<&Pair>) -> Result<Secret, Error> {
+pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Result<Secret, Error> {
     let failed = |source| Error::Certificate {
         cluster_id: cluster_id.to_owned(),
         source,
     };
-    let authorities = Authorities::new(cluster_id, &wanted.tls, offered).map_err(failed)?;
+    let authorities = Authorities::new(cluster_id, &desired.tls, offered).map_err(failed)?;
     let operator = authorities
-        .issue(cluster_id, Subject::Operator, &wanted.tls)
+        .issue(cluster_id, Subject::Operator, &desired.tls)
         .map_err(failed)?;
     let file = IdentityFile {
         format: FORMAT,
         cluster_id: cluster_id.to_owned(),
-        name: wanted.name.clone(),
+        name: desired.name.clone(),
         is_formed: false,
         founders: BTreeSet::new(),
     };
     let mut secret = Secret {
-        metadata: objects::kept_meta(wanted, names::identity(&wanted.name), file.is_formed),
+        metadata: objects::kept_meta(desired, names::identity(&desired.name), file.is_formed),
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     };
     secret.annotations_mut().extend([
         (names::CLUSTER_ID.to_owned(), cluster_id.to_owned()),
-        (names::CLUSTER_UID.to_owned(), wanted.uid.clone()),
+        (names::CLUSTER_UID.to_owned(), desired.uid.clone()),
     ]);
     let data = secret.data.get_or_insert_default();
     write_certificates(data, &authorities, &operator)?;
@@ -102,11 +102,11 @@ fn write_certificates(
         current,
         next,
         is_issuing,
-        turned_for,
+        rotated_for,
     } = authorities.clone();
     let rotation = Rotation {
         is_issuing,
-        turned_for,
+        rotated_for,
     };
     let rotation = serde_json::to_string(&rotation).map_err(|source| Error::Json {
         kind: "Secret",
@@ -136,7 +136,7 @@ fn write_file(data: &mut BTreeMap<String, ByteString>, file: &IdentityFile) -> R
     Ok(())
 }
 
-impl Kept {
+impl IdentitySecret {
     /// Reads a Secret.
     ///
     /// # Errors
@@ -185,13 +185,13 @@ impl Kept {
             .map_err(|error| damaged(format!("{ROTATION}: {error}")))?;
         let Rotation {
             is_issuing,
-            turned_for,
+            rotated_for,
         } = rotation.unwrap_or_default();
         let authorities = Authorities {
             current: pair(CA_CERT, CA_KEY)?,
             next: next.transpose()?,
             is_issuing,
-            turned_for,
+            rotated_for,
         };
         let operator = pair(OPERATOR_CERT, OPERATOR_KEY)?;
         let salt = has(SALT).then(|| text(SALT)).transpose()?;
@@ -246,7 +246,7 @@ impl Kept {
     pub fn certified(
         &self,
         step: &Certify,
-        wanted: &Wanted,
+        desired: &Desired,
         offered: Option<&Pair>,
     ) -> Result<Option<Secret>, Error> {
         let cluster_id = &self.file.cluster_id;
@@ -257,17 +257,17 @@ impl Kept {
         let before = &self.authorities;
         let authorities = match step {
             Certify::TrustNext => before
-                .with_next(cluster_id, &wanted.tls, offered)
+                .with_next(cluster_id, &desired.tls, offered)
                 .map_err(failed)?,
             Certify::IssueByNext => before.issuing_by_next(),
             Certify::DropOld => before.without_old(),
             Certify::RenewOperator | Certify::Give(_) => before.clone(),
         };
         let now = Timestamp::now().as_second();
-        let operator = if authorities.is_good(&self.operator, &wanted.tls, now) {
+        let operator = if authorities.is_good(&self.operator, &desired.tls, now) {
             self.operator.clone()
         } else {
-            let issued = authorities.issue(cluster_id, Subject::Operator, &wanted.tls);
+            let issued = authorities.issue(cluster_id, Subject::Operator, &desired.tls);
             issued.map_err(failed)?
         };
         if (&authorities, &operator) == (before, &self.operator) {
@@ -297,14 +297,14 @@ impl Kept {
     ///
     /// # Errors
     /// None in practice.
-    pub fn formed(&self, wanted: &Wanted, founders: BTreeSet<u64>) -> Result<Secret, Error> {
+    pub fn formed(&self, desired: &Desired, founders: BTreeSet<u64>) -> Result<Secret, Error> {
         let file = IdentityFile {
             is_formed: true,
             founders,
             ..self.file.clone()
         };
         let mut secret = self.secret.clone();
-        let meta = objects::kept_meta(wanted, names::identity(&wanted.name), true);
+        let meta = objects::kept_meta(desired, names::identity(&desired.name), true);
         secret.metadata.owner_references = meta.owner_references;
         write_file(secret.data.get_or_insert_default(), &file)?;
         Ok(secret)
@@ -329,26 +329,26 @@ impl Kept {
     ///
     /// # Errors
     /// Certificates can't be made.
-    pub fn renewed(
+    pub fn reinitialized(
         &self,
-        wanted: &Wanted,
+        desired: &Desired,
         cluster_id: &str,
         offered: Option<&Pair>,
     ) -> Result<Secret, Error> {
-        let mut secret = make(wanted, cluster_id, offered)?;
+        let mut secret = make(desired, cluster_id, offered)?;
         secret.metadata.resource_version = self.secret.metadata.resource_version.clone();
         Ok(secret)
     }
 
     /// The Secret as it should be for its `KvCluster` of now, if it differs: whose it is, and whether it goes with it.
     #[must_use]
-    pub fn adopted(&self, wanted: &Wanted) -> Option<Secret> {
-        let meta = objects::kept_meta(wanted, names::identity(&wanted.name), self.file.is_formed);
+    pub fn adopted(&self, desired: &Desired) -> Option<Secret> {
+        let meta = objects::kept_meta(desired, names::identity(&desired.name), self.file.is_formed);
         let mut secret = self.secret.clone();
         secret.metadata.owner_references = meta.owner_references;
         secret
             .annotations_mut()
-            .insert(names::CLUSTER_UID.to_owned(), wanted.uid.clone());
+            .insert(names::CLUSTER_UID.to_owned(), desired.uid.clone());
         let is_same = secret.metadata.owner_references.clone().unwrap_or_default()
             == self
                 .secret
@@ -356,7 +356,7 @@ impl Kept {
                 .owner_references
                 .clone()
                 .unwrap_or_default()
-            && self.owner_uid == wanted.uid;
+            && self.owner_uid == desired.uid;
         (!is_same).then_some(secret)
     }
 }
@@ -366,7 +366,7 @@ mod tests {
     use super::*;
     use crate::crd::{KvCluster, KvClusterSpec};
 
-    fn wanted(uid: &str) -> Wanted {
+    fn desired(uid: &str) -> Desired {
         let spec = KvClusterSpec {
             nodes: 3,
             ..KvClusterSpec::default()
@@ -374,30 +374,30 @@ mod tests {
         let mut object = KvCluster::new("rides", spec);
         object.metadata.namespace = Some("there".into());
         object.metadata.uid = Some(uid.into());
-        Wanted::of(&object, "image")
+        Desired::of(&object, "image")
     }
 
     #[test]
     fn what_is_made_is_read() {
-        let wanted = wanted("uid-1");
-        let kept = Kept::read(make(&wanted, "c-1", None).expect("made")).expect("read");
+        let desired = desired("uid-1");
+        let kept = IdentitySecret::read(make(&desired, "c-1", None).expect("made")).expect("read");
         assert_eq!(
             (kept.file.cluster_id.as_str(), kept.owner_uid.as_str()),
             ("c-1", "uid-1")
         );
         assert!(!kept.file.is_formed);
-        assert!(kept.issue(1, "rides-1", &wanted.tls).is_ok());
-        assert!(kept.adopted(&wanted).is_none(), "it is as it should be");
+        assert!(kept.issue(1, "rides-1", &desired.tls).is_ok());
+        assert!(kept.adopted(&desired).is_none(), "it is as it should be");
         let owners = |secret: &Secret| secret.metadata.owner_references.clone();
         assert!(
             owners(&kept.secret).is_some(),
             "what was never made goes with its KvCluster"
         );
-        let formed = kept.formed(&wanted, [1, 2].into()).expect("made");
+        let formed = kept.formed(&desired, [1, 2].into()).expect("made");
         assert_eq!(owners(&formed), None, "by its policy it stays");
-        let formed = Kept::read(formed).expect("read");
+        let formed = IdentitySecret::read(formed).expect("read");
         assert!(formed.file.is_formed && formed.file.founders == [1, 2].into());
-        assert!(formed.adopted(&wanted).is_none(), "it is as it should be");
+        assert!(formed.adopted(&desired).is_none(), "it is as it should be");
         assert_eq!(
             formed.authorities(),
             kept.authorities(),
@@ -407,34 +407,35 @@ mod tests {
 
     #[test]
     fn another_kvcluster_takes_it_over_as_it_is() {
-        let kept = Kept::read(make(&wanted("uid-1"), "c-1", None).expect("made")).expect("read");
-        let adopted = kept.adopted(&wanted("uid-2")).expect("it differs");
-        let adopted = Kept::read(adopted).expect("read");
+        let kept = IdentitySecret::read(make(&desired("uid-1"), "c-1", None).expect("made"))
+            .expect("read");
+        let adopted = kept.adopted(&desired("uid-2")).expect("it differs");
+        let adopted = IdentitySecret::read(adopted).expect("read");
         assert_eq!(adopted.owner_uid, "uid-2");
-        let both = |kept: &Kept| (kept.authorities().clone(), kept.file.clone());
+        let both = |kept: &IdentitySecret| (kept.authorities().clone(), kept.file.clone());
         assert_eq!(both(&adopted), both(&kept));
     }
 
     #[test]
     fn a_rotation_is_kept_step_by_step() {
-        let wanted = wanted("uid-1");
-        let mut secret = make(&wanted, "c-1", None).expect("made");
+        let desired = desired("uid-1");
+        let mut secret = make(&desired, "c-1", None).expect("made");
         // As a Secret of before there were rotations.
         secret.data.get_or_insert_default().remove(ROTATION);
-        let mut kept = Kept::read(secret).expect("read");
+        let mut kept = IdentitySecret::read(secret).expect("read");
         let first = kept.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
         let give = Certify::Give(BTreeSet::new());
         for idle in [Certify::RenewOperator, Certify::DropOld, give] {
-            let after = kept.certified(&idle, &wanted, None).expect("made");
+            let after = kept.certified(&idle, &desired, None).expect("made");
             assert!(after.is_none(), "{idle:?} has nothing to do");
         }
         let mut marks = BTreeSet::from([kept.issue_mark()]);
         for step in [Certify::TrustNext, Certify::IssueByNext, Certify::DropOld] {
-            let after = kept.certified(&step, &wanted, None).expect("made");
-            kept = Kept::read(after.expect("one more step")).expect("read");
+            let after = kept.certified(&step, &desired, None).expect("made");
+            kept = IdentitySecret::read(after.expect("one more step")).expect("read");
             marks.insert(kept.issue_mark());
-            let again = kept.certified(&step, &wanted, None).expect("made");
+            let again = kept.certified(&step, &desired, None).expect("made");
             assert!(again.is_none(), "{step:?} was done");
         }
         assert_eq!(marks.len(), 4, "nodes are given each of them");
@@ -450,21 +451,21 @@ mod tests {
 
     #[test]
     fn newer_and_damaged_secrets_are_told_apart() {
-        let mut secret = make(&wanted("uid-1"), "c-1", None).expect("made");
+        let mut secret = make(&desired("uid-1"), "c-1", None).expect("made");
         let data = secret.data.get_or_insert_default();
         data.insert(IDENTITY.into(), ByteString(b"{\"format\": 99}".to_vec()));
         assert!(matches!(
-            Kept::read(secret.clone()),
+            IdentitySecret::read(secret.clone()),
             Err(Error::Newer { found: 99, .. })
         ));
         let data = secret.data.get_or_insert_default();
         data.insert(IDENTITY.into(), ByteString(b"{".to_vec()));
         assert!(matches!(
-            Kept::read(secret.clone()),
+            IdentitySecret::read(secret.clone()),
             Err(Error::Damaged { .. })
         ));
         secret.data.get_or_insert_default().remove(IDENTITY);
-        let error = Kept::read(secret).expect_err("incomplete");
+        let error = IdentitySecret::read(secret).expect_err("incomplete");
         assert!(
             error.to_string().contains("cluster.json is missing"),
             "{error}"

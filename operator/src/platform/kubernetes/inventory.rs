@@ -8,12 +8,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kv_ring::NodeId;
 
-use super::objects::NodeSeat;
-use super::{Observer, names, objects, presence, volumes};
+use super::objects::NodeRef;
+use super::{Observer, names, objects, pod_state, volumes};
 use crate::crd::Endpoint;
 use crate::crd::condition::Reason;
 use crate::model::tls::Trust;
-use crate::model::{ClusterIdentity, Disk, Inventory, NodeObject, Presence, Resources};
+use crate::model::{ClusterIdentity, Disk, Inventory, NodeObject, Phase, Resources};
 use crate::mutants::{Mutant, active};
 
 impl Observer {
@@ -38,21 +38,21 @@ impl Observer {
             });
         }
         self.seen.clone_from(&inventory.identity);
-        let seats = self.seats();
-        self.note_podless(&seats);
-        for (id, seat) in seats {
-            if self.is_doomed(id, &seat) {
+        let members = self.members();
+        self.note_failed_creates(&members);
+        for (id, member) in members {
+            if self.is_doomed(id, &member) {
                 inventory.doomed.insert(id);
             }
-            let (object, worker) = self.object(id, seat);
+            let (object, kube_node) = self.object(id, member);
             if self.finds_no_room(&object) {
                 inventory.refused.insert(id);
             }
             if self.runs_other_image(&object) {
                 inventory.other_image.insert(id);
             }
-            if let Some(worker) = worker {
-                self.hosts.insert(id, worker);
+            if let Some(kube_node) = kube_node {
+                self.hosts.insert(id, kube_node);
             }
             inventory.nodes.insert(id, object);
         }
@@ -77,7 +77,7 @@ impl Observer {
         });
         let ready_pods = ids(&|node| {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
-            pod.is_some_and(|pod| presence::is_ready(&pod))
+            pod.is_some_and(|pod| pod_state::is_ready(&pod))
         });
         Resources {
             identity_needs_repair: self.identity_needs_repair(),
@@ -89,14 +89,14 @@ impl Observer {
                 .collect(),
             ready_pods,
             stale_pods: self.stale_pods(inventory),
-            image: self.wanted.image.clone(),
+            image: self.desired.image.clone(),
             endpoints: self.endpoints(),
-            selector: names::pod_selector_text(&self.wanted.name),
+            selector: names::pod_selector_text(&self.desired.name),
         }
     }
 
     fn endpoints(&self) -> Vec<Endpoint> {
-        let (name, namespace) = (&self.wanted.name, &self.wanted.namespace);
+        let (name, namespace) = (&self.desired.name, &self.desired.namespace);
         let endpoint = |protocol: &str, port: i32| Endpoint {
             name: protocol.to_owned(),
             node: String::new(),
@@ -109,11 +109,11 @@ impl Observer {
     }
 
     /// Nodes by what is there of them: a `StatefulSet`, or at least a volume that was not put aside.
-    pub(super) fn seats(&self) -> BTreeMap<NodeId, NodeSeat> {
+    pub(super) fn members(&self) -> BTreeMap<NodeId, NodeRef> {
         let ours = self.kept().map(|kept| kept.file.cluster_id.as_str());
         // A volume that is being deleted may take long to go. Nothing comes back on it: alone it is no node any more.
         let has_more = |meta: &ObjectMeta| {
-            let name = seat_of(meta, "data-").map(|seat| seat.name);
+            let name = member_of(meta, "data-").map(|member| member.name);
             name.is_some_and(|name| {
                 let set = self.cached(&self.caches.stateful_sets, &name);
                 set.is_some() || self.cached(&self.caches.pods, &names::pod(&name)).is_some()
@@ -131,21 +131,21 @@ impl Observer {
         sets.retain(|set| {
             set.metadata.deletion_timestamp.is_none()
                 // One of a KvCluster of the same name that was deleted just now goes by itself.
-                && set.owner_references().iter().any(|owner| owner.uid == self.wanted.uid)
+                && set.owner_references().iter().any(|owner| owner.uid == self.desired.uid)
         });
         let metas = volumes
             .iter()
             .map(|volume| (&volume.metadata, "data-"))
             .chain(sets.iter().map(|set| (&set.metadata, "")));
         metas
-            .filter_map(|(meta, prefix)| Some((NodeId(id_of(meta)?), seat_of(meta, prefix)?)))
+            .filter_map(|(meta, prefix)| Some((NodeId(id_of(meta)?), member_of(meta, prefix)?)))
             .collect()
     }
 
     /// Whether somebody has deleted a volume that may hold data: it stays for as long as there is a pod that uses it. Once it is gone its node is so
     /// until there is another.
-    pub(super) fn is_doomed(&self, id: NodeId, seat: &NodeSeat) -> bool {
-        let volume = self.cached(&self.caches.volumes, &names::volume(&seat.name));
+    pub(super) fn is_doomed(&self, id: NodeId, member: &NodeRef) -> bool {
+        let volume = self.cached(&self.caches.volumes, &names::volume(&member.name));
         let is_deleted = volume.map_or_else(
             || self.doomed.contains(&id),
             |volume| volume.metadata.deletion_timestamp.is_some(),
@@ -162,36 +162,38 @@ impl Observer {
         is_unbound && trouble.is_some_and(|trouble| trouble.reason == Reason::CannotStart)
     }
 
-    pub(super) fn object(&self, id: NodeId, seat: NodeSeat) -> (NodeObject, Option<String>) {
-        let pod = self.cached(&self.caches.pods, &names::pod(&seat.name));
-        let volume = self.cached(&self.caches.volumes, &names::volume(&seat.name));
-        let set = self.cached(&self.caches.stateful_sets, &seat.name);
+    pub(super) fn object(&self, id: NodeId, member: NodeRef) -> (NodeObject, Option<String>) {
+        let pod = self.cached(&self.caches.pods, &names::pod(&member.name));
+        let volume = self.cached(&self.caches.volumes, &names::volume(&member.name));
+        let set = self.cached(&self.caches.stateful_sets, &member.name);
         let template = set
             .as_ref()
             .and_then(|set| set.spec.template.metadata.as_ref());
         let noted = template.and_then(|meta| names::annotation(meta, names::REVISION));
-        let (presence, trouble) = match (&pod, self.podless.get(&id)) {
-            (None, Some(podless)) => presence::podless(&seat.name, podless.since, self.now),
-            _ => presence::presence(pod.as_deref(), self.now),
+        let (phase, trouble) = match (&pod, self.failed_create.get(&id)) {
+            (None, Some(failed_create)) => {
+                pod_state::failed_create(&member.name, failed_create.since, self.now)
+            }
+            _ => pod_state::phase(pod.as_deref(), self.now),
         };
         // Once the cluster is made it goes on without that node.
         let hanging = pod
             .as_deref()
-            .filter(|_| presence == Presence::Unknown && !self.is_formed());
-        let trouble = trouble.or_else(|| presence::in_the_way(hanging?));
-        let worker = pod
+            .filter(|_| phase == Phase::Unknown && !self.is_formed());
+        let trouble = trouble.or_else(|| pod_state::in_the_way(hanging?));
+        let kube_node = pod
             .as_ref()
             .and_then(|pod| pod.spec.as_ref())
             .and_then(|spec| spec.node_name.clone());
         let selected = volume
             .as_ref()
             .and_then(|volume| names::annotation(&volume.metadata, names::SELECTED_NODE));
-        let host = worker
+        let host = kube_node
             .clone()
             .or_else(|| self.hosts.get(&id).cloned())
             .or_else(|| selected.map(str::to_owned))
             // Until it has a worker it counts as being on one of its own: a host without a name is none.
-            .unwrap_or_else(|| names::pod(&seat.name));
+            .unwrap_or_else(|| names::pod(&member.name));
         let is_used = volume
             .as_ref()
             .is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
@@ -199,14 +201,14 @@ impl Observer {
             active(Mutant::RollsOnOwnTemplate)
                 && names::annotation(&pod.metadata, names::TEMPLATE)
                     != Some(&objects::template_digest(
-                        &self.wanted,
-                        &seat,
-                        self.wanted.drain_seconds,
+                        &self.desired,
+                        &member,
+                        self.desired.drain_seconds,
                     ))
         };
         let started_revision = match &pod {
             Some(pod) if is_of_before(pod) => Some(String::new()),
-            Some(pod) => presence::revision(pod).map(|noted| self.revision_of(&noted)),
+            Some(pod) => pod_state::revision(pod).map(|noted| self.revision_of(&noted)),
             None => {
                 let noted = noted.filter(|noted| !noted.is_empty());
                 noted.map(|noted| self.revision_of(noted))
@@ -214,26 +216,26 @@ impl Observer {
         };
         let object = NodeObject {
             id,
-            addresses: names::addresses(&self.wanted.namespace, &self.wanted.name, &seat.name),
-            name: seat.name,
-            zone: seat.zone,
-            group: seat.group,
+            addresses: names::addresses(&self.desired.namespace, &self.desired.name, &member.name),
+            name: member.name,
+            zone: member.zone,
+            group: member.group,
             started_revision,
             host,
-            presence,
+            phase,
             disk: if is_used { Disk::Used } else { Disk::Empty },
             pid: None,
             runs_for: pod
                 .as_deref()
-                .and_then(|pod| presence::runs_for(pod, self.now)),
+                .and_then(|pod| pod_state::runs_for(pod, self.now)),
             trouble,
-            is_retired: pod.as_deref().is_some_and(presence::is_retired),
+            is_retired: pod.as_deref().is_some_and(pod_state::is_retired),
         };
-        (object, worker)
+        (object, kube_node)
     }
 }
 
-impl NodeSeat {
+impl NodeRef {
     pub(super) fn name_of_pod(&self) -> String {
         names::pod(&self.name)
     }
@@ -243,9 +245,9 @@ pub(super) fn id_of(meta: &ObjectMeta) -> Option<u64> {
     names::label(meta, names::NODE_ID)?.parse().ok()
 }
 
-fn seat_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeSeat> {
+fn member_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeRef> {
     let label = |name| names::label(meta, name).map(str::to_owned);
-    Some(NodeSeat {
+    Some(NodeRef {
         id: id_of(meta)?,
         name: meta.name.as_deref()?.strip_prefix(prefix)?.to_owned(),
         zone: label(names::ZONE)?,

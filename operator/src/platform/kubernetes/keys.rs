@@ -13,9 +13,9 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use super::error::{Class, Error};
-use super::objects::{self, NodeSeat};
+use super::objects::{self, NodeRef};
 use super::observer::IDENTITY_KEPT;
-use super::{Observer, certificates, names, presence};
+use super::{Observer, certificates, names, pod_state};
 use crate::model::Auth;
 use crate::platform::node_config::{AccessKey, NodeConfig};
 
@@ -85,7 +85,8 @@ impl Observer {
             result => result?,
         };
         let is_wrong = |secret: &Secret| self.with_desired_owner(secret).is_some();
-        let needs_repair = self.wanted.auth == Auth::Made && secret.as_ref().is_none_or(is_wrong);
+        let needs_repair =
+            self.desired.auth == Auth::Generated && secret.as_ref().is_none_or(is_wrong);
         // Running nodes keep their keys if the Secret is unusable. The next start reports it.
         let key = secret.and_then(|secret| access_key(&secret));
         self.note_keys(key.as_slice(), needs_repair)
@@ -114,9 +115,9 @@ impl Observer {
 
     /// Returns the name of the Secret with the access keys, or `None` without authentication.
     pub(super) fn credentials_name(&self) -> Option<String> {
-        match &self.wanted.auth {
+        match &self.desired.auth {
             Auth::Open => None,
-            Auth::Made => Some(names::credentials(&self.wanted.name)),
+            Auth::Generated => Some(names::credentials(&self.desired.name)),
             Auth::Named(name) => Some(name.clone()),
         }
     }
@@ -124,7 +125,7 @@ impl Observer {
     /// Returns a corrected copy of the generated Secret if its owner is wrong. Credentials are
     /// retained or deleted together with the volumes.
     pub(super) fn with_desired_owner(&self, secret: &Secret) -> Option<Secret> {
-        let meta = objects::kept_meta(&self.wanted, secret.name_any(), self.is_formed());
+        let meta = objects::kept_meta(&self.desired, secret.name_any(), self.is_formed());
         let owners = meta.owner_references.as_deref().unwrap_or_default();
         if !names::is_alike(&meta, &secret.metadata) || owners == secret.owner_references() {
             return None;
@@ -160,19 +161,19 @@ impl Observer {
     /// and all nodes run with those of now.
     pub(super) fn accepted(
         &self,
-        seat: &NodeSeat,
+        member: &NodeRef,
         revision: &str,
         there: Option<&Secret>,
         now: Vec<AccessKey>,
     ) -> Vec<AccessKey> {
         let pods = self.all(&self.caches.pods);
         let all_know = pods.iter().all(|pod| {
-            let noted = presence::revision(pod);
+            let noted = pod_state::revision(pod);
             let known = noted.as_ref().and_then(|noted| noted.split_once('.'));
             known.map(|(_, keys)| keys) == self.digest_of_keys()
         });
-        let own = self.cached(&self.caches.pods, &names::pod(&seat.name));
-        let runs_as = own.and_then(|pod| presence::revision(&pod));
+        let own = self.cached(&self.caches.pods, &names::pod(&member.name));
+        let runs_as = own.and_then(|pod| pod_state::revision(&pod));
         let is_changed = runs_as.is_some_and(|noted| self.revision_of(&noted) != revision);
         let config = certificates::text(there, "node.json");
         let before = config.and_then(|text| serde_json::from_str::<NodeConfig>(&text).ok());

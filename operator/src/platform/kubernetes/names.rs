@@ -44,7 +44,7 @@ pub const APPLIED: &str = "ringkv.dev/applied";
 /// Annotation of a `StatefulSet` that makes no pod: when its controller was asked last to try again.
 pub const ASKED: &str = "ringkv.dev/asked";
 /// Annotation of a `KvCluster`: what a person ordered beside the spec.
-pub const ORDERS: &str = "ringkv.dev/orders";
+pub const OPERATIONS: &str = "ringkv.dev/orders";
 /// Annotation of a pod: which certificates were put before its node last, so that the kubelet looks at them soon.
 pub const CERTIFICATES: &str = "ringkv.dev/certificates";
 /// Finalizer of a `KvTable` whose table goes with it.
@@ -147,10 +147,10 @@ pub fn label<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
 
 /// Whether an object bears the labels of one of ours: of the same cluster and node. Objects of all releases do.
 #[must_use]
-pub fn is_alike(wanted: &ObjectMeta, there: &ObjectMeta) -> bool {
+pub fn is_alike(desired: &ObjectMeta, there: &ObjectMeta) -> bool {
     [MANAGED_BY, CLUSTER, NODE_ID]
         .iter()
-        .all(|name| label(wanted, name) == label(there, name))
+        .all(|name| label(desired, name) == label(there, name))
 }
 
 /// An annotation of an object.

@@ -18,8 +18,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kv_ring::Token;
 
 use super::affinity::affinity;
+use super::desired::Desired;
 use super::names::{self, port};
-use super::wanted::Wanted;
 use crate::crd::ServiceType;
 use crate::model::Auth;
 
@@ -36,7 +36,7 @@ pub const DATA_DIR: &str = "/data";
 
 /// One node, as far as its objects go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeSeat {
+pub struct NodeRef {
     /// Its id.
     pub id: u64,
     /// `<cluster>-<id>`.
@@ -48,33 +48,33 @@ pub struct NodeSeat {
 }
 
 /// Metadata of an object that goes with its `KvCluster`.
-fn meta(wanted: &Wanted, name: String) -> ObjectMeta {
+fn meta(desired: &Desired, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
-        namespace: Some(wanted.namespace.clone()),
-        labels: Some(names::labels(&wanted.name)),
-        owner_references: Some(vec![wanted.owner.clone()]),
+        namespace: Some(desired.namespace.clone()),
+        labels: Some(names::labels(&desired.name)),
+        owner_references: Some(vec![desired.owner.clone()]),
         ..ObjectMeta::default()
     }
 }
 
 /// Metadata of an object that goes or stays by the policy. What belongs to a cluster that was never made goes: there is nothing in it to be kept, and
 /// whoever corrects what could not be made begins anew.
-pub fn kept_meta(wanted: &Wanted, name: String, is_formed: bool) -> ObjectMeta {
-    let mut meta = meta(wanted, name);
-    if is_formed && !wanted.deletes_volumes {
+pub fn kept_meta(desired: &Desired, name: String, is_formed: bool) -> ObjectMeta {
+    let mut meta = meta(desired, name);
+    if is_formed && !desired.deletes_volumes {
         meta.owner_references = None;
     }
     meta
 }
 
-fn node_labels(wanted: &Wanted, seat: &NodeSeat) -> BTreeMap<String, String> {
-    let mut labels = names::labels(&wanted.name);
+fn node_labels(desired: &Desired, member: &NodeRef) -> BTreeMap<String, String> {
+    let mut labels = names::labels(&desired.name);
     for (key, value) in [
         (names::COMPONENT, "node".to_owned()),
-        (names::NODE_ID, seat.id.to_string()),
-        (names::ZONE, seat.zone.clone()),
-        (names::GROUP, seat.group.clone()),
+        (names::NODE_ID, member.id.to_string()),
+        (names::ZONE, member.zone.clone()),
+        (names::GROUP, member.group.clone()),
     ] {
         labels.insert(key.to_owned(), value);
     }
@@ -91,15 +91,15 @@ fn service_port(name: &str, number: i32) -> ServicePort {
 }
 
 /// Gives every node a name of its own, before it is ready too: peers need each other to become so.
-pub fn nodes_service(wanted: &Wanted) -> Service {
-    let mut metadata = meta(wanted, names::nodes_service(&wanted.name));
-    metadata.annotations = wanted.is_annotated.then(scrape_annotations);
+pub fn nodes_service(desired: &Desired) -> Service {
+    let mut metadata = meta(desired, names::nodes_service(&desired.name));
+    metadata.annotations = desired.is_annotated.then(scrape_annotations);
     Service {
         metadata,
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
-            selector: Some(names::pod_selector(&wanted.name)),
+            selector: Some(names::pod_selector(&desired.name)),
             ports: Some(vec![
                 service_port("peer", port::PEER),
                 service_port("metrics", port::METRICS),
@@ -119,10 +119,12 @@ fn scrape_annotations() -> BTreeMap<String, String> {
 }
 
 /// What clients use: any node that is ready.
-pub fn client_service(wanted: &Wanted) -> Service {
-    let mut metadata = meta(wanted, wanted.name.clone());
-    metadata.annotations.clone_from(&wanted.service.annotations);
-    let type_ = match wanted.service.type_.unwrap_or_default() {
+pub fn client_service(desired: &Desired) -> Service {
+    let mut metadata = meta(desired, desired.name.clone());
+    metadata
+        .annotations
+        .clone_from(&desired.service.annotations);
+    let type_ = match desired.service.type_.unwrap_or_default() {
         ServiceType::ClusterIp => "ClusterIP",
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
@@ -131,7 +133,7 @@ pub fn client_service(wanted: &Wanted) -> Service {
         metadata,
         spec: Some(ServiceSpec {
             type_: Some(type_.to_owned()),
-            selector: Some(names::pod_selector(&wanted.name)),
+            selector: Some(names::pod_selector(&desired.name)),
             ports: Some(vec![
                 service_port("dynamo", port::DYNAMO),
                 service_port("kv", port::KV),
@@ -143,13 +145,13 @@ pub fn client_service(wanted: &Wanted) -> Service {
 }
 
 /// How many pods must stay. An integer: a `maxUnavailable` would count only controllers whose pods exist.
-pub fn budget(wanted: &Wanted, min_available: i32) -> PodDisruptionBudget {
+pub fn budget(desired: &Desired, min_available: i32) -> PodDisruptionBudget {
     PodDisruptionBudget {
-        metadata: meta(wanted, wanted.name.clone()),
+        metadata: meta(desired, desired.name.clone()),
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(min_available)),
             selector: Some(LabelSelector {
-                match_labels: Some(names::pod_selector(&wanted.name)),
+                match_labels: Some(names::pod_selector(&desired.name)),
                 ..LabelSelector::default()
             }),
             // A pod that isn't ready can be evicted whatever the budget says: what crashes must not hold up a drain.
@@ -162,15 +164,15 @@ pub fn budget(wanted: &Wanted, min_available: i32) -> PodDisruptionBudget {
 
 /// A node's volume.
 pub fn volume(
-    wanted: &Wanted,
-    seat: &NodeSeat,
+    desired: &Desired,
+    member: &NodeRef,
     cluster_id: &str,
     is_formed: bool,
     class_name: Option<String>,
     size: String,
 ) -> PersistentVolumeClaim {
-    let mut metadata = kept_meta(wanted, names::volume(&seat.name), is_formed);
-    metadata.labels = Some(node_labels(wanted, seat));
+    let mut metadata = kept_meta(desired, names::volume(&member.name), is_formed);
+    metadata.labels = Some(node_labels(desired, member));
     metadata.annotations = Some([(names::CLUSTER_ID.to_owned(), cluster_id.to_owned())].into());
     PersistentVolumeClaim {
         metadata,
@@ -189,12 +191,12 @@ pub fn volume(
 
 /// A node's configuration and certificate.
 pub fn node_secret(
-    wanted: &Wanted,
-    seat: &NodeSeat,
+    desired: &Desired,
+    member: &NodeRef,
     files: BTreeMap<String, ByteString>,
 ) -> Secret {
-    let mut metadata = meta(wanted, seat.name.clone());
-    metadata.labels = Some(node_labels(wanted, seat));
+    let mut metadata = meta(desired, member.name.clone());
+    metadata.labels = Some(node_labels(desired, member));
     Secret {
         metadata,
         data: Some(files),
@@ -205,24 +207,24 @@ pub fn node_secret(
 
 /// A node: one pod that keeps its name, replaced only when somebody takes it away.
 pub fn stateful_set(
-    wanted: &Wanted,
-    seat: &NodeSeat,
+    desired: &Desired,
+    member: &NodeRef,
     revision: &str,
     drain_seconds: u32,
     replicas: i32,
 ) -> StatefulSet {
-    let labels = node_labels(wanted, seat);
+    let labels = node_labels(desired, member);
     let selector = [
-        (names::CLUSTER, wanted.name.clone()),
-        (names::NODE_ID, seat.id.to_string()),
+        (names::CLUSTER, desired.name.clone()),
+        (names::NODE_ID, member.id.to_string()),
     ];
-    let mut metadata = meta(wanted, seat.name.clone());
+    let mut metadata = meta(desired, member.name.clone());
     metadata.labels = Some(labels.clone());
     StatefulSet {
         metadata,
         spec: StatefulSetSpec {
             replicas: Some(replicas),
-            service_name: Some(names::nodes_service(&wanted.name)),
+            service_name: Some(names::nodes_service(&desired.name)),
             selector: LabelSelector {
                 match_labels: Some(selector.map(|(k, v)| (k.to_owned(), v)).into()),
                 ..LabelSelector::default()
@@ -233,7 +235,7 @@ pub fn stateful_set(
             }),
             pod_management_policy: Some("Parallel".to_owned()),
             revision_history_limit: Some(1),
-            template: template(wanted, seat, revision, drain_seconds, labels),
+            template: template(desired, member, revision, drain_seconds, labels),
             ..StatefulSetSpec::default()
         },
         ..StatefulSet::default()
@@ -241,46 +243,46 @@ pub fn stateful_set(
 }
 
 fn template(
-    wanted: &Wanted,
-    seat: &NodeSeat,
+    desired: &Desired,
+    member: &NodeRef,
     revision: &str,
     drain_seconds: u32,
     labels: BTreeMap<String, String>,
 ) -> PodTemplateSpec {
-    let mut template = bare_template(wanted, seat, revision, drain_seconds, labels);
-    let digest = template_digest(wanted, seat, drain_seconds);
+    let mut template = bare_template(desired, member, revision, drain_seconds, labels);
+    let digest = template_digest(desired, member, drain_seconds);
     let meta = template.metadata.get_or_insert_default();
     let annotations = meta.annotations.get_or_insert_default();
     annotations.insert(names::TEMPLATE.to_owned(), digest);
-    annotations.insert(names::IMAGE.to_owned(), wanted.image.clone());
+    annotations.insert(names::IMAGE.to_owned(), desired.image.clone());
     template
 }
 
 /// Digest of a node's template but for its revision and its group: they change with the spec, and restart it or mean nothing to it. Pods
 /// carry it, so that one of an older template can be told whatever admission has added to it.
 #[must_use]
-pub fn template_digest(wanted: &Wanted, seat: &NodeSeat, drain_seconds: u32) -> String {
-    let seat = NodeSeat {
+pub fn template_digest(desired: &Desired, member: &NodeRef, drain_seconds: u32) -> String {
+    let member = NodeRef {
         group: String::new(),
-        ..seat.clone()
+        ..member.clone()
     };
-    let labels = node_labels(wanted, &seat);
-    let template = bare_template(wanted, &seat, "", drain_seconds, labels);
+    let labels = node_labels(desired, &member);
+    let template = bare_template(desired, &member, "", drain_seconds, labels);
     // Maps and strings: it always becomes JSON.
     let json = serde_json::to_value(template).unwrap_or_default();
     Token::of(json.to_string().as_bytes()).to_string()
 }
 
 fn bare_template(
-    wanted: &Wanted,
-    seat: &NodeSeat,
+    desired: &Desired,
+    member: &NodeRef,
     revision: &str,
     drain_seconds: u32,
     labels: BTreeMap<String, String>,
 ) -> PodTemplateSpec {
-    let mut all = wanted.pod.labels.clone().unwrap_or_default();
+    let mut all = desired.pod.labels.clone().unwrap_or_default();
     all.extend(labels);
-    let mut annotations = wanted.pod.annotations.clone().unwrap_or_default();
+    let mut annotations = desired.pod.annotations.clone().unwrap_or_default();
     annotations.insert(names::REVISION.to_owned(), revision.to_owned());
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
@@ -289,16 +291,16 @@ fn bare_template(
             ..ObjectMeta::default()
         }),
         spec: Some(PodSpec {
-            affinity: Some(affinity(wanted, seat)),
+            affinity: Some(affinity(desired, member)),
             automount_service_account_token: Some(false),
-            containers: vec![container(wanted, seat)],
+            containers: vec![container(desired, member)],
             enable_service_links: Some(false),
-            image_pull_secrets: wanted.pod.image_pull_secrets.as_ref().map(|secrets| {
+            image_pull_secrets: desired.pod.image_pull_secrets.as_ref().map(|secrets| {
                 let names = secrets.iter().map(|secret| secret.name.clone());
                 names.map(|name| LocalObjectReference { name }).collect()
             }),
-            node_selector: wanted.pod.node_selector.clone(),
-            priority_class_name: wanted.pod.priority_class_name.clone(),
+            node_selector: desired.pod.node_selector.clone(),
+            priority_class_name: desired.pod.priority_class_name.clone(),
             security_context: Some(PodSecurityContext {
                 run_as_non_root: Some(true),
                 run_as_user: Some(USER),
@@ -312,14 +314,14 @@ fn bare_template(
                 }),
                 ..PodSecurityContext::default()
             }),
-            service_account_name: wanted.pod.service_account_name.clone(),
+            service_account_name: desired.pod.service_account_name.clone(),
             termination_grace_period_seconds: Some(i64::from(drain_seconds) + FORCE_AFTER_SECONDS),
-            tolerations: wanted.pod.tolerations.clone(),
+            tolerations: desired.pod.tolerations.clone(),
             volumes: Some(vec![
                 Volume {
                     name: "data".to_owned(),
                     persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                        claim_name: names::volume(&seat.name),
+                        claim_name: names::volume(&member.name),
                         ..PersistentVolumeClaimVolumeSource::default()
                     }),
                     ..Volume::default()
@@ -327,7 +329,7 @@ fn bare_template(
                 Volume {
                     name: "config".to_owned(),
                     secret: Some(SecretVolumeSource {
-                        secret_name: Some(seat.name.clone()),
+                        secret_name: Some(member.name.clone()),
                         default_mode: Some(0o440),
                         ..SecretVolumeSource::default()
                     }),
@@ -339,13 +341,13 @@ fn bare_template(
     }
 }
 
-fn container(wanted: &Wanted, seat: &NodeSeat) -> Container {
+fn container(desired: &Desired, member: &NodeRef) -> Container {
     let mut args = vec![
         "run".to_owned(),
         "--config".to_owned(),
         format!("{CONFIG_DIR}/node.json"),
     ];
-    if wanted.auth == Auth::Open {
+    if desired.auth == Auth::Open {
         args.push("--allow-unauthenticated".to_owned());
     }
     let ports = [
@@ -368,10 +370,10 @@ fn container(wanted: &Wanted, seat: &NodeSeat) -> Container {
     };
     Container {
         name: names::CONTAINER.to_owned(),
-        image: Some(wanted.image.clone()),
+        image: Some(desired.image.clone()),
         args: Some(args),
         ports: Some(ports.into()),
-        resources: wanted.resources(&seat.group).cloned(),
+        resources: desired.resources(&member.group).cloned(),
         // What a node depends on must not get it restarted: alive is the process alone.
         liveness_probe: Some(probe("/healthz", 10, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
@@ -413,16 +415,16 @@ mod tests {
     use super::*;
     use crate::crd::{KvCluster, KvClusterSpec};
 
-    fn wanted(spec: &str) -> Wanted {
+    fn desired(spec: &str) -> Desired {
         let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
         let mut object = KvCluster::new("rides", spec);
         object.metadata.namespace = Some("there".into());
         object.metadata.uid = Some("uid-1".into());
-        Wanted::of(&object, "ringkv/kv-node:1")
+        Desired::of(&object, "ringkv/kv-node:1")
     }
 
-    fn seat() -> NodeSeat {
-        NodeSeat {
+    fn member() -> NodeRef {
+        NodeRef {
             id: 7,
             name: "rides-7".into(),
             zone: "zone-a".into(),
@@ -436,7 +438,7 @@ mod tests {
 
     #[test]
     fn a_node_is_one_pod_that_nobody_replaces_but_the_operator() {
-        let set = stateful_set(&wanted("nodes: 3"), &seat(), "r1", 10, 1);
+        let set = stateful_set(&desired("nodes: 3"), &member(), "r1", 10, 1);
         assert_eq!(set.spec.replicas, Some(1));
         let strategy = set.spec.update_strategy.clone().expect("a strategy");
         assert_eq!(strategy.type_.as_deref(), Some("OnDelete"));
@@ -464,7 +466,7 @@ mod tests {
     #[test]
     fn zones_bind_pods_only_where_a_spec_names_them() {
         for (spec, binds) in [("nodes: 3", false), ("{nodes: 3, zones: [zone-a]}", true)] {
-            let set = stateful_set(&wanted(spec), &seat(), "r1", 10, 1);
+            let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
             let affinity = pod(&set).affinity.expect("affinity");
             assert_eq!(affinity.node_affinity.is_some(), binds, "{spec}");
             let apart = affinity.pod_anti_affinity.expect("apart");
@@ -481,21 +483,21 @@ mod tests {
             ("Retain", false, 1),
         ];
         for (policy, is_formed, owners) in cases {
-            let wanted = wanted(&format!("{{nodes: 3, storage: {{policy: {policy}}}}}"));
-            let volume = volume(&wanted, &seat(), "c-1", is_formed, None, "1Gi".into());
+            let desired = desired(&format!("{{nodes: 3, storage: {{policy: {policy}}}}}"));
+            let volume = volume(&desired, &member(), "c-1", is_formed, None, "1Gi".into());
             let found = volume.metadata.owner_references.unwrap_or_default();
             assert_eq!(found.len(), owners, "{policy}, made: {is_formed}");
-            let set = stateful_set(&wanted, &seat(), "r1", 10, 1);
+            let set = stateful_set(&desired, &member(), "r1", 10, 1);
             assert_eq!(set.metadata.owner_references.unwrap_or_default().len(), 1);
         }
     }
 
     #[test]
     fn a_nodes_objects_are_named_after_it_and_its_volume_says_whose_it_is() {
-        let wanted = wanted("nodes: 3");
-        let set = stateful_set(&wanted, &seat(), "r1", 10, 1);
-        let secret = node_secret(&wanted, &seat(), BTreeMap::new());
-        let volume = volume(&wanted, &seat(), "c-1", true, None, "1Gi".into());
+        let desired = desired("nodes: 3");
+        let set = stateful_set(&desired, &member(), "r1", 10, 1);
+        let secret = node_secret(&desired, &member(), BTreeMap::new());
+        let volume = volume(&desired, &member(), "c-1", true, None, "1Gi".into());
         for (name, expected) in [
             (&set.metadata.name, "rides-7"),
             (&secret.metadata.name, "rides-7"),
@@ -514,7 +516,7 @@ mod tests {
 
     #[test]
     fn alive_is_the_process_alone_and_a_long_replay_is_waited_for() {
-        let set = stateful_set(&wanted("nodes: 3"), &seat(), "r1", 10, 1);
+        let set = stateful_set(&desired("nodes: 3"), &member(), "r1", 10, 1);
         let container = pod(&set).containers.remove(0);
         let probes = [
             container.liveness_probe,
@@ -538,12 +540,12 @@ mod tests {
 
     #[test]
     fn peers_reach_each_other_by_names_before_they_are_ready() {
-        let service = nodes_service(&wanted("nodes: 3"));
+        let service = nodes_service(&desired("nodes: 3"));
         let name = service.metadata.name.clone().expect("a name");
         let spec = service.spec.expect("a spec");
         assert_eq!(spec.cluster_ip.as_deref(), Some("None"));
         assert_eq!(spec.publish_not_ready_addresses, Some(true));
-        let set = stateful_set(&wanted("nodes: 3"), &seat(), "r1", 10, 1);
+        let set = stateful_set(&desired("nodes: 3"), &member(), "r1", 10, 1);
         assert_eq!(set.spec.service_name, Some(name));
         let peer = names::addresses("there", "rides", "rides-7").peer;
         assert_eq!(peer, "rides-7-0.rides-nodes.there.svc:7001");
@@ -553,7 +555,7 @@ mod tests {
     fn the_operators_labels_win() {
         let spec =
             "{nodes: 3, pod: {labels: {ringkv.dev/cluster: other, team: a}}, auth: {mode: None}}";
-        let set = stateful_set(&wanted(spec), &seat(), "r1", 10, 1);
+        let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
         let meta = set.spec.template.metadata.clone().expect("metadata");
         assert_eq!(names::label(&meta, names::CLUSTER), Some("rides"));
         assert_eq!(names::label(&meta, "team"), Some("a"));
@@ -565,7 +567,7 @@ mod tests {
     #[test]
     fn an_image_is_pulled_with_the_secrets_that_a_spec_names() {
         let secrets = |spec: &str| {
-            let set = stateful_set(&wanted(spec), &seat(), "r1", 10, 1);
+            let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
             let secrets = pod(&set).image_pull_secrets;
             secrets.map(|secrets| secrets.into_iter().map(|secret| secret.name).collect())
         };
@@ -580,26 +582,26 @@ mod tests {
             let meta = set.spec.template.metadata.clone().expect("metadata");
             names::annotation(&meta, names::TEMPLATE).map(str::to_owned)
         };
-        let plain = wanted("nodes: 3");
-        let made = digest(&stateful_set(&plain, &seat(), "r1", 10, 1));
-        assert_eq!(made, Some(template_digest(&plain, &seat(), 10)));
-        let other_group = NodeSeat {
+        let plain = desired("nodes: 3");
+        let made = digest(&stateful_set(&plain, &member(), "r1", 10, 1));
+        assert_eq!(made, Some(template_digest(&plain, &member(), 10)));
+        let other_group = NodeRef {
             group: "big".into(),
-            ..seat()
+            ..member()
         };
         assert_eq!(
             digest(&stateful_set(&plain, &other_group, "r2", 10, 0)),
             made
         );
-        assert_ne!(digest(&stateful_set(&plain, &seat(), "r1", 20, 1)), made);
+        assert_ne!(digest(&stateful_set(&plain, &member(), "r1", 20, 1)), made);
         let mut newer = plain;
         newer.image = "ringkv/kv-node:2".into();
-        assert_ne!(digest(&stateful_set(&newer, &seat(), "r1", 10, 1)), made);
+        assert_ne!(digest(&stateful_set(&newer, &member(), "r1", 10, 1)), made);
     }
 
     #[test]
     fn prometheus_is_told_of_the_nodes_where_the_spec_says_so() {
-        let annotations = |spec| nodes_service(&wanted(spec)).metadata.annotations;
+        let annotations = |spec| nodes_service(&desired(spec)).metadata.annotations;
         assert_eq!(annotations("nodes: 3"), None);
         let told = annotations("{nodes: 3, monitoring: {annotations: true}}").expect("told");
         assert_eq!(told["prometheus.io/port"], "9090");
@@ -607,7 +609,7 @@ mod tests {
 
     #[test]
     fn the_budget_is_an_integer() {
-        let budget = budget(&wanted("nodes: 3"), 2);
+        let budget = budget(&desired("nodes: 3"), 2);
         let spec = budget.spec.expect("a spec");
         assert_eq!(spec.min_available, Some(IntOrString::Int(2)));
         assert!(spec.max_unavailable.is_none());

@@ -13,12 +13,12 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::api::{Kind, Reader};
-use super::identity::Kept;
+use super::desired::Desired;
+use super::failed_create::FailedCreate;
+use super::identity::IdentitySecret;
 use super::inventory::id_of;
-use super::objects::NodeSeat;
-use super::podless::Podless;
-use super::wanted::Wanted;
-use super::{Caches, Error, Shown, certificates, keys, names};
+use super::objects::NodeRef;
+use super::{Cache, Caches, Error, certificates, keys, names};
 use crate::model::{ClusterIdentity, Inventory};
 
 /// For how long the identity is taken from memory: only the operator changes it, a person may take it away.
@@ -29,13 +29,13 @@ pub(super) const IDENTITY_KEPT: Duration = Duration::from_secs(30);
 pub struct Observer {
     pub(super) caches: Caches,
     pub(super) reader: Reader,
-    pub(super) wanted: Wanted,
+    pub(super) desired: Desired,
     /// The wall-clock time of this reconcile.
     pub(super) now: Timestamp,
     /// The identity Secret and the time at which it was read. `None` forces a read.
-    pub(super) identity: Option<(Instant, Option<Kept>)>,
+    pub(super) identity: Option<(Instant, Option<IdentitySecret>)>,
     /// The last known identity of this `KvCluster`, from which a deleted Secret is restored.
-    pub(super) remembered: Option<Kept>,
+    pub(super) remembered: Option<IdentitySecret>,
     /// Whether the Secret was deleted, so that `identity` holds the remembered copy.
     pub(super) is_identity_deleted: bool,
     /// The identity on which the plan of this reconcile is based.
@@ -45,7 +45,7 @@ pub struct Observer {
     /// The peer addresses of all observed or prepared nodes. New nodes use them as seeds.
     pub(super) seeds: BTreeMap<u64, String>,
     /// Nodes whose `StatefulSet` creates no pod.
-    pub(super) podless: BTreeMap<NodeId, Podless>,
+    pub(super) failed_create: BTreeMap<NodeId, FailedCreate>,
     /// Nodes whose last creation or start the API server rejected.
     pub(super) refused_nodes: BTreeSet<NodeId>,
     /// See [`Inventory::doomed`].
@@ -60,11 +60,11 @@ pub struct Observer {
 
 impl Observer {
     /// Creates an observer that has read nothing yet.
-    pub(super) const fn new(caches: Caches, reader: Reader, wanted: Wanted) -> Self {
+    pub(super) const fn new(caches: Caches, reader: Reader, desired: Desired) -> Self {
         Self {
             caches,
             reader,
-            wanted,
+            desired,
             now: Timestamp::UNIX_EPOCH,
             identity: None,
             remembered: None,
@@ -72,7 +72,7 @@ impl Observer {
             seen: None,
             hosts: BTreeMap::new(),
             seeds: BTreeMap::new(),
-            podless: BTreeMap::new(),
+            failed_create: BTreeMap::new(),
             refused_nodes: BTreeSet::new(),
             doomed: BTreeSet::new(),
             volumes: BTreeMap::new(),
@@ -85,11 +85,16 @@ impl Observer {
     /// Creates an observer for a caller that has already read the identity and only needs
     /// [`Observer::inventory`].
     #[must_use]
-    pub fn with_identity(caches: Caches, reader: Reader, wanted: Wanted, kept: Kept) -> Self {
+    pub fn with_identity(
+        caches: Caches,
+        reader: Reader,
+        desired: Desired,
+        kept: IdentitySecret,
+    ) -> Self {
         Self {
             now: Timestamp::now(),
             identity: Some((Instant::now(), Some(kept))),
-            ..Self::new(caches, reader, wanted)
+            ..Self::new(caches, reader, desired)
         }
     }
 
@@ -131,9 +136,9 @@ impl Observer {
             .filter(|volume| names::label(&volume.metadata, names::RETIRED).is_none())
             .map(|volume| (volume.name_any(), volume))
             .collect();
-        let seats = self.seats().into_iter();
-        self.volumes = seats
-            .filter_map(|(id, seat)| Some((id, by_name.remove(&names::volume(&seat.name))?)))
+        let members = self.members().into_iter();
+        self.volumes = members
+            .filter_map(|(id, member)| Some((id, by_name.remove(&names::volume(&member.name))?)))
             .collect();
         Ok(())
     }
@@ -141,15 +146,15 @@ impl Observer {
     /// Reads the identity Secret. If it was deleted, the remembered copy takes its place until the
     /// apply stage restores it, because a cluster without an identity cannot be changed.
     pub(super) async fn read_identity(&mut self) -> Result<(), Error> {
-        let name = names::identity(&self.wanted.name);
+        let name = names::identity(&self.desired.name);
         match self.reader.secret(&name).await? {
             Some(secret) if secret.metadata.deletion_timestamp.is_none() => {
-                self.note_identity(Some(Kept::read(secret)?));
+                self.note_identity(Some(IdentitySecret::read(secret)?));
             }
             Some(_) => self.note_identity(None),
             None => {
                 let remembered = self.remembered.clone();
-                self.note_identity(remembered.filter(|lost| lost.owner_uid == self.wanted.uid));
+                self.note_identity(remembered.filter(|lost| lost.owner_uid == self.desired.uid));
                 self.is_identity_deleted = self.kept().is_some();
             }
         }
@@ -159,11 +164,11 @@ impl Observer {
     /// Whether the identity Secret was deleted, must be adopted, or has the wrong owner.
     pub(super) fn identity_needs_repair(&self) -> bool {
         self.own()
-            .is_ok_and(|kept| self.is_identity_deleted || kept.adopted(&self.wanted).is_some())
+            .is_ok_and(|kept| self.is_identity_deleted || kept.adopted(&self.desired).is_some())
     }
 
     /// Goes on with the identity as it is there now.
-    pub(super) fn note_identity(&mut self, kept: Option<Kept>) {
+    pub(super) fn note_identity(&mut self, kept: Option<IdentitySecret>) {
         self.identity = Some((Instant::now(), kept));
         self.is_identity_deleted = false;
         if let Ok(own) = self.own() {
@@ -171,7 +176,7 @@ impl Observer {
         }
     }
 
-    pub(super) fn kept(&self) -> Option<&Kept> {
+    pub(super) fn kept(&self) -> Option<&IdentitySecret> {
         self.identity.as_ref()?.1.as_ref()
     }
 
@@ -181,41 +186,41 @@ impl Observer {
     }
 
     /// Returns the identity if it belongs to this `KvCluster` or the spec adopts it.
-    pub(super) fn own(&self) -> Result<&Kept, Error> {
-        let is_ours = |kept: &&Kept| {
-            kept.owner_uid == self.wanted.uid
-                || self.wanted.adopt.as_ref() == Some(&kept.file.cluster_id)
+    pub(super) fn own(&self) -> Result<&IdentitySecret, Error> {
+        let is_ours = |kept: &&IdentitySecret| {
+            kept.owner_uid == self.desired.uid
+                || self.desired.adopt.as_ref() == Some(&kept.file.cluster_id)
         };
         let missing = || Error::IdentityMissing {
-            name: names::identity(&self.wanted.name),
+            name: names::identity(&self.desired.name),
         };
         self.kept().filter(is_ours).ok_or_else(missing)
     }
 
     /// Returns the operator's client certificate, once the cluster has an identity.
     pub(super) fn certificates(&self) -> Option<ClientTls> {
-        self.own().ok().map(Kept::operator)
+        self.own().ok().map(IdentitySecret::operator)
     }
 
-    pub(super) fn cached<K: Kind>(&self, shown: &Shown<K>, name: &str) -> Option<Arc<K>> {
-        shown.get(&self.wanted.namespace, name)
+    pub(super) fn cached<K: Kind>(&self, shown: &Cache<K>, name: &str) -> Option<Arc<K>> {
+        shown.get(&self.desired.namespace, name)
     }
 
     /// What there is of a kind that belongs to the cluster.
-    pub(super) fn all<K: Kind>(&self, shown: &Shown<K>) -> Vec<Arc<K>> {
-        shown.of_cluster(&self.wanted.namespace, &self.wanted.name)
+    pub(super) fn all<K: Kind>(&self, shown: &Cache<K>) -> Vec<Arc<K>> {
+        shown.of_cluster(&self.desired.namespace, &self.desired.name)
     }
 
     fn belongs(&self, meta: &ObjectMeta) -> bool {
-        meta.namespace.as_deref() == Some(&self.wanted.namespace)
-            && names::label(meta, names::CLUSTER) == Some(&self.wanted.name)
+        meta.namespace.as_deref() == Some(&self.desired.namespace)
+            && names::label(meta, names::CLUSTER) == Some(&self.desired.name)
     }
 
     /// Whether a Secret was made for a node.
-    pub(super) fn is_of_node(&self, secret: &Secret, seat: &NodeSeat) -> bool {
+    pub(super) fn is_of_node(&self, secret: &Secret, member: &NodeRef) -> bool {
         let meta = &secret.metadata;
         self.belongs(meta)
             && names::label(meta, names::MANAGED_BY) == Some(names::OPERATOR)
-            && id_of(meta) == Some(seat.id)
+            && id_of(meta) == Some(member.id)
     }
 }

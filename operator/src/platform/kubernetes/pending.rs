@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 use kv_ring::NodeId;
 
-use super::objects::NodeSeat;
+use super::objects::NodeRef;
 use super::{Observer, names, objects};
 use crate::model::{Inventory, NodeObject, Stale};
 
@@ -18,7 +18,7 @@ impl Observer {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
             let pod = pod.filter(|pod| pod.metadata.deletion_timestamp.is_none())?;
             let digest = self.digest(node);
-            Some((node.id, staleness(&pod, &digest, &self.wanted.image)?))
+            Some((node.id, staleness(&pod, &digest, &self.desired.image)?))
         });
         stale.collect()
     }
@@ -27,7 +27,7 @@ impl Observer {
     /// template is.
     pub(super) fn runs_other_image(&mut self, node: &NodeObject) -> bool {
         let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
-        let Some(pod) = pod.filter(|pod| image(pod).is_some_and(|runs| runs != self.wanted.image))
+        let Some(pod) = pod.filter(|pod| image(pod).is_some_and(|runs| runs != self.desired.image))
         else {
             return false;
         };
@@ -36,15 +36,15 @@ impl Observer {
 
     /// The digest of the template that a node would be made from now. It costs too much to be made each round anew.
     fn digest(&mut self, node: &NodeObject) -> String {
-        let wanted = &self.wanted;
+        let desired = &self.desired;
         let digest = self.digests.entry(node.id).or_insert_with(|| {
-            let seat = NodeSeat {
+            let member = NodeRef {
                 id: node.id.0,
                 name: node.name.clone(),
                 zone: node.zone.clone(),
                 group: node.group.clone(),
             };
-            objects::template_digest(wanted, &seat, wanted.drain_seconds)
+            objects::template_digest(desired, &member, desired.drain_seconds)
         });
         digest.clone()
     }

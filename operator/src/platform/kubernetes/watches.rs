@@ -21,7 +21,7 @@ pub struct Listed(Arc<tokio::sync::watch::Sender<bool>>);
 
 impl Listed {
     /// From now on nobody waits.
-    pub fn tell(&self) {
+    pub fn notify(&self) {
         self.0.send_replace(true);
     }
 
@@ -92,7 +92,7 @@ where
     let read = |DeserializeGuard(object): DeserializeGuard<K>| {
         object.map_err(|unread| (blank(unread.metadata), unread.error))
     };
-    let tell = |(object, why): (K, String)| {
+    let notify = |(object, why): (K, String)| {
         tracing::warn!(
             kind = %K::kind(&()),
             name = object.name_any(),
@@ -105,8 +105,8 @@ where
     match event {
         Event::Init => Some(Event::Init),
         Event::InitDone => Some(Event::InitDone),
-        Event::InitApply(object) => read(object).map_err(tell).ok().map(Event::InitApply),
-        Event::Apply(object) => Some(match read(object).map_err(tell) {
+        Event::InitApply(object) => read(object).map_err(notify).ok().map(Event::InitApply),
+        Event::Apply(object) => Some(match read(object).map_err(notify) {
             Ok(object) => Event::Apply(object),
             Err(object) => Event::Delete(object),
         }),
@@ -146,7 +146,7 @@ mod tests {
             tokio::spawn(async move { listed.wait().await })
         });
         tokio::task::yield_now().await;
-        listed.tell();
+        listed.notify();
         for task in waiting {
             task.await.expect("it ends");
         }

@@ -79,13 +79,13 @@ impl Dir {
 
     /// What a person ordered.
     #[must_use]
-    pub fn orders(&self) -> PathBuf {
+    pub fn operations(&self) -> PathBuf {
         self.root.join("orders.json")
     }
 
     /// Held by who changes them.
     #[must_use]
-    pub fn orders_lock(&self) -> PathBuf {
+    pub fn operations_lock(&self) -> PathBuf {
         self.root.join("orders.json.lock")
     }
 
@@ -168,7 +168,7 @@ impl Dir {
     ///
     /// # Errors
     /// As [`Self::lock`], or what the system says.
-    pub fn tend(&self) -> Result<Lock, Error> {
+    pub fn lock_as_operator(&self) -> Result<Lock, Error> {
         let lock = self.lock()?;
         Process::current()?.write(&self.lock_file())?;
         Ok(lock)
@@ -203,8 +203,8 @@ impl Dir {
         }
         let mut files = tls::files(self).to_vec();
         files.extend([
-            self.orders_lock(),
-            self.orders(),
+            self.operations_lock(),
+            self.operations(),
             self.identity(),
             self.status(),
         ]);

@@ -18,8 +18,8 @@ use super::slot::Slot;
 use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
 use crate::model::tls::Policy;
 use crate::model::{
-    Action, Addresses, Certify, ClusterIdentity, Defaults, Disk, Inventory, NodeObject, Presence,
-    Seat,
+    Action, Addresses, Certify, ClusterIdentity, Defaults, DesiredMember, Disk, Inventory,
+    NodeObject, Phase,
 };
 use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
@@ -154,7 +154,7 @@ impl LocalPlatform {
 
     /// Puts aside what is left of a cluster whose data are lost, and keeps a new identity. The old one goes last: until then all of
     /// this is done again.
-    fn renew(&self, old_id: &str, cluster_id: &str) -> Result<(), Error> {
+    fn reinitialize(&self, old_id: &str, cluster_id: &str) -> Result<(), Error> {
         let path = self.dir.identity();
         let Some(old) = identity::read(&path)? else {
             return Err(Error::IdentityMissing { path });
@@ -257,26 +257,30 @@ impl LocalPlatform {
     fn prepare(
         &mut self,
         cluster_id: &str,
-        seats: &[Seat],
+        members: &[DesiredMember],
         preference: Preference,
     ) -> Result<(), Error> {
-        let nodes = seats
-            .iter()
-            .map(|seat| (seat.id.0, seat.name.as_str(), self.dir.node(&seat.name)));
+        let nodes = members.iter().map(|member| {
+            (
+                member.id.0,
+                member.name.as_str(),
+                self.dir.node(&member.name),
+            )
+        });
         if tls::make_all(&self.dir, cluster_id, &self.policy(), nodes)? {
             self.events.push(Event::CertificatesMade);
         }
         let there = self.configs()?;
         let mut taken: BTreeSet<u16> = there.values().flat_map(used_ports).collect();
         let mut ports = BTreeMap::new();
-        for seat in seats {
-            let index = u16::try_from(seat.id.0.saturating_sub(1)).unwrap_or(u16::MAX);
-            let kept = there.get(&seat.id).and_then(ports_of);
+        for member in members {
+            let index = u16::try_from(member.id.0.saturating_sub(1)).unwrap_or(u16::MAX);
+            let kept = there.get(&member.id).and_then(ports_of);
             let chosen = match kept {
                 Some(kept) => kept,
                 None => ports::choose(index, preference, &mut taken)?,
             };
-            ports.insert(seat.id, chosen);
+            ports.insert(member.id, chosen);
         }
         let address = |port: u16| format!("127.0.0.1:{port}");
         let mut seeds: BTreeMap<u64, String> = there
@@ -288,22 +292,22 @@ impl LocalPlatform {
             .into_iter()
             .map(|(id, address)| Seed { id, address })
             .collect();
-        for seat in seats {
+        for member in members {
             let Some(Ports {
                 dynamo,
                 kv,
                 peer,
                 metrics,
-            }) = ports.get(&seat.id).copied()
+            }) = ports.get(&member.id).copied()
             else {
                 continue;
             };
-            let node = self.dir.node(&seat.name);
+            let node = self.dir.node(&member.name);
             let config = NodeConfig {
                 cluster_id: cluster_id.to_owned(),
-                node_id: seat.id.0,
-                name: seat.name.clone(),
-                zone: seat.zone.clone(),
+                node_id: member.id.0,
+                name: member.name.clone(),
+                zone: member.zone.clone(),
                 host: HOST.to_owned(),
                 data_dir: node.data(),
                 listen: Listen {
@@ -324,11 +328,13 @@ impl LocalPlatform {
                 },
                 seeds: seeds.clone(),
                 auth: AuthConfig::default(),
-                drain_seconds: there.get(&seat.id).map_or(0, |config| config.drain_seconds),
+                drain_seconds: there
+                    .get(&member.id)
+                    .map_or(0, |config| config.drain_seconds),
             };
             let place = Place::read(&node.place())?;
             Place {
-                group: seat.group.clone(),
+                group: member.group.clone(),
                 ..place
             }
             .write(&node.place())?;
@@ -424,7 +430,7 @@ impl LocalPlatform {
         }
     }
 
-    fn object(slot: &Slot, config: &NodeConfig, place: Place, presence: Presence) -> NodeObject {
+    fn object(slot: &Slot, config: &NodeConfig, place: Place, phase: Phase) -> NodeObject {
         let Place { group, revision } = place;
         let Advertise { dynamo, kv, peer } = config.advertise.clone();
         NodeObject {
@@ -435,12 +441,12 @@ impl LocalPlatform {
             started_revision: revision,
             host: config.host.clone(),
             addresses: Addresses { dynamo, kv, peer },
-            presence,
+            phase,
             disk: disk(&slot.dir.data()),
             pid: slot.pid(),
             runs_for: slot.runs_for(Instant::now()),
             // One that was started again just now may end again at once: the slot tells when the trouble is over.
-            trouble: if matches!(presence, Presence::Absent | Presence::Running) {
+            trouble: if matches!(phase, Phase::Absent | Phase::Running) {
                 slot.trouble()
             } else {
                 None
@@ -483,11 +489,11 @@ impl Observe for LocalPlatform {
                 .slots
                 .entry(id)
                 .or_insert_with(|| Slot::new(&config.name, node));
-            let presence = slot.look(Instant::now(), &mut self.events);
+            let phase = slot.observe(Instant::now(), &mut self.events);
             let place = Place::read(&slot.dir.place())?;
             inventory
                 .nodes
-                .insert(id, Self::object(slot, &config, place, presence));
+                .insert(id, Self::object(slot, &config, place, phase));
         }
         self.hurry(Instant::now());
         Ok(inventory)
@@ -503,8 +509,11 @@ impl Platform for LocalPlatform {
             Action::KeepIdentity { cluster_id } => {
                 self.keep_identity(cluster_id, &options.cluster_name)
             }
-            Action::Prepare { cluster_id, seats } => self.prepare(cluster_id, seats, options.ports),
-            Action::Renew { old_id, cluster_id } => self.renew(old_id, cluster_id),
+            Action::Prepare {
+                cluster_id,
+                members,
+            } => self.prepare(cluster_id, members, options.ports),
+            Action::Reinitialize { old_id, cluster_id } => self.reinitialize(old_id, cluster_id),
             Action::Start {
                 id,
                 revision,

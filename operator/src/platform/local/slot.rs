@@ -11,7 +11,7 @@ use super::dir::NodeDir;
 use super::process::Process;
 use super::{Error, log};
 use crate::crd::condition::Reason;
-use crate::model::{Presence, RETIRED_STATUS, Trouble};
+use crate::model::{Phase, RETIRED_STATUS, Trouble};
 
 /// Something that happened, for a terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +193,7 @@ impl Slot {
     }
 
     /// Looks whether the process is there.
-    pub fn look(&mut self, now: Instant, events: &mut Vec<Event>) -> Presence {
+    pub fn observe(&mut self, now: Instant, events: &mut Vec<Event>) -> Phase {
         match self.running.take() {
             Some(mut running) => match ended(&mut running, &self.dir) {
                 None => self.running = Some(running),
@@ -202,13 +202,13 @@ impl Slot {
             None => {
                 let found = match Process::read(&self.dir.pid()) {
                     // Another start would find its ports taken.
-                    Ok(Some(process)) if process.is_ending() => return Presence::Unknown,
+                    Ok(Some(process)) if process.is_ending() => return Phase::Unknown,
                     Ok(Some(process)) => {
                         Some(process).filter(|process| process.is_node(&self.dir.config()))
                     }
                     // It was never started, or somebody deleted the file.
                     Ok(None) => Process::find(&self.dir.config()),
-                    Err(_) => return Presence::Unknown,
+                    Err(_) => return Phase::Unknown,
                 };
                 if let Some(process) = found {
                     events.push(Event::Adopted {
@@ -225,14 +225,14 @@ impl Slot {
         }
         self.force(now);
         match (&self.running, self.is_terminating) {
-            (Some(_), true) => Presence::Terminating,
+            (Some(_), true) => Phase::Terminating,
             (Some(running), false) => {
                 if now.duration_since(running.since) > STARTED_AFTER {
                     self.trouble = None;
                 }
-                Presence::Running
+                Phase::Running
             }
-            (None, _) => Presence::Absent,
+            (None, _) => Phase::Absent,
         }
     }
 

@@ -12,7 +12,7 @@ use super::progress;
 use super::progressing::progressing;
 use super::ready::{ready, with_pod_readiness};
 use super::restart_pending::restart_pending;
-use crate::crd::condition::{ConditionType, Reason, Verdict};
+use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
 use crate::error_chain::chain;
 use crate::model::validate;
@@ -41,14 +41,14 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
     let count = |state| all.iter().filter(|node| node.state == state).count();
     let shown = |node: &&NodeStatus| node.state != NodeState::Removed;
     let facts = Facts {
-        wanted: usize::try_from(cluster.nodes).unwrap_or(0),
+        desired: usize::try_from(cluster.nodes).unwrap_or(0),
         up: count(NodeState::Up),
         serving: count(NodeState::Up) + count(NodeState::Joining) + count(NodeState::Draining),
         nodes: &all,
     };
-    let conditions = verdicts(inputs, &facts, &before.conditions)
+    let conditions = updates(inputs, &facts, &before.conditions)
         .into_iter()
-        .map(|verdict| verdict.into_condition(&before.conditions, generation, *now))
+        .map(|update| update.into_condition(&before.conditions, generation, *now))
         .collect();
     let zones = all.iter().filter(shown).map(|node| node.zone.as_str());
     let zones = zones.collect::<BTreeSet<_>>().len();
@@ -77,7 +77,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         replicas: i32::try_from(all.iter().filter(shown).count()).unwrap_or(i32::MAX),
         selector,
         nodes_up: i32::try_from(facts.serving).unwrap_or(i32::MAX),
-        nodes_ready: format!("{}/{}", facts.serving, facts.wanted),
+        nodes_ready: format!("{}/{}", facts.serving, facts.desired),
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
         plan: progress::plan(plan.get(), applied, view),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
@@ -95,10 +95,10 @@ pub fn invalid_spec(
     now: Timestamp,
 ) -> KvClusterStatus {
     let message = error.to_string();
-    let verdict = Verdict::no(ConditionType::Progressing, Reason::InvalidSpec, message);
+    let update = ConditionUpdate::no(ConditionType::Progressing, Reason::InvalidSpec, message);
     KvClusterStatus {
         observed_generation: object.metadata.generation,
-        ..with_condition(object, verdict, now)
+        ..with_condition(object, update, now)
     }
 }
 
@@ -110,15 +110,15 @@ pub fn failed(
     now: Timestamp,
 ) -> KvClusterStatus {
     let message = format!("{}; tried again", chain(error));
-    let verdict = Verdict::yes(ConditionType::Degraded, Reason::StepFailed, message);
-    with_condition(object, verdict, now)
+    let update = ConditionUpdate::yes(ConditionType::Degraded, Reason::StepFailed, message);
+    with_condition(object, update, now)
 }
 
 /// Returns the previous status with one condition replaced or added.
-fn with_condition(object: &KvCluster, verdict: Verdict, now: Timestamp) -> KvClusterStatus {
+fn with_condition(object: &KvCluster, update: ConditionUpdate, now: Timestamp) -> KvClusterStatus {
     let mut status = object.status.clone().unwrap_or_default();
     let generation = object.metadata.generation.unwrap_or(1);
-    let condition = verdict.into_condition(&status.conditions, generation, now);
+    let condition = update.into_condition(&status.conditions, generation, now);
     let mut conditions = status.conditions.iter_mut();
     match conditions.find(|other| other.type_ == condition.type_) {
         Some(previous) => *previous = condition,
@@ -127,13 +127,13 @@ fn with_condition(object: &KvCluster, verdict: Verdict, now: Timestamp) -> KvClu
     status
 }
 
-fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<Verdict> {
+fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<ConditionUpdate> {
     let ready = ready(inputs, facts);
     let progressing = progressing(inputs, &ready, before);
     let ready = with_pod_readiness(inputs, ready, before);
     let degraded = degraded(inputs, facts, before);
     let lost = match &inputs.plan.get().blocked {
-        Some(Blocked::DataLost { cluster_id }) => Verdict::yes(
+        Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
             Reason::EveryDiskEmpty,
             format!(
@@ -141,13 +141,13 @@ fn verdicts(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec
                  or confirm that they are lost with `kubectl ringkv give-up --cluster-id {cluster_id}` (on a laptop `kv-operator local give-up`)"
             ),
         ),
-        _ => Verdict::no(ConditionType::DataLost, Reason::DataPresent, ""),
+        _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),
     };
     let hot_key = progress::hot_key(inputs.observed.view());
-    let mut verdicts = vec![ready, progressing, degraded, lost, hot_key];
+    let mut updates = vec![ready, progressing, degraded, lost, hot_key];
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
-        verdicts.push(restart_pending(inputs.cluster, inventory, resources));
+        updates.push(restart_pending(inputs.cluster, inventory, resources));
     }
-    verdicts
+    updates
 }

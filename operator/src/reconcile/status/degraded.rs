@@ -5,18 +5,18 @@ use kv_ring::NodeId;
 
 use super::inputs::{Facts, Inputs, keep, name_of, names_of};
 use super::progress;
-use crate::crd::condition::{ConditionType, Reason, Verdict};
+use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::crd::{NodeState, NodeStatus};
 use crate::model::{NodeObject, NodeView, volume};
 use crate::plan::Blocked;
-use crate::reconcile::apply::Look;
+use crate::reconcile::apply::DryRun;
 
 /// Computes the condition.
-pub fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Verdict {
+pub fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
     with_resource_fault(cluster_fault(inputs, facts, before), resource_fault(inputs))
 }
 
-fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Verdict {
+fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
     use ConditionType::Degraded;
     let Inputs {
         observed,
@@ -31,14 +31,14 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
              {}-identity, on a laptop the file cluster.json",
             inputs.cluster.name
         );
-        return Verdict::yes(Degraded, Reason::IdentityMissing, message);
+        return ConditionUpdate::yes(Degraded, Reason::IdentityMissing, message);
     }
     if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
         let message = format!(
             "volumes of an earlier cluster of this name were kept; to take them over set spec.storage.adopt: {cluster_id}, to begin \
              anew delete them and the Secret that goes with them"
         );
-        return Verdict::yes(Degraded, Reason::OrphanedVolumes, message);
+        return ConditionUpdate::yes(Degraded, Reason::OrphanedVolumes, message);
     }
     if !plan.get().identity_lost.is_empty() {
         let message = format!(
@@ -46,7 +46,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
              votes. Put the disk back, or have it replaced",
             names_of(nodes, &plan.get().identity_lost)
         );
-        return Verdict::yes(Degraded, Reason::IdentityLost, message);
+        return ConditionUpdate::yes(Degraded, Reason::IdentityLost, message);
     }
     let troubles = |reason| -> Vec<&str> {
         let of_reason = |node: &&NodeObject| {
@@ -63,45 +63,46 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     for reason in [Reason::CannotStart, Reason::NodesDown] {
         let messages = troubles(reason);
         if !messages.is_empty() {
-            return Verdict::yes(Degraded, reason, messages.join("; "));
+            return ConditionUpdate::yes(Degraded, reason, messages.join("; "));
         }
     }
-    if let Some(verdict) = down_at_a_look(inputs, facts, before) {
-        return verdict;
+    if let Some(update) = down_in_dry_run(inputs, facts, before) {
+        return update;
     }
     let weakness = progress::weakness(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A disk that is full takes no copies: then that is why some lag behind.
-    let is_told = |verdict: &Verdict| full.is_none() || verdict.reason != Reason::UnderReplicated;
-    if let Some(verdict) = weakness.filter(is_told) {
-        return verdict;
+    let is_told =
+        |update: &ConditionUpdate| full.is_none() || update.reason != Reason::UnderReplicated;
+    if let Some(update) = weakness.filter(is_told) {
+        return update;
     }
-    if let Some(verdict) = unheard(inputs, facts) {
-        return verdict;
+    if let Some(update) = unheard(inputs, facts) {
+        return update;
     }
-    if let Some(verdict) = full {
-        return verdict;
+    if let Some(update) = full {
+        return update;
     }
     if let Some(why) = &plan.get().ca_refused {
         let message = format!("{why}; the CA before it stays");
-        return Verdict::yes(Degraded, Reason::CertificateRefused, message);
+        return ConditionUpdate::yes(Degraded, Reason::CertificateRefused, message);
     }
     if let Some(failure) = applied.failures().first() {
-        return Verdict::yes(
+        return ConditionUpdate::yes(
             Degraded,
             Reason::StepFailed,
             format!("{failure}; tried again"),
         );
     }
-    Verdict::no(Degraded, Reason::AsExpected, "")
+    ConditionUpdate::no(Degraded, Reason::AsExpected, "")
 }
 
 /// Who should serve, and nobody hears of it.
-fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<Verdict> {
+fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
     let answers = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
     let silent = facts.names(|node| node.state == NodeState::Unresponsive);
     let unknown = facts.names(|node| {
-        node.state == NodeState::Unknown && inputs.bears(node.id) && !answers(node.id)
+        node.state == NodeState::Unknown && inputs.holds_data(node.id) && !answers(node.id)
     });
     let told = [
         (silent, "does not answer, though its process runs"),
@@ -115,7 +116,7 @@ fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<Verdict> {
         .map(|(names, what)| format!("{names} {what}"))
         .collect();
     (!told.is_empty()).then(|| {
-        Verdict::yes(
+        ConditionUpdate::yes(
             ConditionType::Degraded,
             Reason::NodesUnresponsive,
             told.join("; "),
@@ -124,7 +125,7 @@ fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<Verdict> {
 }
 
 /// Whose disks refuse writes.
-fn full(inputs: &Inputs<'_>) -> Option<Verdict> {
+fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
     let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
     let full = view.nodes.iter().filter(|(_, node)| refuses(node));
@@ -134,15 +135,19 @@ fn full(inputs: &Inputs<'_>) -> Option<Verdict> {
         full.join(", ")
     );
     (!full.is_empty())
-        .then(|| Verdict::yes(ConditionType::Degraded, Reason::WritesRefused, message))
+        .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::WritesRefused, message))
 }
 
 /// What who only looks can say of nodes that are down: why, the operator knows and has written. That holds too while such a
 /// node has been started again and does not serve yet, or a process that ends at each start would be fine now and then.
-fn down_at_a_look(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Option<Verdict> {
-    let look = inputs.applied.look()?;
+fn down_in_dry_run(
+    inputs: &Inputs<'_>,
+    facts: &Facts<'_>,
+    before: &[Condition],
+) -> Option<ConditionUpdate> {
+    let dry_run = inputs.applied.dry_run()?;
     // One that was never started yet is about to come.
-    let is_down = |node: &&NodeStatus| node.state == NodeState::Down && inputs.bears(node.id);
+    let is_down = |node: &&NodeStatus| node.state == NodeState::Down && inputs.holds_data(node.id);
     let down: Vec<&str> = facts
         .nodes
         .iter()
@@ -150,8 +155,8 @@ fn down_at_a_look(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) 
         .map(|node| node.name.as_str())
         .collect();
     let names = down.join(", ");
-    match look {
-        Look::Tended => {
+    match dry_run {
+        DryRun::WithOperator => {
             use NodeState::{Down, Starting, Unresponsive};
             let is_away = |node: &NodeStatus| matches!(node.state, Down | Starting | Unresponsive);
             let reasons = [Reason::NodesDown, Reason::CannotStart];
@@ -159,14 +164,14 @@ fn down_at_a_look(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) 
             let written = written.filter(|_| facts.nodes.iter().any(is_away));
             let seen = || {
                 let message = format!("{names} is down");
-                Verdict::yes(ConditionType::Degraded, Reason::NodesDown, message)
+                ConditionUpdate::yes(ConditionType::Degraded, Reason::NodesDown, message)
             };
             written.or_else(|| (!down.is_empty()).then(seen))
         }
-        Look::Untended if down.is_empty() || down.len() == facts.nodes.len() => None,
-        Look::Untended => {
+        DryRun::WithoutOperator if down.is_empty() || down.len() == facts.nodes.len() => None,
+        DryRun::WithoutOperator => {
             let message = format!("{names} is down, and no operator is at work to start it again");
-            Some(Verdict::yes(
+            Some(ConditionUpdate::yes(
                 ConditionType::Degraded,
                 Reason::NodesDown,
                 message,
@@ -176,10 +181,10 @@ fn down_at_a_look(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) 
 }
 
 /// Reports a rejected write, or else volumes that have reached their size limit.
-fn resource_fault(inputs: &Inputs<'_>) -> Option<Verdict> {
+fn resource_fault(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     use ConditionType::Degraded;
     if let Some(message) = inputs.applied.rejected_write() {
-        return Some(Verdict::yes(Degraded, Reason::StepFailed, message));
+        return Some(ConditionUpdate::yes(Degraded, Reason::StepFailed, message));
     }
     let at_limit = &inputs.plan.resources().volumes_at_limit;
     let growth = inputs.cluster.workload.growth;
@@ -190,15 +195,22 @@ fn resource_fault(inputs: &Inputs<'_>) -> Option<Verdict> {
         names_of(&inputs.observed.inventory().nodes, at_limit),
         volume::quantity(growth.limit)
     );
-    Some(Verdict::yes(Degraded, Reason::VolumesAtLimit, message))
+    Some(ConditionUpdate::yes(
+        Degraded,
+        Reason::VolumesAtLimit,
+        message,
+    ))
 }
 
 /// Reports a resource fault only if nothing else is wrong. The exception is a full disk, whose
 /// message also says why the volume does not grow.
-fn with_resource_fault(degraded: Verdict, fault: Option<Verdict>) -> Verdict {
+fn with_resource_fault(
+    degraded: ConditionUpdate,
+    fault: Option<ConditionUpdate>,
+) -> ConditionUpdate {
     match fault {
         Some(fault) if !degraded.holds => fault,
-        Some(fault) if degraded.reason == Reason::WritesRefused => Verdict {
+        Some(fault) if degraded.reason == Reason::WritesRefused => ConditionUpdate {
             message: format!("{}; {}", degraded.message, fault.message),
             ..degraded
         },
@@ -214,20 +226,24 @@ mod tests {
     fn resource_faults_rank_last_but_explain_full_disks() {
         use ConditionType::Degraded;
         let combine = |degraded| {
-            let fault = Verdict::yes(Degraded, Reason::VolumesAtLimit, "limit");
+            let fault = ConditionUpdate::yes(Degraded, Reason::VolumesAtLimit, "limit");
             let combined = with_resource_fault(degraded, Some(fault));
             (combined.reason, combined.message)
         };
         assert_eq!(
-            combine(Verdict::no(Degraded, Reason::AsExpected, "")),
+            combine(ConditionUpdate::no(Degraded, Reason::AsExpected, "")),
             (Reason::VolumesAtLimit, "limit".into())
         );
         assert_eq!(
-            combine(Verdict::yes(Degraded, Reason::WritesRefused, "full")),
+            combine(ConditionUpdate::yes(
+                Degraded,
+                Reason::WritesRefused,
+                "full"
+            )),
             (Reason::WritesRefused, "full; limit".into())
         );
         assert_eq!(
-            combine(Verdict::yes(Degraded, Reason::NodesDown, "down")),
+            combine(ConditionUpdate::yes(Degraded, Reason::NodesDown, "down")),
             (Reason::NodesDown, "down".into())
         );
     }

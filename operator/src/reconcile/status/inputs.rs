@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
-use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use crate::crd::{KvCluster, NodeStatus};
 use crate::model::{Cluster, NodeObject};
 use crate::reconcile::apply::Applied;
@@ -16,7 +16,7 @@ use crate::reconcile::plan::Plan;
 
 /// A newer spec that was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedSpec {
     /// [`Reason::InvalidSpec`] or [`Reason::ChangeNotSupported`].
     pub reason: Reason,
     /// Where and why.
@@ -37,7 +37,7 @@ pub struct Inputs<'a> {
     /// What went wrong.
     pub applied: &'a Applied,
     /// A newer spec that was not taken.
-    pub refused: Option<&'a Refused>,
+    pub refused: Option<&'a RejectedSpec>,
     /// Now.
     pub now: Timestamp,
 }
@@ -56,7 +56,7 @@ impl Inputs<'_> {
     }
 
     /// Whether data lies on a node, as far as is known.
-    pub(super) fn bears(&self, id: u64) -> bool {
+    pub(super) fn holds_data(&self, id: u64) -> bool {
         match (&self.observed.view().cluster, self.member(id)) {
             (Some(_), Some(member)) => {
                 (!member.tokens.is_empty() || member.replicas > 0)
@@ -70,7 +70,7 @@ impl Inputs<'_> {
 }
 
 pub(super) struct Facts<'a> {
-    pub wanted: usize,
+    pub desired: usize,
     /// Nodes that bear data and serve.
     pub up: usize,
     /// Nodes that serve.
@@ -92,13 +92,13 @@ pub(super) fn keep(
     before: &[Condition],
     type_: ConditionType,
     reasons: &[Reason],
-) -> Option<Verdict> {
+) -> Option<ConditionUpdate> {
     let condition = condition::find(before, type_)?;
     let reason = *reasons
         .iter()
         .find(|reason| reason.to_string() == condition.reason)?;
     let holds = condition.status == "True";
-    Some(Verdict {
+    Some(ConditionUpdate {
         type_,
         holds,
         reason,

@@ -17,4 +17,4 @@ mod ready;
 mod restart_pending;
 
 pub use assemble::{failed, invalid_spec, status};
-pub use inputs::{Inputs, Refused};
+pub use inputs::{Inputs, RejectedSpec};

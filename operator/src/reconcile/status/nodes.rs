@@ -4,7 +4,7 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use crate::crd::{Endpoint, KvClusterStatus, NodeState, NodeStatus};
-use crate::model::{NodeObject, NodeView, Presence};
+use crate::model::{NodeObject, NodeView, Phase};
 use crate::plan::space;
 use crate::reconcile::observe::Observed;
 
@@ -41,16 +41,16 @@ pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterSta
 }
 
 fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatus>) -> NodeState {
-    match node.presence {
-        Presence::Absent => NodeState::Down,
-        Presence::Terminating => match before.map(|before| before.state) {
+    match node.phase {
+        Phase::Absent => NodeState::Down,
+        Phase::Terminating => match before.map(|before| before.state) {
             // Nobody hears whether one on a worker out of reach ends.
             Some(was @ (NodeState::Unresponsive | NodeState::Unknown)) if answer.is_none() => was,
             _ => NodeState::Stopping,
         },
-        Presence::Unknown => NodeState::Unknown,
-        Presence::Starting => NodeState::Starting,
-        Presence::Running => {
+        Phase::Unknown => NodeState::Unknown,
+        Phase::Starting => NodeState::Starting,
+        Phase::Running => {
             let was_up = before.is_some_and(|before| {
                 before.pid == node.pid
                     && matches!(

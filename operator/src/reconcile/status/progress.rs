@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kv_ring::NodeId;
 
-use crate::crd::condition::{ConditionType, MESSAGE_CHARS_MAX, Reason, Verdict};
+use crate::crd::condition::{ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, Reason};
 use crate::crd::{PlanStatus, UpgradeStatus};
 use crate::model::ClusterView;
 use crate::plan::{Activity, Plan};
@@ -107,9 +107,14 @@ pub fn weakness(
     plan: &Plan,
     view: &ClusterView,
     name: impl Fn(NodeId) -> String,
-) -> Option<Verdict> {
-    let degraded =
-        |reason, message: String| Some(Verdict::yes(ConditionType::Degraded, reason, message));
+) -> Option<ConditionUpdate> {
+    let degraded = |reason, message: String| {
+        Some(ConditionUpdate::yes(
+            ConditionType::Degraded,
+            reason,
+            message,
+        ))
+    };
     let known = view.cluster.as_ref()?;
     if !plan.missed.is_empty() {
         let names: Vec<String> = plan.missed.iter().map(|&id| name(id)).collect();
@@ -151,19 +156,19 @@ pub fn weakness(
 
 /// Whether a key is too hot for any split to help.
 #[must_use]
-pub fn hot_key(view: &ClusterView) -> Verdict {
+pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     let keys = view.cluster.iter().flat_map(|known| &known.hot_keys);
     let told: Vec<String> = keys
         .map(|key| format!("{} in table {}", key.key_hash, key.table))
         .collect();
     if told.is_empty() {
-        return Verdict::no(ConditionType::HotKey, Reason::NoHotKey, "");
+        return ConditionUpdate::no(ConditionType::HotKey, Reason::NoHotKey, "");
     }
     let message = format!(
         "one key alone takes more than a partition can serve, which no split helps: {}; `kubectl ringkv top keys` (on a laptop `kv-operator local top keys`) names it",
         told.join(", ")
     );
-    Verdict::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
+    ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
 
 /// A number rounded to its first two digits.
@@ -194,7 +199,7 @@ mod tests {
     use kv_proto::admin::{GetClusterReply, HotKey};
 
     use super::*;
-    use crate::reconcile::apply::Look;
+    use crate::reconcile::apply::DryRun;
 
     #[test]
     fn a_hot_key_is_told_with_what_names_it() {
@@ -238,7 +243,7 @@ mod tests {
             leaving: nodes,
             ..Plan::default()
         };
-        let nothing = Applied::nothing(Look::Tended);
+        let nothing = Applied::nothing(DryRun::WithOperator);
         let told = plan(&busy, &nothing, &ClusterView::default()).expect("told");
         assert_eq!(
             (told.joining.len(), told.leaving.len()),

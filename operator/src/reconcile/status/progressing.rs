@@ -4,15 +4,19 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::inputs::{Inputs, keep};
 use super::progress;
-use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use crate::plan::Activity;
 
-pub fn progressing(inputs: &Inputs<'_>, ready: &Verdict, before: &[Condition]) -> Verdict {
+pub fn progressing(
+    inputs: &Inputs<'_>,
+    ready: &ConditionUpdate,
+    before: &[Condition],
+) -> ConditionUpdate {
     use ConditionType::Progressing;
     if let Some(refused) = inputs.refused {
-        return Verdict::no(Progressing, refused.reason, &refused.message);
+        return ConditionUpdate::no(Progressing, refused.reason, &refused.message);
     }
-    if inputs.applied.look().is_some()
+    if inputs.applied.dry_run().is_some()
         && let Some(kept) = keep(
             before,
             Progressing,
@@ -23,13 +27,13 @@ pub fn progressing(inputs: &Inputs<'_>, ready: &Verdict, before: &[Condition]) -
         return kept;
     }
     if inputs.plan.get().blocked.is_some() {
-        return Verdict::no(
+        return ConditionUpdate::no(
             Progressing,
             Reason::Blocked,
             "a person must decide; see the other conditions",
         );
     }
-    let done = Verdict::no(
+    let done = ConditionUpdate::no(
         Progressing,
         Reason::UpToDate,
         "what the spec asks for is there",
@@ -52,17 +56,17 @@ pub fn progressing(inputs: &Inputs<'_>, ready: &Verdict, before: &[Condition]) -
         // The spec says nothing new; what is wrong is told by the other conditions.
         return keep(before, Progressing, &[Reason::UpToDate]).unwrap_or(done);
     }
-    Verdict::yes(Progressing, Reason::Creating, &ready.message)
+    ConditionUpdate::yes(Progressing, Reason::Creating, &ready.message)
 }
 
 /// What is being done, or what it waits for.
-fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
+fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
     let plan = inputs.plan.get();
     let waiting = plan.waiting.iter().chain(inputs.applied.waiting());
     let waiting: Vec<&str> = waiting.map(String::as_str).collect();
     if activity == Activity::OutsideWindow {
         let reason = Reason::OutsideWindow;
-        return Verdict::yes(ConditionType::Progressing, reason, waiting.join("; "));
+        return ConditionUpdate::yes(ConditionType::Progressing, reason, waiting.join("; "));
     }
     if plan.only_tries_again() || !inputs.applied.waiting().is_empty() {
         let is_moving = inputs
@@ -73,7 +77,7 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
             .is_some_and(|known| known.moves_left > 0);
         // Nodes also move partitions of their own accord, which brings a drain that has no room no nearer.
         if !waiting.is_empty() && (!is_moving || plan.lacks_room) {
-            return Verdict::yes(
+            return ConditionUpdate::yes(
                 ConditionType::Progressing,
                 Reason::Waiting,
                 waiting.join("; "),
@@ -92,5 +96,5 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> Verdict {
     };
     let step = progress::step(plan, inputs.observed.view());
     let told: Vec<&str> = std::iter::once(step.as_str()).chain(waiting).collect();
-    Verdict::yes(ConditionType::Progressing, reason, told.join("; "))
+    ConditionUpdate::yes(ConditionType::Progressing, reason, told.join("; "))
 }

@@ -5,11 +5,11 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use super::inputs::{Facts, Inputs, names_of};
-use crate::crd::condition::{self, ConditionType, Reason, Verdict};
+use crate::crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use crate::crd::{NodeState, NodeStatus};
-use crate::reconcile::apply::Look;
+use crate::reconcile::apply::DryRun;
 
-pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
+pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
     use ConditionType::Ready;
     let view = inputs.observed.view();
     let identity = inputs.observed.inventory().identity.as_ref();
@@ -23,17 +23,20 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
         .unwrap_or(0);
     let joined = view.nodes.values().any(|node| node.identity.joined);
     if inputs.plan.get().blocked.is_some() {
-        return Verdict::no(
+        return ConditionUpdate::no(
             Ready,
             Reason::Blocked,
             "nothing is started; see the other conditions",
         );
     }
-    if inputs.applied.look() == Some(Look::Untended) && all_down && !facts.nodes.is_empty() {
-        return Verdict::no(Ready, Reason::Stopped, "no node runs");
+    if inputs.applied.dry_run() == Some(DryRun::WithoutOperator)
+        && all_down
+        && !facts.nodes.is_empty()
+    {
+        return ConditionUpdate::no(Ready, Reason::Stopped, "no node runs");
     }
     if !joined && !identity.is_some_and(|identity| identity.is_formed) {
-        return Verdict::no(
+        return ConditionUpdate::no(
             Ready,
             Reason::NotBootstrapped,
             "the cluster is not made yet",
@@ -42,16 +45,16 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
     // Who comes bears nothing yet, and who has left nothing more: the cluster is as ready without them.
     let is_needed = |node: &&NodeStatus| match node.state {
         NodeState::Joining | NodeState::Draining | NodeState::Removed => false,
-        _ => inputs.bears(node.id),
+        _ => inputs.holds_data(node.id),
     };
     let needed = facts.nodes.iter().filter(is_needed).count();
     let made = view
         .cluster
         .as_ref()
         .is_some_and(|known| !known.nodes.is_empty());
-    if facts.up < needed || facts.up == 0 || (!made && facts.up < facts.wanted) {
-        let of = if made { needed } else { facts.wanted };
-        return Verdict::no(
+    if facts.up < needed || facts.up == 0 || (!made && facts.up < facts.desired) {
+        let of = if made { needed } else { facts.desired };
+        return ConditionUpdate::no(
             Ready,
             Reason::NodesNotUp,
             format!("{} of {of} nodes are up", facts.up),
@@ -63,7 +66,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
             "partitions have no quorum without {}, which was given up",
             names_of(&inputs.observed.inventory().nodes, missed)
         );
-        return Verdict::no(Ready, Reason::Leaderless, message);
+        return ConditionUpdate::no(Ready, Reason::Leaderless, message);
     }
     if leaderless > 0
         || view
@@ -76,9 +79,9 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
         } else {
             "the cluster's own metadata have no leader".to_owned()
         };
-        return Verdict::no(Ready, Reason::Leaderless, message);
+        return ConditionUpdate::no(Ready, Reason::Leaderless, message);
     }
-    Verdict::yes(
+    ConditionUpdate::yes(
         Ready,
         Reason::Serving,
         format!(
@@ -91,7 +94,11 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Verdict {
 /// Keeps `Ready` from becoming true until the Service routes to every node that is up, because a
 /// client that waits for the condition uses the Service next. Once the cluster is ready, the
 /// readiness probes no longer affect the condition.
-pub fn with_pod_readiness(inputs: &Inputs<'_>, ready: Verdict, before: &[Condition]) -> Verdict {
+pub fn with_pod_readiness(
+    inputs: &Inputs<'_>,
+    ready: ConditionUpdate,
+    before: &[Condition],
+) -> ConditionUpdate {
     let Some(resources) = &inputs.observed.inventory().resources else {
         return ready;
     };
@@ -108,5 +115,5 @@ pub fn with_pod_readiness(inputs: &Inputs<'_>, ready: Verdict, before: &[Conditi
         return ready;
     }
     let message = format!("{ready_pods} of {pods} pods are ready");
-    Verdict::no(ConditionType::Ready, Reason::NodesNotUp, message)
+    ConditionUpdate::no(ConditionType::Ready, Reason::NodesNotUp, message)
 }

@@ -4,7 +4,7 @@
 //! the operator, or a change of `drainSeconds` or `imagePullSecrets`. The operator does not restart
 //! such a pod. The condition reports that the next restart will change it.
 
-use crate::crd::condition::{ConditionType, Reason, Verdict};
+use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::model::{Cluster, Inventory, NodeObject, Resources, Stale};
 
 /// The maximum number of nodes that a message names.
@@ -13,7 +13,11 @@ const HOW: &str =
     "the next restart brings it: `kubectl ringkv restart`, or another spec.restartedAt";
 
 /// Computes the condition. It omits nodes with an outdated revision, which restart anyway.
-pub fn restart_pending(cluster: &Cluster, inventory: &Inventory, resources: &Resources) -> Verdict {
+pub fn restart_pending(
+    cluster: &Cluster,
+    inventory: &Inventory,
+    resources: &Resources,
+) -> ConditionUpdate {
     let is_current = |node: &&NodeObject| {
         let group = cluster.group(&node.group);
         group.is_some_and(|group| node.started_revision.as_ref() == Some(&group.revision))
@@ -29,14 +33,16 @@ pub fn restart_pending(cluster: &Cluster, inventory: &Inventory, resources: &Res
     describe(&images, &templates, inventory.nodes.len(), &resources.image)
 }
 
-fn describe(images: &[String], templates: &[String], all: usize, image: &str) -> Verdict {
+fn describe(images: &[String], templates: &[String], all: usize, image: &str) -> ConditionUpdate {
     let part = |names: &[String], what: &str| {
         format!("{} of {all} nodes {what}: {}", names.len(), named(names))
     };
     let other_image = format!("do not run {image}, the image that is the default now");
     let other_template = "run from a template of before, of an earlier operator or with another spec.drainSeconds or other imagePullSecrets";
     let (reason, parts) = match (images.is_empty(), templates.is_empty()) {
-        (true, true) => return Verdict::no(ConditionType::RestartPending, Reason::AllCurrent, ""),
+        (true, true) => {
+            return ConditionUpdate::no(ConditionType::RestartPending, Reason::AllCurrent, "");
+        }
         (true, false) => (Reason::OlderTemplate, vec![part(templates, other_template)]),
         (false, true) => (Reason::OlderImage, vec![part(images, &other_image)]),
         (false, false) => (
@@ -45,7 +51,7 @@ fn describe(images: &[String], templates: &[String], all: usize, image: &str) ->
         ),
     };
     let message = format!("{}; {HOW}", parts.join("; "));
-    Verdict::yes(ConditionType::RestartPending, reason, message)
+    ConditionUpdate::yes(ConditionType::RestartPending, reason, message)
 }
 
 fn named(names: &[String]) -> String {

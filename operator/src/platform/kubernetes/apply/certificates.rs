@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::KubernetesPlatform;
 use crate::model::Certify;
 use crate::platform::kubernetes::certificates::{files, text};
-use crate::platform::kubernetes::identity::Kept;
+use crate::platform::kubernetes::identity::IdentitySecret;
 use crate::platform::kubernetes::inventory::running_as;
-use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, names};
 
 /// For so long nothing is put before a node that was put before it already: it takes a while to load.
@@ -36,13 +36,13 @@ impl KubernetesPlatform {
             step => {
                 let offered = self.observer.offered_pair();
                 // Where a Secret is named none is made in its place.
-                let is_named = self.observer.wanted.tls.secret_name.is_some();
+                let is_named = self.observer.desired.tls.secret_name.is_some();
                 if *step == Certify::TrustNext && is_named && offered.is_none() {
                     return Ok(());
                 }
                 self.observer
                     .own()?
-                    .certified(step, &self.observer.wanted, offered)?
+                    .certified(step, &self.observer.desired, offered)?
             }
         };
         let Some(secret) = after else {
@@ -51,7 +51,8 @@ impl KubernetesPlatform {
         // In the place of the very one that was looked at: who has taken another step meanwhile is not overtaken.
         match self.writer.replace(&secret).await {
             Ok(replaced) => {
-                self.observer.note_identity(Some(Kept::read(replaced)?));
+                self.observer
+                    .note_identity(Some(IdentitySecret::read(replaced)?));
                 Ok(())
             }
             Err(error) => {
@@ -72,33 +73,33 @@ impl KubernetesPlatform {
         // Nodes must not be given what another operator has gone on from.
         self.reload_identity().await?;
         let mark = self.observer.own()?.issue_mark();
-        let mut seats = self.observer.seats();
+        let mut members = self.observer.members();
         for id in due {
-            if let Some(seat) = seats.remove(&id) {
-                self.give_one(&seat, &mark).await?;
+            if let Some(member) = members.remove(&id) {
+                self.give_one(&member, &mark).await?;
             }
             self.given.insert(id, (mark.clone(), Instant::now()));
         }
         Ok(())
     }
 
-    async fn give_one(&mut self, seat: &NodeSeat, mark: &str) -> Result<(), Error> {
-        let there = self.observer.reader.secret(&seat.name).await?;
-        let there = there.filter(|there| self.observer.is_of_node(there, seat));
+    async fn give_one(&mut self, member: &NodeRef, mark: &str) -> Result<(), Error> {
+        let there = self.observer.reader.secret(&member.name).await?;
+        let there = there.filter(|there| self.observer.is_of_node(there, member));
         if let Some(config) = text(there.as_ref(), "node.json") {
             let files = files(
                 self.observer.own()?,
                 there.as_ref(),
-                seat,
-                &self.observer.wanted,
+                member,
+                &self.observer.desired,
                 config,
             )?;
-            let secret = objects::node_secret(&self.observer.wanted, seat, files);
+            let secret = objects::node_secret(&self.observer.desired, member, files);
             self.writer.apply(&secret, there.as_ref()).await?;
         } else {
             let set = self
                 .observer
-                .cached(&self.observer.caches.stateful_sets, &seat.name);
+                .cached(&self.observer.caches.stateful_sets, &member.name);
             let (replicas, noted, drain) = running_as(set.as_deref());
             if replicas == 0 {
                 // It was never started, and gets all of it when it is.
@@ -106,10 +107,10 @@ impl KubernetesPlatform {
             }
             // Somebody has deleted it.
             let revision = self.observer.revision_of(&noted);
-            let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
-            self.apply_secret(seat, &revision, drain).await?;
+            let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+            self.apply_secret(member, &revision, drain).await?;
         }
-        let pod = names::pod(&seat.name);
+        let pod = names::pod(&member.name);
         let annotated = self
             .observer
             .cached(&self.observer.caches.pods, &pod)

@@ -37,7 +37,7 @@ impl KubernetesPlatform {
     }
 
     async fn ensure_access_key(&self, name: String) -> Result<AccessKey, Error> {
-        let is_generated = self.observer.wanted.auth == Auth::Made;
+        let is_generated = self.observer.desired.auth == Auth::Generated;
         let secret = match self.observer.reader.secret(&name).await? {
             Some(secret) if is_generated => self.correct_owner(secret).await?,
             Some(secret) => secret,
@@ -68,8 +68,8 @@ impl KubernetesPlatform {
 
     /// The pair that a node accepts first: that of the Secret when the node was started.
     async fn pair_of_a_node(&self) -> Result<Option<AccessKey>, Error> {
-        for seat in self.observer.seats().into_values() {
-            let secret = self.observer.reader.secret(&seat.name).await?;
+        for member in self.observer.members().into_values() {
+            let secret = self.observer.reader.secret(&member.name).await?;
             let config = certificates::text(secret.as_ref(), "node.json");
             let config = config.and_then(|text| serde_json::from_str::<NodeConfig>(&text).ok());
             let first = config.and_then(|config| config.auth.access_keys.into_iter().next());
@@ -109,7 +109,7 @@ impl KubernetesPlatform {
         let data = data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
         let secret = Secret {
             metadata: objects::kept_meta(
-                &self.observer.wanted,
+                &self.observer.desired,
                 name.to_owned(),
                 self.observer.is_formed(),
             ),

@@ -6,7 +6,7 @@ use kube::ResourceExt;
 use kv_ring::NodeId;
 
 use super::KubernetesPlatform;
-use crate::platform::kubernetes::identity::{self, Kept};
+use crate::platform::kubernetes::identity::{self, IdentitySecret};
 use crate::platform::kubernetes::{Error, names};
 
 impl KubernetesPlatform {
@@ -26,12 +26,14 @@ impl KubernetesPlatform {
                 secret = name,
                 "the cluster's identity was deleted, and is made again as it was"
             );
-            self.observer.note_identity(Some(Kept::read(created)?));
+            self.observer
+                .note_identity(Some(IdentitySecret::read(created)?));
         }
         let own = self.observer.own().ok();
-        if let Some(secret) = own.and_then(|kept| kept.adopted(&self.observer.wanted)) {
+        if let Some(secret) = own.and_then(|kept| kept.adopted(&self.observer.desired)) {
             let replaced = self.writer.replace(&secret).await?;
-            self.observer.note_identity(Some(Kept::read(replaced)?));
+            self.observer
+                .note_identity(Some(IdentitySecret::read(replaced)?));
         }
         Ok(())
     }
@@ -48,12 +50,12 @@ impl KubernetesPlatform {
                 Ok(())
             } else {
                 Err(Error::IdentityTaken {
-                    name: names::identity(&self.observer.wanted.name),
+                    name: names::identity(&self.observer.desired.name),
                 })
             };
         }
         let secret = identity::make(
-            &self.observer.wanted,
+            &self.observer.desired,
             cluster_id,
             self.observer.offered_pair(),
         )?;
@@ -77,43 +79,49 @@ impl KubernetesPlatform {
     pub(super) async fn mark_formed(&mut self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
         // From now on there may be data: volumes stay if the policy says so, and before that is noted.
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
-        for seat in self.observer.seats().into_values() {
-            self.write_volume(&cluster_id, &seat, true).await?;
+        for member in self.observer.members().into_values() {
+            self.write_volume(&cluster_id, &member, true).await?;
         }
         let founders = founders.iter().map(|id| id.0).collect();
         let secret = self
             .observer
             .own()?
-            .formed(&self.observer.wanted, founders)?;
+            .formed(&self.observer.desired, founders)?;
         let replaced = self.writer.replace(&secret).await;
         if replaced.is_err() {
             self.observer.identity = None;
         }
-        self.observer.note_identity(Some(Kept::read(replaced?)?));
+        self.observer
+            .note_identity(Some(IdentitySecret::read(replaced?)?));
         // Credentials stay as well from now on: they are looked at anew.
         self.observer.keys = None;
         Ok(())
     }
 
     /// Puts aside what is left of a lost cluster. The identity goes last: until then all of this is done again.
-    pub(super) async fn renew(&mut self, old_id: &str, cluster_id: &str) -> Result<(), Error> {
+    pub(super) async fn reinitialize(
+        &mut self,
+        old_id: &str,
+        cluster_id: &str,
+    ) -> Result<(), Error> {
         let kept = self.observer.own()?;
         if kept.file.cluster_id != old_id {
             return Err(Error::IdentityTaken {
-                name: names::identity(&self.observer.wanted.name),
+                name: names::identity(&self.observer.desired.name),
             });
         }
-        let secret = kept.renewed(
-            &self.observer.wanted,
+        let secret = kept.reinitialized(
+            &self.observer.desired,
             cluster_id,
             self.observer.offered_pair(),
         )?;
-        let ids: Vec<NodeId> = self.observer.seats().into_keys().collect();
+        let ids: Vec<NodeId> = self.observer.members().into_keys().collect();
         for id in ids {
             self.forget(id, false).await?;
         }
         let replaced = self.writer.replace(&secret).await?;
-        self.observer.note_identity(Some(Kept::read(replaced)?));
+        self.observer
+            .note_identity(Some(IdentitySecret::read(replaced)?));
         Ok(())
     }
 }

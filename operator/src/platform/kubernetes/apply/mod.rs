@@ -10,6 +10,7 @@
 //! | `credentials` | The generated access keys. |
 //! | `certificates` | The steps of a certificate rotation. |
 
+mod canary;
 mod certificates;
 mod credentials;
 mod identity;
@@ -17,7 +18,6 @@ mod nodes;
 mod platform;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod volumes;
 
 pub use platform::KubernetesPlatform;

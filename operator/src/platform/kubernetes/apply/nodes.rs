@@ -7,17 +7,17 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::KubernetesPlatform;
-use crate::model::{Presence, Seat};
+use crate::model::{DesiredMember, Phase};
 use crate::platform::kubernetes::inventory::running_as;
 use crate::platform::kubernetes::names::{self, port};
-use crate::platform::kubernetes::objects::{self, NodeSeat};
-use crate::platform::kubernetes::{Error, api, certificates, error, presence};
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
 use crate::platform::node_config::{
     AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
 };
 
 /// For so long a budget may hold an eviction before that is told: one that was loosened counts only once its controller has seen that.
-const HELD_PATIENCE: Duration = Duration::from_secs(30);
+const HELD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An eviction that a budget holds: since when, and when that was seen last.
 #[derive(Clone, Copy, Debug)]
@@ -29,51 +29,55 @@ pub(super) struct Held {
 
 impl KubernetesPlatform {
     /// What can't be prepared, for one since a quota is used up, keeps no other node from being so.
-    pub(super) async fn prepare(&mut self, cluster_id: &str, seats: &[Seat]) -> Result<(), Error> {
+    pub(super) async fn prepare(
+        &mut self,
+        cluster_id: &str,
+        members: &[DesiredMember],
+    ) -> Result<(), Error> {
         let mut all = Ok(());
-        for seat in seats {
-            let seat = NodeSeat {
-                id: seat.id.0,
-                name: seat.name.clone(),
-                zone: seat.zone.clone(),
-                group: seat.group.clone(),
+        for member in members {
+            let member = NodeRef {
+                id: member.id.0,
+                name: member.name.clone(),
+                zone: member.zone.clone(),
+                group: member.group.clone(),
             };
-            let done = self.prepare_one(cluster_id, &seat).await;
-            self.note_refusal(NodeId(seat.id), &done);
+            let done = self.prepare_one(cluster_id, &member).await;
+            self.note_refusal(NodeId(member.id), &done);
             all = all.and(done);
         }
         all
     }
 
-    async fn prepare_one(&mut self, cluster_id: &str, seat: &NodeSeat) -> Result<(), Error> {
+    async fn prepare_one(&mut self, cluster_id: &str, member: &NodeRef) -> Result<(), Error> {
         let peer = names::addresses(
-            &self.observer.wanted.namespace,
-            &self.observer.wanted.name,
-            &seat.name,
+            &self.observer.desired.namespace,
+            &self.observer.desired.name,
+            &member.name,
         )
         .peer;
-        self.observer.seeds.insert(seat.id, peer);
-        self.set_up.remove(&NodeId(seat.id));
+        self.observer.seeds.insert(member.id, peer);
+        self.set_up.remove(&NodeId(member.id));
         let is_formed = self.observer.is_formed();
-        self.apply_volume(cluster_id, seat, is_formed).await?;
+        self.apply_volume(cluster_id, member, is_formed).await?;
         let there = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
+            .cached(&self.observer.caches.stateful_sets, &member.name);
         // One that runs goes on as what it runs as.
         let (replicas, revision, drain) = running_as(there.as_deref());
-        let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
-        let set = objects::stateful_set(&self.observer.wanted, seat, &revision, drain, replicas);
+        let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
         self.writer.apply(&set, there.as_deref()).await?;
         Ok(())
     }
 
     pub(super) async fn apply_secret(
         &mut self,
-        seat: &NodeSeat,
+        member: &NodeRef,
         revision: &str,
         drain_seconds: u32,
     ) -> Result<(), Error> {
-        let there = self.observer.reader.secret(&seat.name).await?;
+        let there = self.observer.reader.secret(&member.name).await?;
         // A node must not start with what another operator has gone on from, nor on an empty disk once there may have been data.
         self.reload_identity().await?;
         let file = &self.observer.own()?.file;
@@ -82,13 +86,15 @@ impl KubernetesPlatform {
             || seen.is_some_and(|seen| seen.is_formed) != file.is_formed
         {
             return Err(Error::Changed {
-                name: names::identity(&self.observer.wanted.name),
+                name: names::identity(&self.observer.desired.name),
             });
         }
         let cluster_id = file.cluster_id.clone();
         let now = self.access_keys().await?;
-        let access_keys = self.observer.accepted(seat, revision, there.as_ref(), now);
-        let config = self.node_config(&cluster_id, seat, access_keys, drain_seconds);
+        let access_keys = self
+            .observer
+            .accepted(member, revision, there.as_ref(), now);
+        let config = self.node_config(&cluster_id, member, access_keys, drain_seconds);
         let config = serde_json::to_string_pretty(&config).map_err(|source| Error::Json {
             kind: "Secret",
             source,
@@ -96,11 +102,11 @@ impl KubernetesPlatform {
         let files = certificates::files(
             self.observer.own()?,
             there.as_ref(),
-            seat,
-            &self.observer.wanted,
+            member,
+            &self.observer.desired,
             config,
         )?;
-        let secret = objects::node_secret(&self.observer.wanted, seat, files);
+        let secret = objects::node_secret(&self.observer.desired, member, files);
         self.writer.apply(&secret, there.as_ref()).await?;
         Ok(())
     }
@@ -108,22 +114,25 @@ impl KubernetesPlatform {
     pub(super) fn node_config(
         &self,
         cluster_id: &str,
-        seat: &NodeSeat,
+        member: &NodeRef,
         access_keys: Vec<AccessKey>,
         drain_seconds: u32,
     ) -> NodeConfig {
-        let (namespace, name) = (&self.observer.wanted.namespace, &self.observer.wanted.name);
-        let own = names::addresses(namespace, name, &seat.name);
+        let (namespace, name) = (
+            &self.observer.desired.namespace,
+            &self.observer.desired.name,
+        );
+        let own = names::addresses(namespace, name, &member.name);
         let mut seeds = self.observer.seeds.clone();
-        seeds.insert(seat.id, own.peer.clone());
+        seeds.insert(member.id, own.peer.clone());
         let listen = |port: i32| format!("0.0.0.0:{port}");
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
             cluster_id: cluster_id.to_owned(),
-            node_id: seat.id,
-            name: seat.name.clone(),
-            zone: seat.zone.clone(),
-            host: names::pod(&seat.name),
+            node_id: member.id,
+            name: member.name.clone(),
+            zone: member.zone.clone(),
+            host: names::pod(&member.name),
             data_dir: format!("{}/node", objects::DATA_DIR).into(),
             listen: Listen {
                 dynamo: listen(port::DYNAMO),
@@ -156,8 +165,8 @@ impl KubernetesPlatform {
         id: NodeId,
         revision: &str,
         drain_seconds: u32,
-    ) -> Result<Option<NodeSeat>, Error> {
-        let Some(seat) = self.observer.seats().remove(&id) else {
+    ) -> Result<Option<NodeRef>, Error> {
+        let Some(member) = self.observer.members().remove(&id) else {
             return Ok(None);
         };
         self.set_up
@@ -165,22 +174,22 @@ impl KubernetesPlatform {
         let as_what = |noted: &str| format!("{noted}/{drain_seconds}");
         let before = self.set_up.get(&id).map(|(as_what, _)| as_what);
         if before == Some(&as_what(&self.observer.noted(revision))) {
-            return Ok(Some(seat));
+            return Ok(Some(member));
         }
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
-        self.apply_secret(&seat, revision, drain_seconds).await?;
+        self.apply_secret(&member, revision, drain_seconds).await?;
         let noted = self.observer.noted(revision);
         // Before the pod: a node that was started may hold data, whatever becomes of the operator.
         let is_formed = self.observer.is_formed();
-        self.apply_volume(&cluster_id, &seat, is_formed).await?;
-        self.mark_used(&seat).await?;
+        self.apply_volume(&cluster_id, &member, is_formed).await?;
+        self.mark_used(&member).await?;
         let there = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
-        let set = objects::stateful_set(&self.observer.wanted, &seat, &noted, drain_seconds, 1);
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let set = objects::stateful_set(&self.observer.desired, &member, &noted, drain_seconds, 1);
         self.writer.apply(&set, there.as_deref()).await?;
         self.set_up.insert(id, (as_what(&noted), Instant::now()));
-        Ok(Some(seat))
+        Ok(Some(member))
     }
 
     pub(super) async fn start(
@@ -192,23 +201,23 @@ impl KubernetesPlatform {
         if self.is_left_alone(id, revision) {
             return Ok(());
         }
-        let Some(seat) = self.set_up(id, revision, drain_seconds).await? else {
+        let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
             return Ok(());
         };
         let Some(pod) = self
             .observer
-            .cached(&self.observer.caches.pods, &seat.name_of_pod())
+            .cached(&self.observer.caches.pods, &member.name_of_pod())
         else {
             return Ok(());
         };
-        let is_running = presence::presence(Some(&pod), self.observer.now).0 == Presence::Running;
-        let is_outdated = presence::revision(&pod) != Some(self.observer.noted(revision))
+        let is_running = pod_state::phase(Some(&pod), self.observer.now).0 == Phase::Running;
+        let is_outdated = pod_state::revision(&pod) != Some(self.observer.noted(revision))
             || self
                 .observer
-                .cached(&self.observer.caches.stateful_sets, &seat.name)
-                .is_some_and(|set| presence::is_of_an_older_template(&pod, &set));
+                .cached(&self.observer.caches.stateful_sets, &member.name)
+                .is_some_and(|set| pod_state::is_of_an_older_template(&pod, &set));
         // A volume that somebody has deleted goes with the pod: that one is left as it is, and its node replaced.
-        if !is_running && is_outdated && !self.observer.is_doomed(id, &seat) {
+        if !is_running && is_outdated && !self.observer.is_doomed(id, &member) {
             self.writer.delete(&*pod).await?;
         }
         Ok(())
@@ -220,12 +229,12 @@ impl KubernetesPlatform {
         revision: &str,
         drain_seconds: u32,
     ) -> Result<(), Error> {
-        let Some(seat) = self.set_up(id, revision, drain_seconds).await? else {
+        let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
             return Ok(());
         };
         let Some(pod) = self
             .observer
-            .cached(&self.observer.caches.pods, &seat.name_of_pod())
+            .cached(&self.observer.caches.pods, &member.name_of_pod())
         else {
             return Ok(());
         };
@@ -243,7 +252,7 @@ impl KubernetesPlatform {
     fn is_held_for_now(&mut self, id: NodeId) -> bool {
         let before = self
             .held
-            .filter(|held| held.id == id && held.last.elapsed() < HELD_PATIENCE);
+            .filter(|held| held.id == id && held.last.elapsed() < HELD_TIMEOUT);
         let now = Instant::now();
         let first = before.map_or(now, |held| held.first);
         self.held = Some(Held {
@@ -251,38 +260,38 @@ impl KubernetesPlatform {
             first,
             last: now,
         });
-        first.elapsed() < HELD_PATIENCE
+        first.elapsed() < HELD_TIMEOUT
     }
 
     pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Error> {
         self.set_up.remove(&id);
-        let Some(seat) = self.observer.seats().remove(&id) else {
+        let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
         };
         // Where somebody took the `StatefulSet` from its pod, another one takes the pod over and ends it.
         let there = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
-        self.scale(&seat, there.as_deref(), 0).await
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        self.scale(&member, there.as_deref(), 0).await
     }
 
     /// Scales a node's `StatefulSet` back to one pod. A second pod cannot join the cluster.
     pub(super) async fn scale_to_one(&mut self, id: NodeId) -> Result<(), Error> {
-        let Some(seat) = self.observer.seats().remove(&id) else {
+        let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
         };
         let there = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
+            .cached(&self.observer.caches.stateful_sets, &member.name);
         match there.filter(|there| running_as(Some(there)).0 > 1) {
-            Some(there) => self.scale(&seat, Some(&there), 1).await,
+            Some(there) => self.scale(&member, Some(&there), 1).await,
             None => Ok(()),
         }
     }
 
     /// Annotates a node's `StatefulSet`, which makes its controller retry the pod at once.
     pub(super) async fn retry_pod(&mut self, id: NodeId) {
-        let Some(node) = self.observer.podless.get_mut(&id) else {
+        let Some(node) = self.observer.failed_create.get_mut(&id) else {
             return;
         };
         node.asked = self.observer.now;
@@ -312,25 +321,25 @@ impl KubernetesPlatform {
 
     async fn scale(
         &mut self,
-        seat: &NodeSeat,
+        member: &NodeRef,
         there: Option<&StatefulSet>,
         replicas: i32,
     ) -> Result<(), Error> {
         let (_, revision, drain) = running_as(there);
-        let drain = drain.unwrap_or(self.observer.wanted.drain_seconds);
-        let set = objects::stateful_set(&self.observer.wanted, seat, &revision, drain, replicas);
+        let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
         self.writer.apply(&set, there).await?;
         Ok(())
     }
 
     /// The volume first: without it the rest is nobody's, and is not taken for a node.
     pub(super) async fn forget(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
-        let Some(seat) = self.observer.seats().remove(&id) else {
+        let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
         };
         if let Some(volume) = self
             .observer
-            .cached(&self.observer.caches.volumes, &names::volume(&seat.name))
+            .cached(&self.observer.caches.volumes, &names::volume(&member.name))
         {
             if deletes_disk {
                 self.writer.delete(&*volume).await?;
@@ -339,13 +348,13 @@ impl KubernetesPlatform {
             }
         }
         // Others' that bears the name stays: their labels are not a node's of ours.
-        let secret = self.observer.reader.secret(&seat.name).await?;
-        if let Some(secret) = secret.filter(|secret| self.observer.is_of_node(secret, &seat)) {
+        let secret = self.observer.reader.secret(&member.name).await?;
+        if let Some(secret) = secret.filter(|secret| self.observer.is_of_node(secret, &member)) {
             self.writer.delete(&secret).await?;
         }
         if let Some(set) = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name)
+            .cached(&self.observer.caches.stateful_sets, &member.name)
         {
             self.writer.delete(&*set).await?;
         }

@@ -12,7 +12,7 @@ use super::certificates::Given;
 use super::nodes::Held;
 use crate::model::{Action, Inventory, ResourceStep};
 use crate::platform::kubernetes::api::Writer;
-use crate::platform::kubernetes::wanted::Wanted;
+use crate::platform::kubernetes::desired::Desired;
 use crate::platform::kubernetes::{Caches, Error, Observer, error, objects};
 use crate::platform::{Observe, Platform};
 
@@ -34,9 +34,9 @@ pub struct KubernetesPlatform {
 impl KubernetesPlatform {
     /// Creates the platform of a cluster that has not been observed yet.
     #[must_use]
-    pub fn new(caches: Caches, writer: Writer, wanted: Wanted) -> Self {
+    pub fn new(caches: Caches, writer: Writer, desired: Desired) -> Self {
         Self {
-            observer: Observer::new(caches, writer.reader(), wanted),
+            observer: Observer::new(caches, writer.reader(), desired),
             writer,
             overtaken: 0,
             held: None,
@@ -47,12 +47,12 @@ impl KubernetesPlatform {
     }
 
     /// Sets the desired state and the time for the next reconcile. It sends no request.
-    pub fn set_desired(&mut self, wanted: Wanted, now: Timestamp) {
+    pub fn set_desired(&mut self, desired: Desired, now: Timestamp) {
         self.refused = None;
         let observer = &mut self.observer;
         observer.now = now;
-        if observer.wanted != wanted {
-            observer.wanted = wanted;
+        if observer.desired != desired {
+            observer.desired = desired;
             observer.identity = None;
             observer.keys = None;
             observer.digests.clear();
@@ -73,7 +73,7 @@ impl KubernetesPlatform {
     }
 
     /// What is refused until somebody changes something is told, and keeps nothing else from being done.
-    pub(super) fn go_on_if_refused<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
+    pub(super) fn tolerate_rejection<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
         match result {
             Err(error) if error.class() == error::Class::Refused => {
                 self.refused.get_or_insert_with(|| error.to_string());
@@ -84,25 +84,25 @@ impl KubernetesPlatform {
     }
 
     async fn apply_services(&mut self) -> Result<(), Error> {
-        let wanted = &self.observer.wanted;
+        let desired = &self.observer.desired;
         for service in [
-            objects::nodes_service(wanted),
-            objects::client_service(wanted),
+            objects::nodes_service(desired),
+            objects::client_service(desired),
         ] {
             let observer = &self.observer;
             let there = observer.cached(&observer.caches.services, &service.name_any());
             let applied = self.writer.apply(&service, there.as_deref()).await;
-            self.go_on_if_refused(applied)?;
+            self.tolerate_rejection(applied)?;
         }
         Ok(())
     }
 
     async fn apply_budget(&mut self, min_available: i32) -> Result<(), Error> {
         let observer = &self.observer;
-        let budget = objects::budget(&observer.wanted, min_available);
+        let budget = objects::budget(&observer.desired, min_available);
         let there = observer.cached(&observer.caches.budgets, &budget.name_any());
         let applied = self.writer.apply(&budget, there.as_deref()).await;
-        self.go_on_if_refused(applied)
+        self.tolerate_rejection(applied)
     }
 }
 
@@ -122,8 +122,13 @@ impl Platform for KubernetesPlatform {
     async fn apply(&mut self, action: &Action) -> Result<(), Error> {
         let result = match action {
             Action::KeepIdentity { cluster_id } => self.keep_identity(cluster_id).await,
-            Action::Prepare { cluster_id, seats } => self.prepare(cluster_id, seats).await,
-            Action::Renew { old_id, cluster_id } => self.renew(old_id, cluster_id).await,
+            Action::Prepare {
+                cluster_id,
+                members,
+            } => self.prepare(cluster_id, members).await,
+            Action::Reinitialize { old_id, cluster_id } => {
+                self.reinitialize(old_id, cluster_id).await
+            }
             Action::Start {
                 id,
                 revision,
@@ -159,7 +164,7 @@ impl Platform for KubernetesPlatform {
             ResourceStep::ApplyServices => self.apply_services().await,
             ResourceStep::ScaleToOne(id) => {
                 let scaled = self.scale_to_one(id).await;
-                self.go_on_if_refused(scaled)
+                self.tolerate_rejection(scaled)
             }
             ResourceStep::RetryPod(id) => {
                 self.retry_pod(id).await;

@@ -11,28 +11,28 @@ use tokio::time::Instant;
 
 use super::KubernetesPlatform;
 use crate::crd::{KvCluster, KvClusterSpec};
-use crate::model::{Action, Presence, ResourceStep, Seat};
-use crate::platform::kubernetes::identity::{self, Kept};
-use crate::platform::kubernetes::objects::{self, NodeSeat};
-use crate::platform::kubernetes::wanted::Wanted;
-use crate::platform::kubernetes::{ACCOUNT, Caches, Shown, certificates, names, recorder};
+use crate::model::{Action, DesiredMember, Phase, ResourceStep};
+use crate::platform::kubernetes::desired::Desired;
+use crate::platform::kubernetes::identity::{self, IdentitySecret};
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{ACCOUNT, Cache, Caches, certificates, names, recorder};
 use crate::platform::node_config::{AccessKey, AuthConfig, NodeConfig};
 use crate::platform::{Observe, Platform};
 
-fn wanted(size: &str) -> Wanted {
+fn desired(size: &str) -> Desired {
     let spec = format!("{{nodes: 3, storage: {{size: {size}}}}}");
     of_spec(serde_yaml::from_str(&spec).expect("a spec"))
 }
 
-fn of_spec(spec: KvClusterSpec) -> Wanted {
+fn of_spec(spec: KvClusterSpec) -> Desired {
     let mut object = KvCluster::new("rides", spec);
     object.metadata.namespace = Some("there".into());
     object.metadata.uid = Some("uid-1".into());
-    Wanted::of(&object, "ringkv/kv-node:1")
+    Desired::of(&object, "ringkv/kv-node:1")
 }
 
-fn seat() -> NodeSeat {
-    NodeSeat {
+fn member() -> NodeRef {
+    NodeRef {
         id: 1,
         name: "rides-1".into(),
         zone: "default".into(),
@@ -47,16 +47,16 @@ const GROW: ResourceStep = ResourceStep::ApplyVolume {
 
 #[tokio::test]
 async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched() {
-    let (before, now) = (wanted("1Gi"), wanted("2Gi"));
-    let seat = seat();
-    let mut volume = objects::volume(&before, &seat, "c-1", true, None, "1Gi".into());
+    let (before, now) = (desired("1Gi"), desired("2Gi"));
+    let member = member();
+    let mut volume = objects::volume(&before, &member, "c-1", true, None, "1Gi".into());
     volume.metadata.resource_version = Some("7".into());
     let caches = Caches {
-        stateful_sets: Shown::of([objects::stateful_set(&before, &seat, "r1", 10, 1)]),
-        pods: Shown::of([]),
-        volumes: Shown::of([volume]),
-        services: Shown::of([]),
-        budgets: Shown::of([]),
+        stateful_sets: Cache::of([objects::stateful_set(&before, &member, "r1", 10, 1)]),
+        pods: Cache::of([]),
+        volumes: Cache::of([volume]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
     };
     let identity = identity::make(&before, "c-1", None).expect("made");
     let path = "/api/v1/namespaces/there/secrets/rides-identity".to_owned();
@@ -107,27 +107,27 @@ async fn begin(
 ) -> (Option<String>, Begun) {
     let spec = "{nodes: 1, auth: {mode: Secret, secretName: keys}}";
     let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
-    let wanted = of_spec(spec);
-    let seat = seat();
+    let desired = of_spec(spec);
+    let member = member();
     let noted = before.map_or("", |before| before.noted.as_str());
-    let set = objects::stateful_set(&wanted, &seat, noted, 10, 1);
+    let set = objects::stateful_set(&desired, &member, noted, 10, 1);
     let pod = before.map(|_| Pod {
         metadata: ObjectMeta {
-            name: Some(names::pod(&seat.name)),
+            name: Some(names::pod(&member.name)),
             namespace: Some("there".into()),
             ..set.spec.template.metadata.clone().expect("metadata")
         },
         ..Pod::default()
     });
-    let mut volume = objects::volume(&wanted, &seat, "c-1", true, None, "1Gi".into());
+    let mut volume = objects::volume(&desired, &member, "c-1", true, None, "1Gi".into());
     let used = (names::USED.to_owned(), "true".to_owned());
     volume.annotations_mut().extend([used]);
     let caches = Caches {
-        stateful_sets: Shown::of([set]),
-        pods: Shown::of(pod),
-        volumes: Shown::of([volume]),
-        services: Shown::of([]),
-        budgets: Shown::of([]),
+        stateful_sets: Cache::of([set]),
+        pods: Cache::of(pod),
+        volumes: Cache::of([volume]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
     };
     let base64 = |text: &str| serde_json::to_value(ByteString(text.into())).expect("JSON");
     let keys = serde_json::json!({
@@ -141,7 +141,7 @@ async fn begin(
     ]);
     stored.extend(before.map(|before| (path("rides-1"), before.secret.clone())));
     let (writer, heard) = recorder::writer(stored);
-    let mut platform = KubernetesPlatform::new(caches, writer, wanted);
+    let mut platform = KubernetesPlatform::new(caches, writer, desired);
     let seen = platform.observe().await.expect("looked");
     let start = Action::Restart {
         id: NodeId(1),
@@ -174,9 +174,9 @@ async fn begin(
 
 #[tokio::test]
 async fn changed_keys_restart_a_node_and_those_before_are_accepted_until_the_next_change() {
-    let identity = identity::make(&wanted("1Gi"), "c-1", None).expect("made");
-    let kept = Kept::read(identity).expect("read");
-    let formed = kept.formed(&wanted("1Gi"), [1].into()).expect("made");
+    let identity = identity::make(&desired("1Gi"), "c-1", None).expect("made");
+    let kept = IdentitySecret::read(identity).expect("read");
+    let formed = kept.formed(&desired("1Gi"), [1].into()).expect("made");
     let identity = serde_json::to_value(formed).expect("JSON");
     let runs_as = |revision: &str| Some(revision.to_owned());
     let (_, first) = begin(&identity, "A", None, "r1").await;
@@ -202,15 +202,22 @@ async fn changed_keys_restart_a_node_and_those_before_are_accepted_until_the_nex
 
 /// A cluster that was made: its one node runs, and its objects are there but for some Secrets.
 async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
-    let wanted = wanted("1Gi");
-    let kept = Kept::read(identity::make(&wanted, "c-1", None).expect("made")).expect("read");
-    let formed = kept.formed(&wanted, [1].into()).expect("made");
+    let desired = desired("1Gi");
+    let kept =
+        IdentitySecret::read(identity::make(&desired, "c-1", None).expect("made")).expect("read");
+    let formed = kept.formed(&desired, [1].into()).expect("made");
     let caches = Caches {
-        stateful_sets: Shown::of([objects::stateful_set(&wanted, &seat(), "r1", 10, replicas)]),
-        pods: Shown::of([]),
-        volumes: Shown::of([]),
-        services: Shown::of([]),
-        budgets: Shown::of([]),
+        stateful_sets: Cache::of([objects::stateful_set(
+            &desired,
+            &member(),
+            "r1",
+            10,
+            replicas,
+        )]),
+        pods: Cache::of([]),
+        volumes: Cache::of([]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
     };
     let auth = AuthConfig {
         access_keys: vec![AccessKey {
@@ -219,16 +226,16 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
             account: ACCOUNT.into(),
         }],
     };
-    let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, wanted);
-    let kept = Kept::read(formed).expect("read");
+    let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, desired);
+    let kept = IdentitySecret::read(formed).expect("read");
     platform.observer.identity = Some((Instant::now(), Some(kept.clone())));
     platform.observer.remembered = Some(kept);
-    let mut config = platform.node_config("c-1", &seat(), Vec::new(), 10);
+    let mut config = platform.node_config("c-1", &member(), Vec::new(), 10);
     config.auth = auth;
     let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
     let secret = objects::node_secret(
-        &platform.observer.wanted,
-        &seat(),
+        &platform.observer.desired,
+        &member(),
         [("node.json".to_owned(), config)].into(),
     );
     let path = "/api/v1/namespaces/there/secrets/rides-1".to_owned();
@@ -242,10 +249,10 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
 #[tokio::test]
 async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
     let (mut platform, heard) = running(1).await;
-    let fresh = identity::make(&platform.observer.wanted, "c-1", None).expect("made");
+    let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
     platform
         .observer
-        .note_identity(Some(Kept::read(fresh).expect("read")));
+        .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
     let founders = [NodeId(1)].into();
     platform.mark_formed(&founders).await.expect("marked");
     heard.take();
@@ -260,7 +267,7 @@ async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
     assert_eq!(made.body["metadata"]["name"], "rides-identity");
     // Another KvCluster of the name has nothing to do with it.
     let (mut platform, heard) = running(1).await;
-    platform.observer.wanted.uid = "uid-2".into();
+    platform.observer.desired.uid = "uid-2".into();
     platform.reload_identity().await.expect("looked");
     assert!(platform.observer.kept().is_none());
     assert!(heard.take().iter().all(|sent| sent.method == "GET"));
@@ -297,13 +304,13 @@ async fn a_node_has_one_pod_whatever_its_stateful_set_is_asked_for() {
 #[tokio::test]
 async fn who_can_not_be_made_is_told_of_until_it_is() {
     let (mut platform, _) = running(1).await;
-    let left = NodeSeat {
+    let left = NodeRef {
         id: 2,
         name: "rides-2".into(),
-        ..seat()
+        ..member()
     };
     let mut volume = objects::volume(
-        &platform.observer.wanted,
+        &platform.observer.desired,
         &left,
         "c-1",
         true,
@@ -314,8 +321,8 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
     volume.labels_mut().extend([retired]);
     let used = (names::USED.to_owned(), "true".to_owned());
     volume.annotations_mut().extend([used]);
-    platform.observer.caches.volumes = Shown::of([volume]);
-    let seats = [2, 3].map(|id| Seat {
+    platform.observer.caches.volumes = Cache::of([volume]);
+    let members = [2, 3].map(|id| DesiredMember {
         id: NodeId(id),
         name: format!("rides-{id}"),
         zone: "default".into(),
@@ -323,12 +330,12 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
     });
     let prepare = Action::Prepare {
         cluster_id: "c-1".into(),
-        seats: seats.into(),
+        members: members.into(),
     };
     assert!(platform.apply(&prepare).await.is_err());
     let seen = platform.observe().await.expect("looked");
     assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
-    platform.observer.caches.volumes = Shown::of([]);
+    platform.observer.caches.volumes = Cache::of([]);
     platform.apply(&prepare).await.expect("made");
     let seen = platform.observe().await.expect("looked");
     assert_eq!(seen.refused, BTreeSet::new());
@@ -338,8 +345,8 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
 async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
     let (mut platform, _) = running(1).await;
     let mut volume = objects::volume(
-        &platform.observer.wanted,
-        &seat(),
+        &platform.observer.desired,
+        &member(),
         "c-1",
         true,
         None,
@@ -354,15 +361,15 @@ async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
         },
         ..Pod::default()
     };
-    let none = || (Shown::of([]), Shown::of([]));
+    let none = || (Cache::of([]), Cache::of([]));
     for (is_going, (sets, pods), expected) in [
         (false, none(), 1),
-        (true, (sets, Shown::of([])), 1),
-        (true, (Shown::of([]), Shown::of([pod])), 1),
+        (true, (sets, Cache::of([])), 1),
+        (true, (Cache::of([]), Cache::of([pod])), 1),
         (true, none(), 0),
     ] {
         volume.metadata.deletion_timestamp = is_going.then_some(Time(Timestamp::UNIX_EPOCH));
-        platform.observer.caches.volumes = Shown::of([volume.clone()]);
+        platform.observer.caches.volumes = Cache::of([volume.clone()]);
         (
             platform.observer.caches.stateful_sets,
             platform.observer.caches.pods,
@@ -377,15 +384,15 @@ async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
 async fn a_pod_without_a_stateful_set_is_ended_by_another_one() {
     let (mut platform, heard) = running(1).await;
     let volume = objects::volume(
-        &platform.observer.wanted,
-        &seat(),
+        &platform.observer.desired,
+        &member(),
         "c-1",
         true,
         None,
         "1Gi".into(),
     );
-    platform.observer.caches.volumes = Shown::of([volume]);
-    platform.observer.caches.stateful_sets = Shown::of([]);
+    platform.observer.caches.volumes = Cache::of([volume]);
+    platform.observer.caches.stateful_sets = Cache::of([]);
     platform
         .apply(&Action::Stop(NodeId(1)))
         .await
@@ -416,12 +423,12 @@ fn pod_of(set: &StatefulSet, state: &serde_json::Value) -> Pod {
 
 /// The `StatefulSet` that a node would have now.
 fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet {
-    let seat = NodeSeat {
+    let member = NodeRef {
         id,
         name: format!("rides-{id}"),
-        ..seat()
+        ..member()
     };
-    objects::stateful_set(&platform.observer.wanted, &seat, revision, 10, 1)
+    objects::stateful_set(&platform.observer.desired, &member, revision, 10, 1)
 }
 
 /// Whether a node's `StatefulSet` was written since this was asked last.
@@ -460,14 +467,14 @@ async fn a_template_that_does_not_run_is_given_to_no_node_that_comes_back_by_its
     ] {
         let (mut platform, heard) = running(1).await;
         let before = set_of(&platform, 2, "r1");
-        platform.observer.wanted.image = "ringkv/kv-node:nowhere".into();
+        platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
         let now = set_of(&platform, 1, "r2");
         let pods = [
             Some(pod_of(&now, first)),
             second.map(|state| pod_of(&before, state)),
         ];
-        platform.observer.caches.pods = Shown::of(pods.into_iter().flatten());
-        platform.observer.caches.stateful_sets = Shown::of([now, before]);
+        platform.observer.caches.pods = Cache::of(pods.into_iter().flatten());
+        platform.observer.caches.stateful_sets = Cache::of([now, before]);
         platform.observe().await.expect("looked");
         platform.apply(&start(2)).await.expect("done");
         assert_eq!(is_changed_in(&heard, 2), is_changed, "{first} {second:?}");
@@ -491,9 +498,9 @@ async fn a_node_of_another_image_is_known_and_not_by_what_admission_makes_of_it(
         (&of_before, "ringkv/kv-node:1", 10, vec![]),
         (&of_before, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
     ] {
-        platform.observer.caches.pods = Shown::of([pod.clone()]);
-        platform.observer.wanted.image = image.into();
-        platform.observer.wanted.drain_seconds = drain_seconds;
+        platform.observer.caches.pods = Cache::of([pod.clone()]);
+        platform.observer.desired.image = image.into();
+        platform.observer.desired.drain_seconds = drain_seconds;
         platform.observer.digests.clear();
         let seen = platform.observe().await.expect("looked");
         let expected = BTreeSet::from_iter(expected);
@@ -504,11 +511,11 @@ async fn a_node_of_another_image_is_known_and_not_by_what_admission_makes_of_it(
 #[tokio::test]
 async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
     let (mut platform, heard) = running(1).await;
-    let wanted = platform.observer.wanted.clone();
+    let desired = platform.observer.desired.clone();
     let at_version = |version: &str| {
-        let mut volume = objects::volume(&wanted, &seat(), "c-1", true, None, "1Gi".into());
+        let mut volume = objects::volume(&desired, &member(), "c-1", true, None, "1Gi".into());
         volume.metadata.resource_version = Some(version.into());
-        Shown::of([volume])
+        Cache::of([volume])
     };
     platform.observer.caches.volumes = at_version("7");
     platform.observe().await.expect("observed");
@@ -553,9 +560,9 @@ async fn of_nodes_that_are_down_together_one_tries_what_is_new() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2, 3].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
-    platform.observer.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
-    platform.observer.caches.stateful_sets = Shown::of(sets);
-    platform.observer.wanted.image = "ringkv/kv-node:nowhere".into();
+    platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Cache::of(sets);
+    platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
     platform.observe().await.expect("looked");
     for (id, expected) in [(1, true), (2, false), (3, false)] {
         platform.apply(&start(id)).await.expect("done");
@@ -569,8 +576,8 @@ async fn who_was_made_as_of_an_earlier_revision_keeps_no_other_from_the_next() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
-    platform.observer.caches.pods = Shown::of(sets.iter().map(|set| pod_of(set, &ended)));
-    platform.observer.caches.stateful_sets = Shown::of(sets);
+    platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Cache::of(sets);
     platform.observe().await.expect("looked");
     platform.apply(&start(2)).await.expect("done");
     assert!(is_changed_in(&heard, 2));
@@ -586,17 +593,17 @@ async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
         let conditions = serde_json::json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
         pod.status = serde_json::from_value(conditions).expect("a status");
         let mut volume = objects::volume(
-            &platform.observer.wanted,
-            &seat(),
+            &platform.observer.desired,
+            &member(),
             "c-1",
             true,
             None,
             "1Gi".into(),
         );
         volume.status.get_or_insert_default().phase = Some(phase.into());
-        platform.observer.caches.volumes = Shown::of([volume]);
-        platform.observer.caches.pods = Shown::of([pod, pod_of(&other, &ended)]);
-        platform.observer.caches.stateful_sets = Shown::of([newcomer, other]);
+        platform.observer.caches.volumes = Cache::of([volume]);
+        platform.observer.caches.pods = Cache::of([pod, pod_of(&other, &ended)]);
+        platform.observer.caches.stateful_sets = Cache::of([newcomer, other]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.refused.contains(&NodeId(1)), finds_no_room, "{phase}");
         platform.apply(&start(2)).await.expect("done");
@@ -608,19 +615,19 @@ async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
 async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
     for is_deleted in [false, true] {
         let (mut platform, heard) = running(1).await;
-        let set = objects::stateful_set(&platform.observer.wanted, &seat(), "r1", 10, 1);
+        let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
         let ended = serde_json::json!({"terminated": {"exitCode": 1}});
-        platform.observer.caches.pods = Shown::of([pod_of(&set, &ended)]);
+        platform.observer.caches.pods = Cache::of([pod_of(&set, &ended)]);
         let mut volume = objects::volume(
-            &platform.observer.wanted,
-            &seat(),
+            &platform.observer.desired,
+            &member(),
             "c-1",
             true,
             None,
             "1Gi".into(),
         );
         volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
-        platform.observer.caches.volumes = Shown::of([volume]);
+        platform.observer.caches.volumes = Cache::of([volume]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
         platform.apply(&start(1)).await.expect("done");
@@ -628,7 +635,7 @@ async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
         let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
         assert_eq!(is_taken, !is_deleted);
         // Somebody takes the pod away, and the volume goes with it.
-        platform.observer.caches.volumes = Shown::of([]);
+        platform.observer.caches.volumes = Cache::of([]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
     }
@@ -659,20 +666,20 @@ async fn who_makes_a_cluster_is_told_of_a_pod_that_hangs_and_what_to_do() {
     for is_formed in [false, true] {
         let (mut platform, _) = running(1).await;
         if !is_formed {
-            let fresh = identity::make(&platform.observer.wanted, "c-1", None).expect("made");
+            let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
             platform
                 .observer
-                .note_identity(Some(Kept::read(fresh).expect("read")));
+                .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
         }
-        let set = objects::stateful_set(&platform.observer.wanted, &seat(), "r1", 10, 1);
+        let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
         let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
         pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         pod.spec.get_or_insert_default().node_name = Some("worker-2".into());
-        platform.observer.caches.pods = Shown::of([pod]);
+        platform.observer.caches.pods = Cache::of([pod]);
         platform.observer.now = Timestamp::from_second(60).expect("in range");
         let seen = platform.observe().await.expect("looked");
         let node = &seen.nodes[&NodeId(1)];
-        assert_eq!(node.presence, Presence::Unknown);
+        assert_eq!(node.phase, Phase::Unknown);
         let told = node
             .trouble
             .as_ref()

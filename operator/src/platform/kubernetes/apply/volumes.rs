@@ -9,7 +9,7 @@ use kv_ring::NodeId;
 
 use super::KubernetesPlatform;
 use crate::model::volume;
-use crate::platform::kubernetes::objects::{self, NodeSeat};
+use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, error, names, volumes};
 
 /// Annotation of a volume: its class was named by the spec, not by admission.
@@ -22,7 +22,10 @@ impl KubernetesPlatform {
     /// then. The change has already triggered another reconcile.
     pub(super) async fn update_volume(&mut self, id: NodeId, bytes: u64) -> Result<(), Error> {
         let observer = &self.observer;
-        let Some((seat, observed)) = observer.seats().remove(&id).zip(observer.volumes.get(&id))
+        let Some((member, observed)) = observer
+            .members()
+            .remove(&id)
+            .zip(observer.volumes.get(&id))
         else {
             return Ok(());
         };
@@ -33,9 +36,9 @@ impl KubernetesPlatform {
             return Ok(());
         };
         let file = observer.own()?.file.clone();
-        self.tell_kubelet(&current, &seat).await;
+        self.notify_kubelet(&current, &member).await;
         let there = Some((current, bytes));
-        let written = self.write_volume_at(&file.cluster_id, &seat, file.is_formed, there);
+        let written = self.write_volume_at(&file.cluster_id, &member, file.is_formed, there);
         ignore_conflict(written.await)
     }
 
@@ -43,26 +46,26 @@ impl KubernetesPlatform {
     pub(super) async fn apply_volume(
         &mut self,
         cluster_id: &str,
-        seat: &NodeSeat,
+        member: &NodeRef,
         is_formed: bool,
     ) -> Result<(), Error> {
-        ignore_conflict(self.write_volume(cluster_id, seat, is_formed).await)
+        ignore_conflict(self.write_volume(cluster_id, member, is_formed).await)
     }
 
     /// Creates a node's volume, or updates it to at least the size in the spec.
     pub(super) async fn write_volume(
         &mut self,
         cluster_id: &str,
-        seat: &NodeSeat,
+        member: &NodeRef,
         is_formed: bool,
     ) -> Result<(), Error> {
         let observer = &self.observer;
-        let there = observer.cached(&observer.caches.volumes, &names::volume(&seat.name));
+        let there = observer.cached(&observer.caches.volumes, &names::volume(&member.name));
         let there = there.map(|there| {
-            let bytes = volume::bytes(&observer.wanted.size).max(volumes::claim(&there).request);
+            let bytes = volume::bytes(&observer.desired.size).max(volumes::claim(&there).request);
             (there, bytes)
         });
-        self.write_volume_at(cluster_id, seat, is_formed, there)
+        self.write_volume_at(cluster_id, member, is_formed, there)
             .await
     }
 
@@ -71,7 +74,7 @@ impl KubernetesPlatform {
     async fn write_volume_at(
         &mut self,
         cluster_id: &str,
-        seat: &NodeSeat,
+        member: &NodeRef,
         is_formed: bool,
         there: Option<(Arc<PersistentVolumeClaim>, u64)>,
     ) -> Result<(), Error> {
@@ -88,7 +91,7 @@ impl KubernetesPlatform {
                 .is_some()
                 .then(|| spec.and_then(|spec| spec.storage_class_name.clone()))
                 .flatten(),
-            None => self.observer.wanted.class_name.clone(),
+            None => self.observer.desired.class_name.clone(),
         };
         let asked = spec
             .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
@@ -97,11 +100,11 @@ impl KubernetesPlatform {
         let size = asked
             .clone()
             .filter(same)
-            .or_else(|| Some(self.observer.wanted.size.clone()).filter(same))
+            .or_else(|| Some(self.observer.desired.size.clone()).filter(same))
             .unwrap_or_else(|| volume::quantity(aimed.unwrap_or_default()));
         let mut volume = objects::volume(
-            &self.observer.wanted,
-            seat,
+            &self.observer.desired,
+            member,
             cluster_id,
             is_formed,
             class_name.clone(),
@@ -119,7 +122,7 @@ impl KubernetesPlatform {
         let is_refused = applied
             .as_ref()
             .is_err_and(|error| error.class() == error::Class::Refused);
-        self.go_on_if_refused(applied)?;
+        self.tolerate_rejection(applied)?;
         // All but the size holds nevertheless.
         if let Some(asked) = asked.filter(|_| is_refused) {
             let requests = [("storage".to_owned(), Quantity(asked))].into();
@@ -130,7 +133,7 @@ impl KubernetesPlatform {
                 .get_or_insert_default();
             resources.requests = Some(requests);
             let applied = self.writer.apply_unchanged(&volume, there).await;
-            self.go_on_if_refused(applied)?;
+            self.tolerate_rejection(applied)?;
         }
         Ok(())
     }
@@ -151,8 +154,8 @@ impl KubernetesPlatform {
     }
 
     /// Has the kubelet look at a file system that is to grow. Without it that is done too, later.
-    async fn tell_kubelet(&self, volume: &PersistentVolumeClaim, seat: &NodeSeat) {
-        let name = seat.name_of_pod();
+    async fn notify_kubelet(&self, volume: &PersistentVolumeClaim, member: &NodeRef) {
+        let name = member.name_of_pod();
         let Some(pod) = self.observer.cached(&self.observer.caches.pods, &name) else {
             return;
         };
@@ -162,7 +165,7 @@ impl KubernetesPlatform {
         let annotations = [(names::VOLUME_BYTES, size.as_str())];
         if let Err(error) = self.writer.annotate::<Pod>(&name, &annotations).await {
             tracing::debug!(
-                node = seat.name,
+                node = member.name,
                 error = &error as &dyn std::error::Error,
                 "the kubelet is not told of a volume's new size"
             );
@@ -170,8 +173,8 @@ impl KubernetesPlatform {
     }
 
     /// Apart from what is applied: an apply that goes by an old cache must not take the mark away.
-    pub(super) async fn mark_used(&mut self, seat: &NodeSeat) -> Result<(), Error> {
-        let name = names::volume(&seat.name);
+    pub(super) async fn mark_used(&mut self, member: &NodeRef) -> Result<(), Error> {
+        let name = names::volume(&member.name);
         let there = self.observer.cached(&self.observer.caches.volumes, &name);
         let is_used =
             there.is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::FlockOperation;
 
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::platform::local::Error;
 use crate::platform::local::dir::{Dir, read_file, write_file};
 
@@ -14,11 +14,11 @@ use crate::platform::local::dir::{Dir, read_file, write_file};
 ///
 /// # Errors
 /// The file is damaged.
-pub fn read(dir: &Dir) -> Result<Orders, Error> {
-    let path = dir.orders();
+pub fn read(dir: &Dir) -> Result<OperationRequests, Error> {
+    let path = dir.operations();
     match read_file(&path)? {
         Some(text) => serde_json::from_str(&text).map_err(|source| Error::Damaged { path, source }),
-        None => Ok(Orders::default()),
+        None => Ok(OperationRequests::default()),
     }
 }
 
@@ -26,9 +26,9 @@ pub fn read(dir: &Dir) -> Result<Orders, Error> {
 ///
 /// # Errors
 /// The file is damaged, or what the system says.
-pub fn change(dir: &Dir, change: impl FnOnce(&mut Orders)) -> Result<(), Error> {
-    let path = dir.orders();
-    let lock_path = dir.orders_lock();
+pub fn change(dir: &Dir, change: impl FnOnce(&mut OperationRequests)) -> Result<(), Error> {
+    let path = dir.operations();
+    let lock_path = dir.operations_lock();
     let opened = OpenOptions::new()
         .write(true)
         .create(true)
@@ -39,14 +39,17 @@ pub fn change(dir: &Dir, change: impl FnOnce(&mut Orders)) -> Result<(), Error> 
     rustix::fs::flock(&lock, FlockOperation::LockExclusive)
         .map_err(|errno| Error::io("lock", &lock_path)(errno.into()))?;
     let before = read(dir)?;
-    let mut orders = before.clone();
-    change(&mut orders);
-    if orders == before {
+    let mut operations = before.clone();
+    change(&mut operations);
+    if operations == before {
         return Ok(());
     }
     let damaged = |source| Error::Damaged {
         path: path.clone(),
         source,
     };
-    write_file(&path, &serde_json::to_vec_pretty(&orders).map_err(damaged)?)
+    write_file(
+        &path,
+        &serde_json::to_vec_pretty(&operations).map_err(damaged)?,
+    )
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use kv_ring::NodeId;
 
-use super::objects::NodeSeat;
-use super::{Observer, presence};
+use super::objects::NodeRef;
+use super::{Observer, pod_state};
 
 /// How soon a controller is asked to try again.
 const ASKED_EVERY: SignedDuration = SignedDuration::from_secs(30);
@@ -19,7 +19,7 @@ const PART: i32 = 8;
 
 /// A node without a pod.
 #[derive(Clone, Debug)]
-pub(super) struct Podless {
+pub(super) struct FailedCreate {
     /// Its `StatefulSet`.
     pub name: String,
     pub since: Timestamp,
@@ -27,7 +27,7 @@ pub(super) struct Podless {
     pub asked: Timestamp,
 }
 
-impl Podless {
+impl FailedCreate {
     /// In how long the controller is to be asked again.
     fn due_in(&self, now: Timestamp) -> SignedDuration {
         let pause = self.asked.duration_since(self.since) / PART;
@@ -37,43 +37,47 @@ impl Podless {
 
 impl Observer {
     /// Takes note of who has no pod.
-    pub(super) fn note_podless(&mut self, seats: &BTreeMap<NodeId, NodeSeat>) {
-        let is_podless = |seat: &NodeSeat| {
-            let set = self.cached(&self.caches.stateful_sets, &seat.name);
-            let pod = self.cached(&self.caches.pods, &seat.name_of_pod());
-            pod.is_none() && set.is_some_and(|set| presence::lacks_pod(&set))
+    pub(super) fn note_failed_creates(&mut self, members: &BTreeMap<NodeId, NodeRef>) {
+        let has_no_pod = |member: &NodeRef| {
+            let set = self.cached(&self.caches.stateful_sets, &member.name);
+            let pod = self.cached(&self.caches.pods, &member.name_of_pod());
+            pod.is_none() && set.is_some_and(|set| pod_state::lacks_pod(&set))
         };
-        let new = |seat: &NodeSeat| Podless {
-            name: seat.name.clone(),
+        let new = |member: &NodeRef| FailedCreate {
+            name: member.name.clone(),
             since: self.now,
             asked: self.now,
         };
-        let noted = seats.iter().filter(|(_, seat)| is_podless(seat));
-        let noted = noted.map(|(id, seat)| {
-            let before = self.podless.get(id).cloned();
-            (*id, before.unwrap_or_else(|| new(seat)))
+        let noted = members.iter().filter(|(_, member)| has_no_pod(member));
+        let noted = noted.map(|(id, member)| {
+            let before = self.failed_create.get(id).cloned();
+            (*id, before.unwrap_or_else(|| new(member)))
         });
-        self.podless = noted.collect();
+        self.failed_create = noted.collect();
     }
 
     /// Returns the nodes for which another attempt to create the pod is due.
     pub(super) fn pod_retries_due(&self) -> BTreeSet<NodeId> {
-        let podless = self.podless.iter();
-        let due = podless.filter(|(_, node)| !node.due_in(self.now).is_positive());
+        let failed_create = self.failed_create.iter();
+        let due = failed_create.filter(|(_, node)| !node.due_in(self.now).is_positive());
         due.map(|(&id, _)| id).collect()
     }
 
     /// Whether it is to be told before long that a node gets no pod.
     #[must_use]
     pub fn waits_for_pods(&self) -> bool {
-        let mut podless = self.podless.values();
-        podless.any(|node| self.now.duration_since(node.since) <= presence::PODLESS_AFTER)
+        let mut failed_create = self.failed_create.values();
+        failed_create
+            .any(|node| self.now.duration_since(node.since) <= pod_state::FAILED_CREATE_AFTER)
     }
 
     /// In how long a controller is to be asked again to make a pod, if one is.
     #[must_use]
-    pub fn asks_again_in(&self) -> Option<Duration> {
-        let due = self.podless.values().map(|node| node.due_in(self.now));
+    pub fn next_pod_retry_in(&self) -> Option<Duration> {
+        let due = self
+            .failed_create
+            .values()
+            .map(|node| node.due_in(self.now));
         let next = due.min()?.max(SignedDuration::ZERO);
         Some(next.unsigned_abs())
     }

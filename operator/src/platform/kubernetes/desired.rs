@@ -29,7 +29,7 @@ pub struct NodeDefaults {
 
 /// A cluster as its objects show it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct Desired {
     /// Its name.
     pub name: String,
     /// Its namespace.
@@ -67,7 +67,7 @@ pub struct Wanted {
     pub tls: Policy,
 }
 
-impl Wanted {
+impl Desired {
     /// Derives the desired state from a validated cluster.
     #[must_use]
     pub fn new(cluster: &Cluster, defaults: &NodeDefaults) -> Self {
@@ -126,7 +126,7 @@ impl Wanted {
 
     /// Whether a node's zone is one of workers. Where the spec named none when the node was made, its zone is only a word.
     #[must_use]
-    pub fn is_zone_of_workers(&self, zone: &str) -> bool {
+    pub fn is_topology_zone(&self, zone: &str) -> bool {
         let names =
             |zones: &Vec<String>| zone != ZONE_DEFAULT || zones.iter().any(|one| one == zone);
         self.zones.as_ref().is_some_and(names)

@@ -8,48 +8,48 @@ use kv_ring::NodeId;
 
 use super::KubernetesPlatform;
 use crate::crd::condition::Reason;
-use crate::model::Presence;
+use crate::model::Phase;
 use crate::platform::kubernetes::inventory::running_as;
-use crate::platform::kubernetes::objects::{self, NodeSeat};
-use crate::platform::kubernetes::{api, names, presence};
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{api, names, pod_state};
 
 impl KubernetesPlatform {
     /// Whether a node that doesn't run is left to come back as it was, rather than be started as this revision.
     pub(super) fn is_left_alone(&self, id: NodeId, revision: &str) -> bool {
-        let mut seats = self.observer.seats();
-        let Some(own) = seats.remove(&id) else {
+        let mut members = self.observer.members();
+        let Some(own) = members.remove(&id) else {
             return false;
         };
         let group = own.group.clone();
         self.comes_back(id, own)
-            && seats.iter().any(|(&id, seat)| {
-                let revision = (seat.group == group).then_some(revision);
-                self.is_on_trial(id, seat, revision)
+            && members.iter().any(|(&id, member)| {
+                let revision = (member.group == group).then_some(revision);
+                self.is_canary(id, member, revision)
             })
     }
 
     /// Whether Kubernetes brings a node back that ran before: its pod was taken away, or its process ended after it had run for a while. One that ends
     /// soon after each start, or again and again, or can't be started, has nothing to come back to.
-    fn comes_back(&self, id: NodeId, seat: NodeSeat) -> bool {
+    fn comes_back(&self, id: NodeId, member: NodeRef) -> bool {
         let set = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
+            .cached(&self.observer.caches.stateful_sets, &member.name);
         let pod = self
             .observer
-            .cached(&self.observer.caches.pods, &seat.name_of_pod());
-        let trouble = self.observer.object(id, seat).0.trouble;
+            .cached(&self.observer.caches.pods, &member.name_of_pod());
+        let trouble = self.observer.object(id, member).0.trouble;
         running_as(set.as_deref()).0 > 0
-            && pod.is_none_or(|pod| presence::comes_back(&pod))
+            && pod.is_none_or(|pod| pod_state::comes_back(&pod))
             && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
     }
 
     /// Whether a node should run, is made as it would be now, and has not shown yet that it runs so. Its revision counts where it is known: in the
     /// group of the node that is to start.
-    fn is_on_trial(&self, id: NodeId, seat: &NodeSeat, revision: Option<&str>) -> bool {
+    fn is_canary(&self, id: NodeId, member: &NodeRef, revision: Option<&str>) -> bool {
         let set = self
             .observer
-            .cached(&self.observer.caches.stateful_sets, &seat.name);
-        let object = self.observer.object(id, seat.clone()).0;
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let object = self.observer.object(id, member.clone()).0;
         if running_as(set.as_deref()).0 == 0 || self.observer.finds_no_room(&object) {
             return false;
         }
@@ -58,13 +58,13 @@ impl KubernetesPlatform {
         if given.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
             return true;
         }
-        if object.presence == Presence::Running {
+        if object.phase == Phase::Running {
             return false;
         }
         let digest = objects::template_digest(
-            &self.observer.wanted,
-            seat,
-            self.observer.wanted.drain_seconds,
+            &self.observer.desired,
+            member,
+            self.observer.desired.drain_seconds,
         );
         let is_new = |meta: &ObjectMeta| {
             let noted = names::annotation(meta, names::REVISION).unwrap_or_default();
@@ -73,7 +73,7 @@ impl KubernetesPlatform {
         };
         let pod = self
             .observer
-            .cached(&self.observer.caches.pods, &seat.name_of_pod());
+            .cached(&self.observer.caches.pods, &member.name_of_pod());
         let of_pod = pod.as_ref().map(|pod| &pod.metadata);
         let template = set.as_ref().map(|set| &set.spec.template);
         let of_set = template.and_then(|template| template.metadata.as_ref());

@@ -2,16 +2,16 @@
 
 use kv_ring::NodeId;
 
-use super::roster::{self, Roster};
-use crate::model::{Cluster, Inventory, NodeObject, Seat};
+use super::membership::{self, MembershipPlan};
+use crate::model::{Cluster, DesiredMember, Inventory, NodeObject};
 
 /// The seats of a new cluster: ids 1 to `nodes`.
 #[must_use]
-pub fn seats(cluster: &Cluster) -> Vec<Seat> {
-    let Roster { join, .. } = roster::roster(cluster, &[]);
+pub fn initial(cluster: &Cluster) -> Vec<DesiredMember> {
+    let MembershipPlan { join, .. } = membership::diff(cluster, &[]);
     (1..)
         .zip(join)
-        .map(|(id, place)| Seat {
+        .map(|(id, place)| DesiredMember {
             id: NodeId(id),
             name: name(cluster, id),
             zone: place.zone,
@@ -30,15 +30,15 @@ pub fn may_be_founder(inventory: &Inventory, id: NodeId) -> bool {
 /// The nodes that the cluster is made of: those of the spec; once it may have been made, those that were named then, whatever the spec says
 /// since.
 #[must_use]
-pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<Seat> {
+pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> {
     let is_formed = inventory
         .identity
         .as_ref()
         .is_some_and(|identity| identity.is_formed);
     if !is_formed || inventory.nodes.is_empty() {
-        return seats(cluster);
+        return initial(cluster);
     }
-    let seat = |node: &NodeObject| Seat {
+    let member = |node: &NodeObject| DesiredMember {
         id: node.id,
         name: node.name.clone(),
         zone: node.zone.clone(),
@@ -47,7 +47,7 @@ pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<Seat> {
     let prepared = inventory.nodes.values();
     prepared
         .filter(|node| may_be_founder(inventory, node.id))
-        .map(seat)
+        .map(member)
         .collect()
 }
 

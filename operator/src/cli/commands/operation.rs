@@ -7,14 +7,14 @@ use kv_ring::NodeId;
 
 use super::{Error, Seen};
 use crate::crd::{KvCluster, NodeState, STATUS_NODES_MAX};
-use crate::model::orders::Orders;
+use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
-use crate::model::{Cluster, Defaults, Disk, NodeObject, Presence};
+use crate::model::{Cluster, Defaults, Disk, NodeObject, Phase};
 use crate::plan::{Plan, Step, plan};
 
 /// What a person wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum Operation {
     /// All nodes, or this one, end and start again, one by one.
     Restart(Option<String>),
     /// This node is emptied and kept empty.
@@ -26,18 +26,18 @@ pub enum Order {
     /// It stays after all.
     Unreplace(String),
     /// The cluster with this id is lost; a new one is made.
-    GiveUp(String),
+    Reinitialize(String),
 }
 
 /// How an order changes those in force.
-type Change = Box<dyn Fn(&mut Orders) + Send + Sync>;
+type Change = Box<dyn Fn(&mut OperationRequests) + Send + Sync>;
 /// What will happen, and what it takes.
 type Meant = (String, Change);
 /// Where all orders of a kind stand.
-type Kind = fn(&mut Orders) -> &mut BTreeSet<u64>;
+type Kind = fn(&mut OperationRequests) -> &mut BTreeSet<u64>;
 
 /// An order that names what is there.
-pub struct Ordered {
+pub struct PreparedOperation {
     /// What will happen.
     pub said: String,
     /// Nodes and their incarnations, where somebody knows them.
@@ -45,13 +45,13 @@ pub struct Ordered {
     change: Change,
 }
 
-impl Ordered {
+impl PreparedOperation {
     /// Adds it to the orders in force, and drops those that have been carried out.
-    pub fn apply(&self, orders: &mut Orders) {
+    pub fn apply(&self, operations: &mut OperationRequests) {
         if let Some(members) = &self.members {
-            prune(orders, members);
+            prune(operations, members);
         }
-        (self.change)(orders);
+        (self.change)(operations);
     }
 }
 
@@ -59,15 +59,15 @@ impl Ordered {
 ///
 /// # Errors
 /// There is no such cluster or node, nobody answers that should know, or it can't be carried out.
-pub fn order(
+pub fn operation(
     cluster: &Seen,
     object: &KvCluster,
     defaults: Defaults,
-    orders: &Orders,
-    order: Order,
-) -> Result<Ordered, Error> {
-    let (said, change): Meant = match order {
-        Order::Restart(name) => {
+    operations: &OperationRequests,
+    operation: Operation,
+) -> Result<PreparedOperation, Error> {
+    let (said, change): Meant = match operation {
+        Operation::Restart(name) => {
             let nodes = match name {
                 Some(name) => vec![cluster.node(&name)?.clone()],
                 None => {
@@ -87,12 +87,12 @@ pub fn order(
                 .collect();
             (
                 said,
-                Box::new(move |orders| orders.restart.extend(wanted.iter().copied())),
+                Box::new(move |operations| operations.restart.extend(wanted.iter().copied())),
             )
         }
-        Order::Drain(name) => {
+        Operation::Drain(name) => {
             let node = cluster.node(&name)?;
-            let waits = waits(cluster, &validate(object, defaults)?, orders, node)?;
+            let waits = waits(cluster, &validate(object, defaults)?, operations, node)?;
             let (id, said) = (
                 node.id,
                 format!(
@@ -100,21 +100,24 @@ pub fn order(
                     node.name
                 ),
             );
-            (said, Box::new(move |orders| _ = orders.drain.insert(id)))
+            (
+                said,
+                Box::new(move |operations| _ = operations.drain.insert(id)),
+            )
         }
-        Order::Undrain(name) => {
+        Operation::Undrain(name) => {
             let (node, spec) = (cluster.node(&name)?, validate(object, defaults)?);
             let said = format!("{} will bear data again", node.name);
-            let kind: Kind = |orders| &mut orders.drain;
-            undo(cluster, &spec, orders, node, ("drain", kind), said)?
+            let kind: Kind = |operations| &mut operations.drain;
+            undo(cluster, &spec, operations, node, ("drain", kind), said)?
         }
-        Order::Unreplace(name) => {
+        Operation::Unreplace(name) => {
             let (node, spec) = (cluster.node(&name)?, validate(object, defaults)?);
             let said = format!("{} stays", node.name);
-            let kind: Kind = |orders| &mut orders.replace;
-            undo(cluster, &spec, orders, node, ("replace", kind), said)?
+            let kind: Kind = |operations| &mut operations.replace;
+            undo(cluster, &spec, operations, node, ("replace", kind), said)?
         }
-        Order::Replace(name) => {
+        Operation::Replace(name) => {
             let node = cluster.node(&name)?;
             let (id, said) = (
                 node.id,
@@ -123,9 +126,12 @@ pub fn order(
                     node.zone, node.name
                 ),
             );
-            (said, Box::new(move |orders| _ = orders.replace.insert(id)))
+            (
+                said,
+                Box::new(move |operations| _ = operations.replace.insert(id)),
+            )
         }
-        Order::GiveUp(cluster_id) => {
+        Operation::Reinitialize(cluster_id) => {
             let found = cluster
                 .inventory
                 .identity
@@ -150,16 +156,19 @@ pub fn order(
                 "all data of cluster {cluster_id} are lost: a new cluster with a new id is made in its place"
             );
             // Its nodes have the ids of the old one's, which other orders name.
-            let only = Orders {
-                give_up: Some(cluster_id),
-                ..Orders::default()
+            let only = OperationRequests {
+                reinitialize: Some(cluster_id),
+                ..OperationRequests::default()
             };
-            (said, Box::new(move |orders| orders.clone_from(&only)))
+            (
+                said,
+                Box::new(move |operations| operations.clone_from(&only)),
+            )
         }
     };
     let is_known = cluster.view.cluster.is_some();
     let members = || cluster.members().map(|node| (node.id, node.incarnation));
-    Ok(Ordered {
+    Ok(PreparedOperation {
         said,
         members: is_known.then(|| members().collect()),
         change,
@@ -167,8 +176,13 @@ pub fn order(
 }
 
 /// What emptying a node waits for, as the end of a sentence.
-fn waits(cluster: &Seen, spec: &Cluster, orders: &Orders, node: &Node) -> Result<String, Error> {
-    let (mut before, mut after) = (orders.clone(), orders.clone());
+fn waits(
+    cluster: &Seen,
+    spec: &Cluster,
+    operations: &OperationRequests,
+    node: &Node,
+) -> Result<String, Error> {
+    let (mut before, mut after) = (operations.clone(), operations.clone());
     before.drain.remove(&node.id);
     after.drain.insert(node.id);
     let without = plan(&cluster.world(spec, &before));
@@ -197,13 +211,15 @@ fn waits(cluster: &Seen, spec: &Cluster, orders: &Orders, node: &Node) -> Result
 fn needed(
     cluster: &Seen,
     spec: &Cluster,
-    orders: &Orders,
+    operations: &OperationRequests,
     plan: &Plan,
     node: &Node,
 ) -> Option<String> {
-    let bears = |other: &Node| !other.tokens.is_empty() && other.state != "Draining";
+    let holds_data = |other: &Node| !other.tokens.is_empty() && other.state != "Draining";
     let stays = |other: &&Node| {
-        bears(other) && !orders.drain.contains(&other.id) && !plan.leaving.contains(&other.name)
+        holds_data(other)
+            && !operations.drain.contains(&other.id)
+            && !plan.leaving.contains(&other.name)
     };
     let left: Vec<&Node> = cluster.members().filter(stays).collect();
     let known = cluster.view.cluster.as_ref()?;
@@ -211,7 +227,7 @@ fn needed(
     let copies = usize::try_from(copies).unwrap_or(usize::MAX);
     let mut zones: BTreeSet<&str> = left.iter().map(|other| other.zone.as_str()).collect();
     let is_of_its_own = zones.len() < copies && zones.insert(&node.zone);
-    if !bears(node) {
+    if !holds_data(node) {
         None
     } else if left.len() < copies {
         let left = left.len();
@@ -229,30 +245,33 @@ fn needed(
 fn undo(
     cluster: &Seen,
     spec: &Cluster,
-    orders: &Orders,
+    operations: &OperationRequests,
     node: &Node,
     (what, kind): (&'static str, Kind),
     said: String,
 ) -> Result<Meant, Error> {
     let (id, name) = (node.id, node.name.clone());
-    let mut after = orders.clone();
-    let was_ordered = kind(&mut after).remove(&id);
+    let mut after = operations.clone();
+    let was_requested = kind(&mut after).remove(&id);
     let plan = plan(&cluster.world(spec, &after));
     let said = match why_it_goes(node, &after, &plan) {
         None => said,
-        Some(why) if was_ordered => {
+        Some(why) if was_requested => {
             format!("the order to {what} {name} is taken back, and it goes all the same: {why}")
         }
-        Some(why) => return Err(Error::NotOrdered { what, name, why }),
+        Some(why) => return Err(Error::NotRequested { what, name, why }),
     };
-    Ok((said, Box::new(move |orders| _ = kind(orders).remove(&id))))
+    Ok((
+        said,
+        Box::new(move |operations| _ = kind(operations).remove(&id)),
+    ))
 }
 
 /// Why a node gives its data away, if it does.
-fn why_it_goes(node: &Node, orders: &Orders, plan: &Plan) -> Option<&'static str> {
+fn why_it_goes(node: &Node, operations: &OperationRequests, plan: &Plan) -> Option<&'static str> {
     if node.lost || plan.lost.contains(&NodeId(node.id)) {
         Some("it is given up, and another takes its place")
-    } else if orders.replace.contains(&node.id) {
+    } else if operations.replace.contains(&node.id) {
         Some("it is replaced by order, which `replace --undo` takes back")
     } else if plan.doomed.contains(&NodeId(node.id)) {
         Some("its volume was deleted, and another takes its place")
@@ -260,7 +279,7 @@ fn why_it_goes(node: &Node, orders: &Orders, plan: &Plan) -> Option<&'static str
         Some(
             "the spec has no place for it beside the others (spec.nodes, spec.zones, spec.nodeGroups)",
         )
-    } else if orders.drain.contains(&node.id) {
+    } else if operations.drain.contains(&node.id) {
         Some("it is kept empty by order, which `drain --undo` takes back")
     } else {
         None
@@ -269,7 +288,11 @@ fn why_it_goes(node: &Node, orders: &Orders, plan: &Plan) -> Option<&'static str
 
 /// The lasting orders in force, a line each, with the command that takes it back; `command` makes that of the words that differ.
 #[must_use]
-pub fn in_force(orders: &Orders, object: &KvCluster, command: impl Fn(&str) -> String) -> String {
+pub fn in_force(
+    operations: &OperationRequests,
+    object: &KvCluster,
+    command: impl Fn(&str) -> String,
+) -> String {
     let nodes = object
         .status
         .as_ref()
@@ -289,27 +312,28 @@ pub fn in_force(orders: &Orders, object: &KvCluster, command: impl Fn(&str) -> S
         };
         ids.map(line).collect()
     };
-    told(&orders.drain, "drain", "kept empty") + &told(&orders.replace, "replace", "replaced")
+    told(&operations.drain, "drain", "kept empty")
+        + &told(&operations.replace, "replace", "replaced")
 }
 
 /// Whether a node may still have data. Said while there are some, that all are lost would hold once they are.
 fn is_left(node: &NodeObject) -> bool {
-    let is_down = matches!(node.presence, Presence::Absent | Presence::Starting);
+    let is_down = matches!(node.phase, Phase::Absent | Phase::Starting);
     node.disk == Disk::Used || !is_down
 }
 
 /// Drops what has been carried out, and what is said of a cluster that was lost, as this one answers.
-fn prune(orders: &mut Orders, members: &[(u64, u64)]) {
+fn prune(operations: &mut OperationRequests, members: &[(u64, u64)]) {
     let is_member = |id: u64| members.iter().any(|&(member, _)| member == id);
     let still = |id: u64, until: u64| {
         members
             .iter()
             .any(|&(member, is)| member == id && is <= until)
     };
-    orders.restart.retain(|&id, until| still(id, *until));
-    orders.replace.retain(|&id| is_member(id));
-    orders.drain.retain(|&id| is_member(id));
-    orders.give_up = None;
+    operations.restart.retain(|&id, until| still(id, *until));
+    operations.replace.retain(|&id| is_member(id));
+    operations.drain.retain(|&id| is_member(id));
+    operations.reinitialize = None;
 }
 
 #[cfg(test)]
@@ -328,19 +352,31 @@ mod tests {
     }
 
     /// What comes of an order to four nodes while the spec asks for so many.
-    fn ordered(nodes: i32, orders: &Orders, wanted: Order) -> Result<Ordered, Error> {
-        order(&four(), &of_nodes(nodes), local::DEFAULTS, orders, wanted)
+    fn prepared(
+        nodes: i32,
+        operations: &OperationRequests,
+        wanted: Operation,
+    ) -> Result<PreparedOperation, Error> {
+        operation(
+            &four(),
+            &of_nodes(nodes),
+            local::DEFAULTS,
+            operations,
+            wanted,
+        )
     }
 
-    fn said(nodes: i32, orders: &Orders, wanted: Order) -> String {
-        let told = ordered(nodes, orders, wanted);
-        told.map_or_else(|error| error.to_string(), |ordered| ordered.said)
+    fn said(nodes: i32, operations: &OperationRequests, wanted: Operation) -> String {
+        let told = prepared(nodes, operations, wanted);
+        told.map_or_else(|error| error.to_string(), |prepared| prepared.said)
     }
 
     #[test]
     fn nobody_is_told_to_be_drained_whose_copies_have_nowhere_to_go() {
-        let drain = |orders: &Orders, id| said(4, orders, Order::Drain(format!("rides-{id}")));
-        let none = Orders::default();
+        let drain = |operations: &OperationRequests, id| {
+            said(4, operations, Operation::Drain(format!("rides-{id}")))
+        };
+        let none = OperationRequests::default();
         assert_eq!(
             drain(&none, 4),
             "rides-4 will be emptied and kept empty; `drain --undo` takes it back; waits: rides-4 is drained once all partitions have \
@@ -348,9 +384,9 @@ mod tests {
         );
         let alone = drain(&none, 2);
         assert!(alone.contains("copies would share a zone"), "{alone}");
-        let fourth = Orders {
+        let fourth = OperationRequests {
             drain: [4].into(),
-            ..Orders::default()
+            ..OperationRequests::default()
         };
         let third = drain(&fourth, 1);
         assert!(
@@ -370,26 +406,26 @@ mod tests {
             let object = seen.inventory.nodes.get_mut(&NodeId(node.id));
             object.expect("there").zone.clone_from(&node.zone);
         }
-        let (rides, none) = (of_nodes(4), Orders::default());
-        let drain = Order::Drain("rides-2".into());
-        let told = order(&seen, &rides, local::DEFAULTS, &none, drain);
+        let (rides, none) = (of_nodes(4), OperationRequests::default());
+        let drain = Operation::Drain("rides-2".into());
+        let told = operation(&seen, &rides, local::DEFAULTS, &none, drain);
         assert_eq!(told.err().map(|error| error.to_string()), None);
     }
 
     #[test]
     fn an_order_is_taken_back_or_else_it_is_told_why_the_node_goes() {
-        let drained = Orders {
+        let drained = OperationRequests {
             drain: [4].into(),
-            ..Orders::default()
+            ..OperationRequests::default()
         };
-        let undrain = || Order::Undrain("rides-4".into());
+        let undrain = || Operation::Undrain("rides-4".into());
         assert_eq!(said(4, &drained, undrain()), "rides-4 will bear data again");
         let smaller = said(3, &drained, undrain());
         assert!(
             smaller.contains("is taken back, and it goes all the same: the spec has no place"),
             "{smaller}"
         );
-        let never = ordered(3, &Orders::default(), undrain()).err();
+        let never = prepared(3, &OperationRequests::default(), undrain()).err();
         let never = never.expect("it goes by the spec");
         assert_eq!(never.exit(), crate::exit::Exit::Usage);
         assert!(
@@ -399,17 +435,17 @@ mod tests {
             "{never}"
         );
 
-        let mut replaced = Orders {
+        let mut replaced = OperationRequests {
             replace: [2].into(),
-            ..Orders::default()
+            ..OperationRequests::default()
         };
-        let other = said(4, &replaced, Order::Undrain("rides-2".into()));
+        let other = said(4, &replaced, Operation::Undrain("rides-2".into()));
         assert!(other.contains("`replace --undo` takes back"), "{other}");
-        let back = ordered(4, &replaced, Order::Unreplace("rides-2".into()));
+        let back = prepared(4, &replaced, Operation::Unreplace("rides-2".into()));
         let back = back.map_err(|error| error.to_string()).expect("in force");
         assert_eq!(back.said, "rides-2 stays");
         back.apply(&mut replaced);
-        assert_eq!(replaced, Orders::default());
+        assert_eq!(replaced, OperationRequests::default());
     }
 
     #[test]
@@ -422,71 +458,73 @@ mod tests {
             nodes: nodes.into(),
             ..KvClusterStatus::default()
         });
-        let orders = Orders {
+        let operations = OperationRequests {
             restart: [(1, 4)].into(),
             drain: [4].into(),
             // The third is gone.
             replace: [2, 3].into(),
-            give_up: None,
+            reinitialize: None,
         };
         assert_eq!(
-            in_force(&orders, &object, |words| format!("kubectl ringkv {words}")),
+            in_force(&operations, &object, |words| format!(
+                "kubectl ringkv {words}"
+            )),
             "ordered: rides-4 is kept empty; `kubectl ringkv drain rides-4 --undo` takes that back\n\
              ordered: rides-2 is replaced; `kubectl ringkv replace rides-2 --undo` takes that back\n"
         );
     }
 
     /// Gives up a cluster of one node that is like this.
-    fn give_up(presence: Presence, disk: Disk) -> Result<Ordered, Error> {
-        let seen = silent([object(1, "a", presence, disk)]);
-        let (rides, none) = (of_nodes(3), Orders::default());
-        let give_up = Order::GiveUp("c-1".into());
-        order(&seen, &rides, local::DEFAULTS, &none, give_up)
+    fn reinitialize(phase: Phase, disk: Disk) -> Result<PreparedOperation, Error> {
+        let seen = silent([object(1, "a", phase, disk)]);
+        let (rides, none) = (of_nodes(3), OperationRequests::default());
+        let reinitialize = Operation::Reinitialize("c-1".into());
+        operation(&seen, &rides, local::DEFAULTS, &none, reinitialize)
     }
 
     #[test]
     fn a_cluster_is_given_up_only_once_it_is_lost_and_with_it_all_other_orders() {
-        for (presence, disk) in [
-            (Presence::Absent, Disk::Used),
-            (Presence::Running, Disk::Empty),
-            (Presence::Unknown, Disk::Empty),
+        for (phase, disk) in [
+            (Phase::Absent, Disk::Used),
+            (Phase::Running, Disk::Empty),
+            (Phase::Unknown, Disk::Empty),
         ] {
-            let refused = give_up(presence, disk).err();
+            let refused = reinitialize(phase, disk).err();
             assert!(
                 matches!(&refused, Some(Error::NotLost { nodes }) if *nodes == ["rides-1"]),
-                "{presence:?} {disk:?} {refused:?}"
+                "{phase:?} {disk:?} {refused:?}"
             );
         }
-        let lost = give_up(Presence::Absent, Disk::Empty).map_err(|error| error.to_string());
-        let mut orders = Orders {
+        let lost = reinitialize(Phase::Absent, Disk::Empty).map_err(|error| error.to_string());
+        let mut operations = OperationRequests {
             restart: [(1, 4)].into(),
             replace: [2].into(),
             drain: [3].into(),
-            give_up: None,
+            reinitialize: None,
         };
-        lost.expect("its disk is empty").apply(&mut orders);
-        let only = Orders {
-            give_up: Some("c-1".into()),
-            ..Orders::default()
+        lost.expect("its disk is empty").apply(&mut operations);
+        let only = OperationRequests {
+            reinitialize: Some("c-1".into()),
+            ..OperationRequests::default()
         };
-        assert_eq!(orders, only);
+        assert_eq!(operations, only);
     }
 
     #[test]
     fn orders_that_are_carried_out_are_dropped() {
-        let mut orders = Orders {
+        let mut operations = OperationRequests {
             restart: [(1, 4), (2, 4), (9, 1)].into(),
             replace: [1, 9].into(),
             drain: [2, 9].into(),
-            give_up: Some("an earlier one".into()),
+            reinitialize: Some("an earlier one".into()),
         };
-        prune(&mut orders, &[(1, 4), (2, 5)]);
-        let left = Orders {
+        prune(&mut operations, &[(1, 4), (2, 5)]);
+        let left = OperationRequests {
             restart: [(1, 4)].into(),
             replace: [1].into(),
             drain: [2].into(),
-            give_up: None,
+            reinitialize: None,
         };
-        assert_eq!(orders, left);
+        assert_eq!(operations, left);
     }
 }

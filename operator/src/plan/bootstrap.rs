@@ -1,49 +1,49 @@
 //! Until there are metadata to go by: the nodes of a new cluster, and processes that are down.
 
-use super::seats;
+use super::members;
 use super::{Plan, Step, World};
-use crate::model::{Disk, Presence, Seat};
+use crate::model::{DesiredMember, Disk, Phase};
 
 /// Plans what is missing of a cluster that is not made yet.
-pub fn birth(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
-    let seats = seats::seats(world.cluster);
+pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
+    let members = members::initial(world.cluster);
     let nodes = &world.inventory.nodes;
     // A zone that has no workers is corrected before anybody runs there.
-    let is_due = |seat: &&Seat| {
-        nodes.get(&seat.id).is_none_or(|node| {
-            let is_as_wanted = (&node.zone, &node.group) == (&seat.zone, &seat.group);
-            !is_formed && node.presence == Presence::Absent && !is_as_wanted
+    let is_due = |member: &&DesiredMember| {
+        nodes.get(&member.id).is_none_or(|node| {
+            let is_as_wanted = (&node.zone, &node.group) == (&member.zone, &member.group);
+            !is_formed && node.phase == Phase::Absent && !is_as_wanted
         })
     };
-    let due: Vec<Seat> = seats.iter().filter(is_due).cloned().collect();
+    let due: Vec<DesiredMember> = members.iter().filter(is_due).cloned().collect();
     if !due.is_empty() {
         plan.steps.push(Step::Prepare {
             cluster_id: cluster_id.to_owned(),
-            seats: due.clone(),
+            members: due.clone(),
         });
     }
-    for seat in &seats {
-        let node = nodes.get(&seat.id);
+    for member in &members {
+        let node = nodes.get(&member.id);
         // One that is corrected starts once it is seen as it should be.
-        if node.is_some_and(|node| node.presence != Presence::Absent || due.contains(seat)) {
+        if node.is_some_and(|node| node.phase != Phase::Absent || due.contains(member)) {
             continue;
         }
         if is_formed && node.is_none_or(|node| node.disk == Disk::Empty) {
-            plan.identity_lost.push(seat.id);
+            plan.identity_lost.push(member.id);
         } else if node.is_none_or(|node| node.disk != Disk::Unknown) {
             plan.steps.push(Step::Start {
-                id: seat.id,
-                revision: revision(world, seat),
+                id: member.id,
+                revision: revision(world, member),
             });
         }
     }
     bootstrap(world, is_formed, plan);
 }
 
-fn revision(world: &World<'_>, seat: &Seat) -> String {
+fn revision(world: &World<'_>, member: &DesiredMember) -> String {
     world
         .cluster
-        .group(&seat.group)
+        .group(&member.group)
         .map(|group| group.revision.clone())
         .unwrap_or_default()
 }
@@ -54,7 +54,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
         .inventory
         .nodes
         .values()
-        .filter(|node| node.presence == Presence::Absent)
+        .filter(|node| node.phase == Phase::Absent)
     {
         match node.disk {
             Disk::Used => {
@@ -70,7 +70,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
                     revision,
                 });
             }
-            Disk::Empty if seats::may_be_founder(world.inventory, node.id) => {
+            Disk::Empty if members::may_be_founder(world.inventory, node.id) => {
                 plan.identity_lost.push(node.id);
             }
             Disk::Empty | Disk::Unknown => {}
@@ -80,14 +80,14 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
 
 /// The steps that make a cluster of nodes that all run and know of none.
 pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
-    let seats = seats::founders(world.cluster, world.inventory);
-    let is_fresh = |seat: &Seat| {
-        let node = world.view.nodes.get(&seat.id);
+    let members = members::founders(world.cluster, world.inventory);
+    let is_fresh = |member: &DesiredMember| {
+        let node = world.view.nodes.get(&member.id);
         node.is_some_and(|node| {
             !node.is_late && !node.identity.joined && !node.identity.bootstrapped
         })
     };
-    let lowest = seats.iter().map(|seat| seat.id).min();
+    let lowest = members.iter().map(|member| member.id).min();
     // A node more than the seats, prepared for another number of them, may know of a cluster that these don't.
     let is_whole = world
         .view
@@ -96,10 +96,10 @@ pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
         .all(|node| !node.identity.joined && !node.identity.bootstrapped);
     if let Some(on) = lowest
         && is_whole
-        && seats.iter().all(is_fresh)
+        && members.iter().all(is_fresh)
     {
         let mark = (!is_formed).then(|| Step::MarkFormed {
-            founders: seats.iter().map(|seat| seat.id).collect(),
+            founders: members.iter().map(|member| member.id).collect(),
         });
         plan.steps
             .extend(mark.into_iter().chain([Step::Bootstrap { on }]));

@@ -18,7 +18,7 @@ use crate::model::Cluster;
 
 /// A node that is there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Have {
+pub struct ExistingMember {
     /// Who.
     pub id: NodeId,
     /// Its group, empty if not known.
@@ -33,7 +33,7 @@ pub struct Have {
     pub is_new: bool,
 }
 
-impl Have {
+impl ExistingMember {
     /// Of nodes that their zones can spare alike the greatest goes first, and is kept last.
     const fn rank(&self) -> (bool, bool, NodeId) {
         (self.is_draining, self.is_new, self.id)
@@ -42,7 +42,7 @@ impl Have {
 
 /// A place to be filled.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Vacancy {
     /// Name of the group.
     pub group: String,
     /// The zone.
@@ -51,19 +51,19 @@ pub struct Place {
 
 /// Who should be there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roster {
+pub struct MembershipPlan {
     /// Who stays, and in which group.
     pub keep: BTreeMap<NodeId, String>,
     /// Who goes.
     pub leave: Vec<NodeId>,
     /// What is to be filled.
-    pub join: Vec<Place>,
+    pub join: Vec<Vacancy>,
 }
 
 /// The work of one call.
 struct Draft<'a> {
     cluster: &'a Cluster,
-    nodes: BTreeMap<NodeId, &'a Have>,
+    nodes: BTreeMap<NodeId, &'a ExistingMember>,
     /// Group by node that stays.
     keep: BTreeMap<NodeId, usize>,
     spare: Vec<NodeId>,
@@ -75,7 +75,7 @@ struct Draft<'a> {
 
 /// Compares what is wanted with who is there.
 #[must_use]
-pub fn roster(cluster: &Cluster, have: &[Have]) -> Roster {
+pub fn diff(cluster: &Cluster, have: &[ExistingMember]) -> MembershipPlan {
     let mut draft = Draft::new(cluster, have);
     draft.trim();
     draft.adopt();
@@ -87,7 +87,7 @@ pub fn roster(cluster: &Cluster, have: &[Have]) -> Roster {
         .iter()
         .map(|(&id, &group)| (id, name(group)))
         .collect();
-    Roster {
+    MembershipPlan {
         leave: draft
             .nodes
             .keys()
@@ -97,7 +97,7 @@ pub fn roster(cluster: &Cluster, have: &[Have]) -> Roster {
         join: draft
             .join
             .iter()
-            .map(|(group, zone)| Place {
+            .map(|(group, zone)| Vacancy {
                 group: name(*group),
                 zone: zone.clone(),
             })
@@ -107,7 +107,7 @@ pub fn roster(cluster: &Cluster, have: &[Have]) -> Roster {
 }
 
 impl<'a> Draft<'a> {
-    fn new(cluster: &'a Cluster, have: &'a [Have]) -> Self {
+    fn new(cluster: &'a Cluster, have: &'a [ExistingMember]) -> Self {
         let mut draft = Self {
             cluster,
             nodes: have.iter().map(|node| (node.id, node)).collect(),
@@ -130,7 +130,7 @@ impl<'a> Draft<'a> {
         draft
     }
 
-    fn fits(&self, group: usize, node: &Have) -> bool {
+    fn fits(&self, group: usize, node: &ExistingMember) -> bool {
         match &self.cluster.groups[group].zone {
             Some(zone) => *zone == node.zone,
             None => !self.cluster.names_zones || self.cluster.zones.contains(&node.zone),

@@ -11,18 +11,18 @@ use kv_ring::NodeId;
 use super::Error;
 use super::forward::Forward;
 use super::reach::Server;
-use crate::admin_client::dial::Way;
+use crate::admin_client::dial::Transport;
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
 use crate::cli::commands::Seen;
 use crate::crd::KvCluster;
 use crate::error_chain::chain;
 use crate::metrics::Metrics;
 use crate::model::validate::validate;
-use crate::model::{Inventory, NodeObject, Presence};
+use crate::model::{Inventory, NodeObject, Phase};
 use crate::platform::kubernetes::api::{Kind, Reader};
-use crate::platform::kubernetes::identity::Kept;
-use crate::platform::kubernetes::wanted::{NodeDefaults, Wanted};
-use crate::platform::kubernetes::{Caches, DEFAULTS, Observer, Shown, names, presence};
+use crate::platform::kubernetes::desired::{Desired, NodeDefaults};
+use crate::platform::kubernetes::identity::IdentitySecret;
+use crate::platform::kubernetes::{Cache, Caches, DEFAULTS, Observer, names, pod_state};
 
 /// How many nodes are asked, besides the leader of the metadata, where any of them will do: all know the cluster.
 pub const ANY: usize = 3;
@@ -30,7 +30,7 @@ pub const ANY: usize = 3;
 pub const ALL: usize = usize::MAX;
 
 /// Looks at a cluster, and asks so many of its nodes.
-pub async fn look(server: &Server, object: &KvCluster, asked_max: usize) -> Result<Seen, Error> {
+pub async fn observe(server: &Server, object: &KvCluster, asked_max: usize) -> Result<Seen, Error> {
     let name = object.name_any();
     let kept = identity(server, object).await?;
     let certificates = kept.operator();
@@ -40,23 +40,24 @@ pub async fn look(server: &Server, object: &KvCluster, asked_max: usize) -> Resu
         stored(server, "persistentvolumeclaims", &name),
     )?;
     let ready: BTreeSet<String> = { pods.iter() }
-        .filter(|pod| presence::is_ready(pod))
+        .filter(|pod| pod_state::is_ready(pod))
         .map(ResourceExt::name_any)
         .collect();
     let caches = Caches {
-        stateful_sets: Shown::of(stateful_sets),
-        pods: Shown::of(pods),
-        volumes: Shown::of(volumes),
+        stateful_sets: Cache::of(stateful_sets),
+        pods: Cache::of(pods),
+        volumes: Cache::of(volumes),
         // Nobody asks for those who only looks.
-        services: Shown::of([]),
-        budgets: Shown::of([]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
     };
     let reader = Reader::new(server.client.clone(), &server.namespace, Metrics::default());
     let cluster = validate(object, DEFAULTS).map_err(crate::cli::commands::Error::from)?;
-    let wanted = Wanted::new(&cluster, &NodeDefaults::default());
-    let inventory = Observer::with_identity(caches, reader, wanted, kept).inventory();
+    let desired = Desired::new(&cluster, &NodeDefaults::default());
+    let inventory = Observer::with_identity(caches, reader, desired, kept).inventory();
     let forward = Forward::new(server.api());
-    let mut clients = AdminClients::forwarded(certificates, Way::Over(Arc::new(forward.clone())));
+    let mut clients =
+        AdminClients::forwarded(certificates, Transport::Over(Arc::new(forward.clone())));
     let mut targets = targets(&inventory, &ready, asked_max);
     let mut view = clients.observe(&targets).await;
     // It alone knows how the groups are.
@@ -87,7 +88,7 @@ pub async fn look(server: &Server, object: &KvCluster, asked_max: usize) -> Resu
 }
 
 /// The identity of the cluster, with the operator's certificate.
-async fn identity(server: &Server, object: &KvCluster) -> Result<Kept, Error> {
+async fn identity(server: &Server, object: &KvCluster) -> Result<IdentitySecret, Error> {
     let (name, secret) = (object.name_any(), names::identity(&object.name_any()));
     let api = server.api::<Secret>();
     let resource = format!("secrets/{secret}");
@@ -95,7 +96,7 @@ async fn identity(server: &Server, object: &KvCluster) -> Result<Kept, Error> {
     let Some(found) = found else {
         return Err(Error::NotMade { name, secret });
     };
-    let kept = Kept::read(found)?;
+    let kept = IdentitySecret::read(found)?;
     if Some(&kept.owner_uid) != object.metadata.uid.as_ref() {
         return Err(Error::Orphaned {
             name,
@@ -137,7 +138,7 @@ fn targets(inventory: &Inventory, ready: &BTreeSet<String>, asked_max: usize) ->
 }
 
 fn is_running(node: &NodeObject) -> bool {
-    node.presence == Presence::Running
+    node.phase == Phase::Running
 }
 
 #[cfg(test)]
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
     use crate::model::{Addresses, Disk};
 
-    fn node(id: u64, presence: Presence) -> (NodeId, NodeObject) {
+    fn node(id: u64, phase: Phase) -> (NodeId, NodeObject) {
         let name = format!("rides-{id}");
         let object = NodeObject {
             id: NodeId(id),
@@ -155,7 +156,7 @@ mod tests {
             group: "default".into(),
             started_revision: None,
             host: String::new(),
-            presence,
+            phase,
             disk: Disk::Used,
             pid: None,
             runs_for: None,
@@ -167,12 +168,12 @@ mod tests {
 
     #[test]
     fn few_are_asked_and_who_is_ready_first_unless_all_count() {
-        let nodes = (1..=7).map(|id| node(id, Presence::Running));
+        let nodes = (1..=7).map(|id| node(id, Phase::Running));
         let mut inventory = Inventory {
             nodes: nodes.collect(),
             ..Inventory::default()
         };
-        inventory.nodes.extend([node(6, Presence::Absent)]);
+        inventory.nodes.extend([node(6, Phase::Absent)]);
         let ready = ["rides-5-0", "rides-6-0", "rides-7-0"].map(String::from);
         let ready = ready.into();
         let all = targets(&inventory, &ready, ALL).addresses;

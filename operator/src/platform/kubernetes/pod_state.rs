@@ -13,13 +13,13 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Conta
 
 use super::names;
 use crate::crd::condition::Reason;
-use crate::model::{Presence, RETIRED_STATUS, Trouble};
+use crate::model::{Phase, RETIRED_STATUS, Trouble};
 use crate::mutants::{Mutant, active};
 
 /// For so long a pod may be there after its time, for a kubelet that is busy and clocks that differ.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// A `StatefulSet` that has no pod for so long does not get one.
-pub const PODLESS_AFTER: SignedDuration = SignedDuration::from_secs(15);
+pub const FAILED_CREATE_AFTER: SignedDuration = SignedDuration::from_secs(15);
 /// For so long a container may be on its way: a large image comes over a slow line.
 const MAKING_FOR: SignedDuration = SignedDuration::from_mins(3);
 /// A process that ended sooner after its start may not run at all as it was made.
@@ -29,25 +29,25 @@ const BACK_OFF: &str = "CrashLoopBackOff";
 
 /// Whether the process is there, and what keeps it from being.
 #[must_use]
-pub fn presence(pod: Option<&Pod>, now: Timestamp) -> (Presence, Option<Trouble>) {
+pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<Trouble>) {
     let Some(pod) = pod else {
-        return (Presence::Absent, None);
+        return (Phase::Absent, None);
     };
     // By then its processes have ended, by force if need be.
     if let Some(ends) = &pod.metadata.deletion_timestamp {
         let is_overdue = now.duration_since(ends.0) > OVERDUE_AFTER;
-        let presence = if is_overdue {
-            Presence::Unknown
+        let phase = if is_overdue {
+            Phase::Unknown
         } else {
-            Presence::Terminating
+            Phase::Terminating
         };
-        return (presence, None);
+        return (phase, None);
     }
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let status = pod.status.as_ref();
     match status.and_then(|status| status.phase.as_deref()) {
-        Some("Unknown") if active(Mutant::TakesUnknownForDead) => return (Presence::Absent, None),
-        Some("Unknown") => return (Presence::Unknown, None),
+        Some("Unknown") if active(Mutant::TakesUnknownForDead) => return (Phase::Absent, None),
+        Some("Unknown") => return (Phase::Unknown, None),
         Some("Failed" | "Succeeded") => {
             let why = status
                 .and_then(|status| status.message.clone().or(status.reason.clone()))
@@ -63,11 +63,11 @@ pub fn presence(pod: Option<&Pod>, now: Timestamp) -> (Presence, Option<Trouble>
                 Reason::CannotStart,
                 format!("{name} has no worker to run on: {why}"),
             ),
-            None => (Presence::Starting, None),
+            None => (Phase::Starting, None),
         },
     };
     let is_late = last_news(pod).is_some_and(|at| now.duration_since(at) > MAKING_FOR);
-    if found.0 == Presence::Starting && is_late {
+    if found.0 == Phase::Starting && is_late {
         let minutes = MAKING_FOR.as_mins();
         let why = format!(
             "{name} has no container after {minutes} min: `kubectl describe pod {name}` tells what it waits for"
@@ -98,9 +98,9 @@ pub fn lacks_pod(set: &StatefulSet) -> bool {
 
 /// How a node is whose `StatefulSet` makes no pod.
 #[must_use]
-pub fn podless(name: &str, since: Timestamp, now: Timestamp) -> (Presence, Option<Trouble>) {
-    if now.duration_since(since) <= PODLESS_AFTER {
-        return (Presence::Absent, None);
+pub fn failed_create(name: &str, since: Timestamp, now: Timestamp) -> (Phase, Option<Trouble>) {
+    if now.duration_since(since) <= FAILED_CREATE_AFTER {
+        return (Phase::Absent, None);
     }
     let why = format!(
         "no pod is made for {name}: `kubectl describe statefulset {name}` tells why, for one a quota, or a service account that is not there"
@@ -115,14 +115,14 @@ fn container(pod: &Pod) -> Option<&ContainerStatus> {
         .find(|container| container.name == names::CONTAINER)
 }
 
-fn absent(reason: Reason, message: String) -> (Presence, Option<Trouble>) {
-    (Presence::Absent, Some(Trouble { reason, message }))
+fn absent(reason: Reason, message: String) -> (Phase, Option<Trouble>) {
+    (Phase::Absent, Some(Trouble { reason, message }))
 }
 
-fn of_container(name: &str, container: &ContainerStatus) -> (Presence, Option<Trouble>) {
+fn of_container(name: &str, container: &ContainerStatus) -> (Phase, Option<Trouble>) {
     let state = container.state.clone().unwrap_or_default();
     if state.running.is_some() {
-        return (Presence::Running, None);
+        return (Phase::Running, None);
     }
     if state.terminated.is_some() {
         return absent(
@@ -132,7 +132,7 @@ fn of_container(name: &str, container: &ContainerStatus) -> (Presence, Option<Tr
     }
     let waiting = state.waiting.unwrap_or_default();
     match waiting.reason.as_deref() {
-        None | Some("ContainerCreating" | "PodInitializing") => (Presence::Starting, None),
+        None | Some("ContainerCreating" | "PodInitializing") => (Phase::Starting, None),
         Some(BACK_OFF) => {
             let last = container.last_state.clone().unwrap_or_default();
             absent(
@@ -212,11 +212,11 @@ pub fn runs_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
 #[must_use]
 pub fn in_the_way(pod: &Pod) -> Option<Trouble> {
     pod.metadata.deletion_timestamp.as_ref()?;
-    let worker = pod.spec.as_ref()?.node_name.as_deref()?;
+    let kube_node = pod.spec.as_ref()?.node_name.as_deref()?;
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let message = format!(
-        "{name} was told to end and hangs on worker {worker}, which does not answer: the cluster can't be made before it has gone; start that worker, \
-         or delete its Node (`kubectl delete node {worker}`)"
+        "{name} was told to end and hangs on worker {kube_node}, which does not answer: the cluster can't be made before it has gone; start that worker, \
+         or delete its Node (`kubectl delete node {kube_node}`)"
     );
     Some(Trouble {
         reason: Reason::CannotStart,
@@ -264,8 +264,8 @@ mod tests {
 
     use super::*;
 
-    fn of(pod: &Pod) -> (Presence, Option<Trouble>) {
-        presence(Some(pod), Timestamp::UNIX_EPOCH)
+    fn of(pod: &Pod) -> (Phase, Option<Trouble>) {
+        phase(Some(pod), Timestamp::UNIX_EPOCH)
     }
 
     fn pod(status: serde_json::Value) -> Pod {
@@ -283,25 +283,22 @@ mod tests {
     #[test]
     fn only_a_container_that_runs_is_there() {
         for (state, expected) in [
-            (json!({"running": {}}), Presence::Running),
+            (json!({"running": {}}), Phase::Running),
             (
                 json!({"waiting": {"reason": "ContainerCreating"}}),
-                Presence::Starting,
+                Phase::Starting,
             ),
             (
                 json!({"waiting": {"reason": "ImagePullBackOff"}}),
-                Presence::Absent,
+                Phase::Absent,
             ),
-            (json!({"terminated": {"exitCode": 1}}), Presence::Absent),
+            (json!({"terminated": {"exitCode": 1}}), Phase::Absent),
         ] {
             assert_eq!(of(&with_container(&state)).0, expected, "{state}");
         }
-        assert_eq!(
-            presence(None, Timestamp::UNIX_EPOCH),
-            (Presence::Absent, None)
-        );
-        assert_eq!(of(&pod(json!({"phase": "Unknown"}))).0, Presence::Unknown);
-        assert_eq!(of(&pod(json!({"phase": "Pending"}))).0, Presence::Starting);
+        assert_eq!(phase(None, Timestamp::UNIX_EPOCH), (Phase::Absent, None));
+        assert_eq!(of(&pod(json!({"phase": "Unknown"}))).0, Phase::Unknown);
+        assert_eq!(of(&pod(json!({"phase": "Pending"}))).0, Phase::Starting);
     }
 
     #[test]
@@ -313,7 +310,7 @@ mod tests {
             one("node", json!({"terminated": {"exitCode": 65}})),
         );
         let pod = pod(json!({"phase": "Running", "containerStatuses": [mesh, node]}));
-        assert_eq!(of(&pod).0, Presence::Absent);
+        assert_eq!(of(&pod).0, Phase::Absent);
         assert!(is_retired(&pod));
     }
 
@@ -385,13 +382,13 @@ mod tests {
         let mut pod = with_container(&json!({"running": {}}));
         pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         for (seconds, expected) in [
-            (-40, Presence::Terminating),
-            (0, Presence::Terminating),
-            (30, Presence::Terminating),
-            (31, Presence::Unknown),
+            (-40, Phase::Terminating),
+            (0, Phase::Terminating),
+            (30, Phase::Terminating),
+            (31, Phase::Unknown),
         ] {
             let now = Timestamp::from_second(seconds).expect("in range");
-            assert_eq!(presence(Some(&pod), now).0, expected, "{seconds}");
+            assert_eq!(phase(Some(&pod), now).0, expected, "{seconds}");
         }
     }
 
@@ -403,13 +400,13 @@ mod tests {
         let mut pod = pod(json!({"phase": "Pending", "conditions": [scheduled]}));
         pod.metadata.creation_timestamp = Some(at(0));
         for (seconds, expected) in [
-            (190, Presence::Starting),
-            (280, Presence::Starting),
-            (281, Presence::Absent),
+            (190, Phase::Starting),
+            (280, Phase::Starting),
+            (281, Phase::Absent),
         ] {
-            let (found, trouble) = presence(Some(&pod), at(seconds).0);
+            let (found, trouble) = phase(Some(&pod), at(seconds).0);
             assert_eq!(found, expected, "{seconds}");
-            assert_eq!(trouble.is_some(), expected == Presence::Absent);
+            assert_eq!(trouble.is_some(), expected == Phase::Absent);
         }
     }
 
@@ -432,7 +429,7 @@ mod tests {
         );
         let told = |seconds| {
             let now = Timestamp::from_second(seconds).expect("in range");
-            podless("rides-4", Timestamp::UNIX_EPOCH, now).1
+            failed_create("rides-4", Timestamp::UNIX_EPOCH, now).1
         };
         assert_eq!(told(15), None);
         let trouble = told(16).expect("trouble");
@@ -452,8 +449,8 @@ mod tests {
             "rides-1-0 ends by itself with status 74 (Error): kv-node: disk"
         );
         let conditions = json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes"}]);
-        let (presence, trouble) = of(&pod(json!({"phase": "Pending", "conditions": conditions})));
-        assert_eq!(presence, Presence::Absent);
+        let (phase, trouble) = of(&pod(json!({"phase": "Pending", "conditions": conditions})));
+        assert_eq!(phase, Phase::Absent);
         assert!(trouble.expect("trouble").message.contains("0/3 nodes"));
     }
 }

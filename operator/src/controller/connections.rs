@@ -13,37 +13,37 @@ use crate::crd::KvCluster;
 
 /// By cluster; as many as there are clusters.
 #[derive(Clone, Debug, Default)]
-pub struct Ways(Arc<std::sync::Mutex<All>>);
+pub struct ConnectionPool(Arc<std::sync::Mutex<All>>);
 
-type All = HashMap<ObjectRef<KvCluster>, Way>;
+type All = HashMap<ObjectRef<KvCluster>, ClusterConnection>;
 
 /// The way to one cluster's nodes.
 #[derive(Clone, Debug)]
-pub struct Way {
+pub struct ClusterConnection {
     /// The operator's certificates as of the last round.
     pub certificates: ClientTls,
     /// Connections, one user at a time.
     pub clients: Arc<Mutex<AdminClients>>,
 }
 
-impl Ways {
+impl ConnectionPool {
     /// Notes what a round knows; nothing, where the cluster has no certificates.
     pub fn note(&self, cluster: ObjectRef<KvCluster>, certificates: Option<ClientTls>) {
-        let mut ways = self.all();
+        let mut connections = self.all();
         let Some(certificates) = certificates else {
-            ways.remove(&cluster);
+            connections.remove(&cluster);
             return;
         };
-        match ways.get_mut(&cluster) {
-            Some(way) => way.certificates = certificates,
+        match connections.get_mut(&cluster) {
+            Some(connection) => connection.certificates = certificates,
             None => {
                 let clients = AdminClients::with(TlsSource::Nothing);
                 let clients = Arc::new(Mutex::new(clients));
-                let way = Way {
+                let connection = ClusterConnection {
                     certificates,
                     clients,
                 };
-                ways.insert(cluster, way);
+                connections.insert(cluster, connection);
             }
         }
     }
@@ -54,7 +54,7 @@ impl Ways {
     }
 
     /// The way to a cluster, once there is one.
-    pub fn to(&self, cluster: &ObjectRef<KvCluster>) -> Option<Way> {
+    pub fn to(&self, cluster: &ObjectRef<KvCluster>) -> Option<ClusterConnection> {
         self.all().get(cluster).cloned()
     }
 

@@ -17,12 +17,12 @@ use std::time::Duration;
 use kv_proto::admin::{GetClusterReply, Node, Settings};
 use kv_ring::{NodeId, Ring};
 
-use super::roster::{Have, Place, Roster, roster};
-use super::seats;
+use super::members;
+use super::membership::{ExistingMember, MembershipPlan, Vacancy, diff};
 use super::tokens::{self, Wishes};
 use super::{Activity, Plan, Step, World, restart, space};
 use crate::model::WEIGHT_DEFAULT;
-use crate::model::{Disk, NodeObject, Presence, Seat};
+use crate::model::{DesiredMember, Disk, NodeObject, Phase};
 use crate::mutants::{Mutant, active};
 
 /// The most nodes whose weight changes at a time: each takes a plan of its own.
@@ -47,13 +47,13 @@ pub(super) struct Scene<'a> {
     pub known: &'a GetClusterReply,
     /// Nodes that are not removed and have a place: by the platform or by the metadata.
     pub nodes: BTreeMap<NodeId, Entry<'a>>,
-    pub roster: Roster,
+    pub membership: MembershipPlan,
     /// Nodes that are gone for good.
     pub lost: BTreeSet<NodeId>,
 }
 
 /// Plans the life of a cluster from its metadata.
-pub fn life(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan) {
+pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan) {
     let scene = Scene::of(world, known);
     let is_missed = |id: &&NodeId| scene.nodes[id].member.missed;
     let (missed, lost): (Vec<&NodeId>, Vec<&NodeId>) = scene.lost.iter().partition(is_missed);
@@ -67,18 +67,18 @@ pub fn life(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan) {
     scene.bury(plan);
     scene.start(plan);
     scene.configure(plan);
-    scene.come(plan);
+    scene.join(plan);
     match tokens::ring(known) {
         Ok(ring) => {
             scene.change_ring(&ring, plan);
-            scene.go(&ring, plan);
+            scene.decommission(&ring, plan);
         }
         Err(error) => plan
             .waiting
             .push(format!("the metadata hold a ring that can't be: {error}")),
     }
     restart::restart(&scene, plan);
-    scene.tell(plan);
+    scene.report(plan);
 }
 
 impl<'a> Scene<'a> {
@@ -106,9 +106,9 @@ impl<'a> Scene<'a> {
             .filter(|(id, entry)| is_lost(world, **id, entry.member))
             .map(|(&id, _)| id)
             .collect();
-        let have: Vec<Have> = nodes
+        let have: Vec<ExistingMember> = nodes
             .iter()
-            .map(|(&id, entry)| Have {
+            .map(|(&id, entry)| ExistingMember {
                 id,
                 group: entry
                     .object
@@ -116,16 +116,16 @@ impl<'a> Scene<'a> {
                     .unwrap_or_default(),
                 zone: entry.zone().to_owned(),
                 must_go: lost.contains(&id) || is_unwanted(world, id),
-                is_draining: entry.is_draining() || world.orders.drain.contains(&id.0),
+                is_draining: entry.is_draining() || world.operations.drain.contains(&id.0),
                 is_new: entry.member.incarnation == 0,
             })
             .collect();
-        let roster = roster(world.cluster, &have);
+        let membership = diff(world.cluster, &have);
         Self {
             world,
             known,
             nodes,
-            roster,
+            membership,
             lost,
         }
     }
@@ -138,12 +138,12 @@ impl<'a> Scene<'a> {
     }
 
     fn is_held(&self, id: NodeId) -> bool {
-        self.world.orders.drain.contains(&id.0)
+        self.world.operations.drain.contains(&id.0)
     }
 
     pub fn name(&self, id: NodeId) -> String {
         self.nodes.get(&id).map_or_else(
-            || seats::name(self.world.cluster, id.0),
+            || members::name(self.world.cluster, id.0),
             |entry| entry.member.name.clone(),
         )
     }
@@ -161,14 +161,14 @@ impl<'a> Scene<'a> {
             let Some(object) = self.world.inventory.nodes.get(&id) else {
                 continue;
             };
-            match object.presence {
-                Presence::Unknown => continue,
-                Presence::Terminating => {}
-                Presence::Absent => {
+            match object.phase {
+                Phase::Unknown => continue,
+                Phase::Terminating => {}
+                Phase::Absent => {
                     let deletes_disk = self.world.cluster.deletes_disks;
                     plan.steps.push(Step::Forget { id, deletes_disk });
                 }
-                Presence::Starting | Presence::Running => plan.steps.push(Step::Stop(id)),
+                Phase::Starting | Phase::Running => plan.steps.push(Step::Stop(id)),
             }
             plan.leaving.push(member.name.clone());
         }
@@ -189,8 +189,8 @@ impl<'a> Scene<'a> {
             // Who answers runs, whatever the platform has heard of it.
             let answers = self.world.view.nodes.get(&id);
             let answers = answers.is_some_and(|node| !node.is_late);
-            let is_given_up = entry.member.lost && !entry.member.missed;
-            if object.presence != Presence::Absent || is_given_up || answers {
+            let is_marked_failed = entry.member.lost && !entry.member.missed;
+            if object.phase != Phase::Absent || is_marked_failed || answers {
                 continue;
             }
             let is_described = !entry.member.peer_address.is_empty();
@@ -217,12 +217,16 @@ impl<'a> Scene<'a> {
             return;
         };
         let mut wanted: Settings = self.world.cluster.settings.clone();
-        let bearers = self.nodes.values().filter(|entry| entry.bears()).count();
-        let bearers = u32::try_from(bearers).unwrap_or(u32::MAX);
-        if wanted.replication_factor > bearers.max(is.replication_factor) {
+        let data_nodes = self
+            .nodes
+            .values()
+            .filter(|entry| entry.holds_data())
+            .count();
+        let data_nodes = u32::try_from(data_nodes).unwrap_or(u32::MAX);
+        if wanted.replication_factor > data_nodes.max(is.replication_factor) {
             wanted.replication_factor = is
                 .replication_factor
-                .max(bearers.min(wanted.replication_factor));
+                .max(data_nodes.min(wanted.replication_factor));
         }
         if *is != wanted {
             plan.steps.push(Step::Configure(wanted));
@@ -230,23 +234,23 @@ impl<'a> Scene<'a> {
     }
 
     /// New nodes up to where they serve.
-    fn come(&self, plan: &mut Plan) {
-        let seat = |(Place { group, zone }, member): (&Place, &Node)| Seat {
+    fn join(&self, plan: &mut Plan) {
+        let member = |(Vacancy { group, zone }, member): (&Vacancy, &Node)| DesiredMember {
             id: NodeId(member.id),
             name: member.name.clone(),
             zone: zone.clone(),
             group: group.clone(),
         };
-        let mut seats: Vec<Seat> = self.to_make().map(seat).collect();
-        let taken = seats.len();
-        for (&id, group) in &self.roster.keep {
+        let mut members: Vec<DesiredMember> = self.to_make().map(member).collect();
+        let taken = members.len();
+        for (&id, group) in &self.membership.keep {
             // A node that another group took over.
             if let Some(object) = self.nodes[&id]
                 .object
                 .filter(|object| object.group != *group)
             {
                 let (name, zone) = (object.name.clone(), object.zone.clone());
-                seats.push(Seat {
+                members.push(DesiredMember {
                     id,
                     name,
                     zone,
@@ -254,12 +258,15 @@ impl<'a> Scene<'a> {
                 });
             }
         }
-        if !seats.is_empty() {
+        if !members.is_empty() {
             let identity = self.world.inventory.identity.as_ref();
             let cluster_id = identity
                 .map(|identity| identity.cluster_id.clone())
                 .unwrap_or_default();
-            plan.steps.push(Step::Prepare { cluster_id, seats });
+            plan.steps.push(Step::Prepare {
+                cluster_id,
+                members,
+            });
         }
         // Made for a larger number before the cluster was: with an id of its own each leaves as any other node does.
         let strays = self.world.inventory.nodes.values().filter(|object| {
@@ -276,23 +283,23 @@ impl<'a> Scene<'a> {
             .chain(self.world.inventory.nodes.keys().map(|id| id.0))
             .max()
             .unwrap_or(0);
-        for next in (highest + 1..).take(self.roster.join.len() - taken) {
+        for next in (highest + 1..).take(self.membership.join.len() - taken) {
             plan.steps.push(Step::Reserve {
-                name: seats::name(self.world.cluster, next),
+                name: members::name(self.world.cluster, next),
             });
         }
-        for (&id, group) in &self.roster.keep {
+        for (&id, group) in &self.membership.keep {
             self.describe(id, group, plan);
         }
     }
 
     /// Places that are to be filled, with the ids that were reserved for them.
-    fn to_make(&self) -> impl Iterator<Item = (&Place, &Node)> {
+    fn to_make(&self) -> impl Iterator<Item = (&Vacancy, &Node)> {
         let free = self.known.nodes.iter().filter(|member| {
             let object = self.world.inventory.nodes.get(&NodeId(member.id));
             member.state != "Removed" && Entry { member, object }.is_free()
         });
-        self.roster.join.iter().zip(free)
+        self.membership.join.iter().zip(free)
     }
 
     /// Those of them that nothing can be made for.
@@ -332,8 +339,8 @@ impl<'a> Scene<'a> {
     }
 
     /// Who serves and stays but has no tokens yet.
-    fn ready_to_bear(&self) -> Vec<(NodeId, u32)> {
-        let staying = self.roster.keep.iter().filter(|&(&id, _)| {
+    fn ready_for_tokens(&self) -> Vec<(NodeId, u32)> {
+        let staying = self.membership.keep.iter().filter(|&(&id, _)| {
             let entry = &self.nodes[&id];
             entry.member.tokens.is_empty()
                 && entry.serves()
@@ -352,7 +359,7 @@ impl<'a> Scene<'a> {
             object.is_some_and(|object| object.trouble.is_none())
                 && !self.world.inventory.refused.contains(id)
         };
-        self.roster.join.len() > self.unmakeable().count() || self.to_come().any(is_well)
+        self.membership.join.len() > self.unmakeable().count() || self.to_come().any(is_well)
     }
 
     /// Who stays and does not serve yet, whatever keeps it.
@@ -361,16 +368,16 @@ impl<'a> Scene<'a> {
             let entry = &self.nodes[*id];
             entry.member.tokens.is_empty() && !entry.serves() && !entry.is_draining()
         };
-        self.roster.keep.keys().filter(is_to_come)
+        self.membership.keep.keys().filter(is_to_come)
     }
 
     fn change_ring(&self, ring: &Ring, plan: &mut Plan) {
-        let ready = self.ready_to_bear();
+        let ready = self.ready_for_tokens();
         let is_leaving = |id: &NodeId| !self.nodes[id].member.tokens.is_empty();
         let drained = |id: &&NodeId| is_leaving(id) && self.nodes[*id].is_draining();
         let held = self.nodes.keys().filter(|id| self.is_held(**id)).copied();
-        let leave: BTreeSet<NodeId> = self.roster.leave.iter().copied().chain(held).collect();
-        let reweight = self.roster.keep.iter().filter(|&(id, group)| {
+        let leave: BTreeSet<NodeId> = self.membership.leave.iter().copied().chain(held).collect();
+        let reweight = self.membership.keep.iter().filter(|&(id, group)| {
             let member = self.nodes[id].member;
             !member.tokens.is_empty() && member.weight != self.weight(group) && !leave.contains(id)
         });
@@ -383,7 +390,7 @@ impl<'a> Scene<'a> {
                 leave.iter().filter(drained).copied().collect()
             },
             replace: self
-                .roster
+                .membership
                 .leave
                 .iter()
                 .filter(|id| is_leaving(id))
@@ -407,18 +414,18 @@ impl<'a> Scene<'a> {
 
     /// Whether a node goes and holds nothing any more.
     fn is_done(&self, id: NodeId, entry: &Entry<'_>) -> bool {
-        !self.roster.keep.contains_key(&id)
+        !self.membership.keep.contains_key(&id)
             && entry.is_draining()
             && entry.member.tokens.is_empty()
             && entry.member.replicas == 0
     }
 
     /// Drains who goes or is to be empty, once the others can hold all; takes back what is not wanted any more; ends and removes who is empty.
-    fn go(&self, ring: &Ring, plan: &mut Plan) {
+    fn decommission(&self, ring: &Ring, plan: &mut Plan) {
         // The same for all that go, and not cheap.
         let lack = OnceCell::new();
         for (&id, entry) in &self.nodes {
-            let is_leaving = !self.roster.keep.contains_key(&id);
+            let is_leaving = !self.membership.keep.contains_key(&id);
             if is_leaving && active(Mutant::DeletesBeforeDrained) {
                 let deletes_disk = self.world.cluster.deletes_disks;
                 plan.steps
@@ -455,13 +462,13 @@ impl<'a> Scene<'a> {
                 }
                 // Before the metadata leader has heard all leaders its counts say nothing.
                 (true, true) if self.is_done(id, entry) && self.known.is_informed => {
-                    let presence = entry.object.map(|object| object.presence);
-                    plan.steps.extend(match presence {
+                    let phase = entry.object.map(|object| object.phase);
+                    plan.steps.extend(match phase {
                         // Nobody asks one that was given up for anything.
                         _ if entry.member.lost => Some(Step::Remove(id)),
-                        Some(Presence::Starting | Presence::Running) => Some(Step::Stop(id)),
-                        Some(Presence::Terminating) => None,
-                        Some(Presence::Absent | Presence::Unknown) | None => Some(Step::Remove(id)),
+                        Some(Phase::Starting | Phase::Running) => Some(Step::Stop(id)),
+                        Some(Phase::Terminating) => None,
+                        Some(Phase::Absent | Phase::Unknown) | None => Some(Step::Remove(id)),
                     });
                 }
                 _ => {}
@@ -477,26 +484,26 @@ impl<'a> Scene<'a> {
         ring: &Ring,
         lack: &OnceCell<Option<String>>,
     ) -> Option<String> {
-        if !entry.bears() {
+        if !entry.holds_data() {
             return None;
         }
         let name = &entry.member.name;
         let mut without = self.leaving();
         without.insert(id);
-        let left = tokens::bearers(ring, &without);
+        let left = tokens::data_nodes(ring, &without);
         let copies = self.known.replication_factor.max(1);
         if left < usize::try_from(copies).unwrap_or(usize::MAX) {
             let why = format!(
                 "{name} can't be drained: {copies} copies need as many nodes, {left} would be left"
             );
-            let coming = self.roster.join.len() + self.ready_to_bear().len();
+            let coming = self.membership.join.len() + self.ready_for_tokens().len();
             return Some(if coming > 0 || self.is_coming() {
                 format!("{name} is drained once new nodes bear data")
             } else {
                 why
             });
         }
-        let waits = (self.is_coming() || !self.ready_to_bear().is_empty()) && !self.is_held(id);
+        let waits = (self.is_coming() || !self.ready_for_tokens().is_empty()) && !self.is_held(id);
         if waits {
             return Some(format!("{name} is drained once new nodes bear data"));
         }
@@ -520,16 +527,16 @@ impl<'a> Scene<'a> {
     /// Who bears nothing any more when all is done.
     fn leaving(&self) -> BTreeSet<NodeId> {
         let held = self.nodes.keys().copied().filter(|id| self.is_held(*id));
-        self.roster.leave.iter().copied().chain(held).collect()
+        self.membership.leave.iter().copied().chain(held).collect()
     }
 
     /// While one that stays is down nobody is drained: what both hold has a copy too few already, and nobody can move it there.
     fn down_and_needed(&self, going: NodeId) -> Option<String> {
         let is_down = |id: &NodeId| {
             let entry = &self.nodes[id];
-            *id != going && entry.member.state == "Down" && entry.bears()
+            *id != going && entry.member.state == "Down" && entry.holds_data()
         };
-        let staying = self.roster.keep.keys().copied();
+        let staying = self.membership.keep.keys().copied();
         let down: BTreeSet<NodeId> = staying.filter(is_down).collect();
         let name = self.name(going);
         if down.is_empty() {
@@ -590,23 +597,23 @@ impl<'a> Scene<'a> {
     }
 
     /// What is being done, in words.
-    fn tell(&self, plan: &mut Plan) {
-        let waits_to_bear = |(id, _): &(&NodeId, &String)| {
+    fn report(&self, plan: &mut Plan) {
+        let waits_for_tokens = |(id, _): &(&NodeId, &String)| {
             self.nodes[*id].member.tokens.is_empty() && !self.is_held(**id)
         };
         let coming: Vec<NodeId> = self
-            .roster
+            .membership
             .keep
             .iter()
-            .filter(waits_to_bear)
+            .filter(waits_for_tokens)
             .map(|(&id, _)| id)
             .collect();
         plan.joining = coming.iter().map(|&id| self.name(id)).collect();
         plan.leaving
-            .extend(self.roster.leave.iter().map(|&id| self.name(id)));
+            .extend(self.membership.leave.iter().map(|&id| self.name(id)));
         let is_replacing = !self.lost.is_empty()
             || self
-                .roster
+                .membership
                 .leave
                 .iter()
                 .any(|&id| is_unwanted(self.world, id));
@@ -615,7 +622,7 @@ impl<'a> Scene<'a> {
         });
         let is_scaling = !plan.joining.is_empty()
             || !plan.leaving.is_empty()
-            || !self.roster.join.is_empty()
+            || !self.membership.join.is_empty()
             || held;
         let newer = self.newer_version();
         plan.newer_version = newer;
@@ -677,8 +684,8 @@ impl<'a> Scene<'a> {
             Some(node) => node.identity.cluster_version_max >= next,
             None => soaking == Some(next) && self.nodes[id].member.incarnation > 0,
         };
-        let all = self.roster.keep.keys().all(can_write);
-        (all && self.roster.join.is_empty() && !self.roster.keep.is_empty()).then_some(next)
+        let all = self.membership.keep.keys().all(can_write);
+        (all && self.membership.join.is_empty() && !self.membership.keep.is_empty()).then_some(next)
     }
 
     /// Has a version used that has soaked. No older build can come back from then on: so not while nodes are to be restarted, perhaps as one, nor after the
@@ -688,7 +695,7 @@ impl<'a> Scene<'a> {
             return;
         }
         let of_other_image = |id: &&NodeId| self.world.inventory.other_image.contains(id);
-        let others = self.roster.keep.keys().filter(of_other_image);
+        let others = self.membership.keep.keys().filter(of_other_image);
         let others: BTreeSet<NodeId> = others.copied().collect();
         if !others.is_empty() {
             plan.waiting.push(format!(
@@ -705,7 +712,7 @@ impl<'a> Scene<'a> {
             said.is_some_and(|node| node.identity.cluster_version_max >= version)
                 && runs_for.is_none_or(|time| time >= settles_for)
         };
-        let others = self.roster.keep.keys().filter(|id| !has_settled(id));
+        let others = self.membership.keep.keys().filter(|id| !has_settled(id));
         let others: BTreeSet<NodeId> = others.copied().collect();
         if others.is_empty() {
             plan.steps.push(Step::RaiseVersion(version));
@@ -741,20 +748,19 @@ impl Entry<'_> {
     /// Whether it is up and stays so. One that was empty and is wanted again may just be ending; where the platform can't tell, the metadata
     /// leader's word counts.
     fn serves(&self) -> bool {
-        let stays =
-            |object: &NodeObject| matches!(object.presence, Presence::Running | Presence::Unknown);
+        let stays = |object: &NodeObject| matches!(object.phase, Phase::Running | Phase::Unknown);
         self.member.state == "Up" && self.object.is_some_and(stays)
     }
 
     /// Whether the ring places data there.
-    fn bears(&self) -> bool {
+    fn holds_data(&self) -> bool {
         !self.member.tokens.is_empty() && !self.is_draining()
     }
 }
 
 /// Whether another is to take a node's place though it serves: by a person's word, or since its disk would not outlive its process.
 fn is_unwanted(world: &World<'_>, id: NodeId) -> bool {
-    world.orders.replace.contains(&id.0) || world.inventory.doomed.contains(&id)
+    world.operations.replace.contains(&id.0) || world.inventory.doomed.contains(&id)
 }
 
 /// Gone for good: given up already, down for too long by the metadata leader's clock, or down and there is nothing to wait for, by a person's word
@@ -766,6 +772,7 @@ fn is_lost(world: &World<'_>, id: NodeId, member: &Node) -> bool {
     let is_doomed = world.inventory.doomed.contains(&id);
     let has_no_disk =
         |object: &NodeObject| object.is_retired || (is_doomed && object.disk == Disk::Empty);
-    let is_given_up = object.is_some_and(has_no_disk) || world.orders.replace.contains(&id.0);
-    member.lost || member.overdue || (is_down && is_given_up)
+    let is_marked_failed =
+        object.is_some_and(has_no_disk) || world.operations.replace.contains(&id.0);
+    member.lost || member.overdue || (is_down && is_marked_failed)
 }
