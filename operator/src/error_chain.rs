@@ -1,6 +1,6 @@
 //! Formats errors for conditions and for the terminal.
 
-/// An error and its causes in one sentence.
+/// Joins the messages of an error and its causes with colons, omitting repetitions.
 #[must_use]
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

@@ -1,7 +1,7 @@
 //! A model of the API server, and the operator simulated on it: from a seed, with faults, with the invariants checked on every write.
 //!
 //! ```text
-//! controller::lead, tend_all (the operator's own code) ──► kube::Client ──► api::Server (model)
+//! controller::lead, run_controllers (production code) ──► kube::Client ──► api::Server (model)
 //!                    │                                          ▲
 //!                    │ DataPlane                                │ StatefulSets, kubelet, volumes, garbage
 //!                    ▼                                          │

@@ -14,62 +14,62 @@ use kv_ring::NodeId;
 use super::Error;
 use crate::model::ClusterView;
 
-/// A call that the metadata leader carries out, whichever node takes it, and whose answer says no more than that it was.
+/// A call that any node forwards to the metadata leader, and that returns no data.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Call {
-    /// Reserves an id.
+    /// Reserves a node ID.
     Reserve(ReserveNodeRequest),
-    /// Says where a node is.
+    /// Records a node's addresses, zone and host.
     Describe(DescribeNodeRequest),
-    /// Changes tokens.
+    /// Changes the placement tokens.
     ChangeRing(ChangeRingRequest),
-    /// Drains a node, or takes that back.
+    /// Drains a node, or cancels its drain.
     Drain(DrainNodeRequest),
     /// Marks a node as removed.
     Remove(RemoveNodeRequest),
-    /// Sets what holds for the whole cluster.
+    /// Updates the cluster-wide settings.
     Configure(ConfigureRequest),
-    /// Gives the permit back.
+    /// Releases the restart lock.
     ReturnPermit(ReturnPermitRequest),
     /// Raises the cluster's version.
     RaiseVersion(RaiseVersionRequest),
 }
 
-/// Whom to ask: addresses of admin services by node, and the cluster they must belong to.
+/// The nodes to observe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
-    /// Nodes of other clusters do not count.
+    /// The expected cluster ID. Responses from nodes of other clusters are ignored.
     pub cluster_id: String,
-    /// `host:port` by node.
+    /// The `host:port` of each node's admin service.
     pub addresses: BTreeMap<NodeId, String>,
 }
 
 /// Read-only calls to nodes. The observe stage and dry runs get nothing more.
 pub trait ObserveNodes: Send {
-    /// Takes other certificates; who dials nobody needs none.
+    /// Sets the client certificate. Implementations without real connections ignore it.
     fn set_certificates(&mut self, _tls: ClientTls) {}
 
-    /// Asks all nodes at once. A node that does not answer in time is left out: that is no error.
+    /// Queries all nodes concurrently. A node that does not respond in time is omitted.
     fn observe(&mut self, targets: &Targets) -> impl Future<Output = ClusterView> + Send;
 }
 
 /// Calls that change the cluster, for the apply stage.
 pub trait DataPlane: ObserveNodes {
-    /// Makes the cluster.
+    /// Creates the cluster through the node at `address`.
     fn bootstrap(
         &mut self,
         address: &str,
         request: BootstrapRequest,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Calls one of these nodes, the next one if it can't be reached.
+    /// Sends a call to the first of these nodes that is reachable.
     fn call(
         &mut self,
         addresses: &[String],
         call: Call,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Asks for the permit to restart a node.
+    /// Requests the restart lock for a node.
     fn ask_permit(
         &mut self,
         addresses: &[String],

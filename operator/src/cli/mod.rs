@@ -3,7 +3,8 @@
 //! - [`commands`]: the administrative commands, independent of where the cluster runs.
 //! - [`local`]: `kv-operator local`, which runs a cluster from a directory.
 //! - [`kubectl`]: the `kubectl ringkv` plugin.
-//! - `entry`: argument parsing and dispatch; `ask`: the arguments that `local` and the plugin share.
+//! - `entry`: argument parsing and dispatch.
+//! - `ask`: the arguments that `local` and the plugin share.
 //! - `crds`: `kv-operator crds`.
 
 mod ask;

@@ -1,5 +1,5 @@
-//! Ways to the nodes of clusters: what the rounds of `KvCluster`s know and `KvTable`s need. Certificates come from those rounds, connections
-//! are the tables' own.
+//! Connections to the nodes of each cluster, for controllers other than the cluster controller. The
+//! cluster controller supplies the client certificates but keeps its own connections.
 
 use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -11,23 +11,23 @@ use tokio::sync::Mutex;
 use crate::admin_client::{AdminClients, TlsSource};
 use crate::crd::KvCluster;
 
-/// By cluster; as many as there are clusters.
+/// The connections, by cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionPool(Arc<std::sync::Mutex<All>>);
 
 type All = HashMap<ObjectRef<KvCluster>, ClusterConnection>;
 
-/// The way to one cluster's nodes.
+/// The connections to the nodes of one cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterConnection {
-    /// The operator's certificates as of the last round.
+    /// The operator's client certificate as of the cluster's last reconcile.
     pub certificates: ClientTls,
-    /// Connections, one user at a time.
+    /// The admin clients. One reconcile uses them at a time.
     pub clients: Arc<Mutex<AdminClients>>,
 }
 
 impl ConnectionPool {
-    /// Notes what a round knows; nothing, where the cluster has no certificates.
+    /// Updates a cluster's client certificate. `None` closes its connections.
     pub fn note(&self, cluster: ObjectRef<KvCluster>, certificates: Option<ClientTls>) {
         let mut connections = self.all();
         let Some(certificates) = certificates else {
@@ -48,12 +48,12 @@ impl ConnectionPool {
         }
     }
 
-    /// Forgets a cluster.
+    /// Closes the connections of a deleted cluster.
     pub fn forget(&self, cluster: &ObjectRef<KvCluster>) {
         self.all().remove(cluster);
     }
 
-    /// The way to a cluster, once there is one.
+    /// Returns the connections to a cluster, once its certificate is known.
     pub fn to(&self, cluster: &ObjectRef<KvCluster>) -> Option<ClusterConnection> {
         self.all().get(cluster).cloned()
     }

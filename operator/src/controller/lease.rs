@@ -1,13 +1,11 @@
-//! One operator at a time does the work: a Lease, as client-go keeps it.
+//! Leader election with a Lease, compatible with client-go.
 //!
-//! ```text
-//! nobody holds it, or its record has not changed for DURATION by our own clock ──► replace ──► leader, renews every RENEW
-//!                                                                                                │ no success for DEADLINE
-//!                                                                                                ▼
-//!                                                                                      the process ends and stands by anew
-//! ```
+//! A candidate takes the lease if it has no holder, or if the record has not changed for `DURATION`
+//! by the candidate's own clock. The leader renews it every `RENEW`, and exits if no renewal
+//! succeeds for `DEADLINE`.
 //!
-//! It spares work and noise; safety does not rest on it: two at once do no harm (permits, epochs and preconditions see to that).
+//! The lease only avoids duplicate work. Two active operators are safe, because of restart locks,
+//! ring epochs and write preconditions.
 
 use std::time::Duration;
 
@@ -18,20 +16,21 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use tokio::time::Instant;
 
-/// For how long a record counts that nobody renews.
+/// How long the lease stays valid without renewal.
 const DURATION: Duration = Duration::from_secs(15);
-/// Without success for so long the leader gives up: one more pause and one more attempt end before the others may begin.
+/// How long the leader retries a renewal. One more interval and one more request still end before
+/// [`DURATION`] does.
 const DEADLINE: Duration = Duration::from_secs(7);
 const RENEW: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The lease of one installation.
+/// A participant in the leader election of one installation.
 #[derive(Clone)]
 pub struct Elector {
     api: Api<Lease>,
     name: String,
     identity: String,
-    /// The record that was seen last, and since when by our own clock.
+    /// The last observed holder and renewal time, and the local time at which they first appeared.
     seen: Option<(Option<String>, Option<MicroTime>, Instant)>,
 }
 
@@ -45,7 +44,7 @@ impl std::fmt::Debug for Elector {
 }
 
 impl Elector {
-    /// `identity` must differ between processes.
+    /// Creates a candidate. `identity` must be unique among the operator processes.
     #[must_use]
     pub fn new(client: Client, namespace: &str, name: &str, identity: &str) -> Self {
         Self {
@@ -56,7 +55,8 @@ impl Elector {
         }
     }
 
-    /// Returns once this process holds the lease; says so each time that another does.
+    /// Waits until this process holds the lease. Calls `stands_by` each time another process holds
+    /// it.
     pub async fn acquire(&mut self, stands_by: impl Fn()) {
         loop {
             match self.attempt().await {
@@ -71,14 +71,14 @@ impl Elector {
         }
     }
 
-    /// Renews the lease; returns when it is lost.
+    /// Renews the lease until it is lost.
     pub async fn hold(&mut self) {
         let mut last = Instant::now();
         loop {
             tokio::time::sleep(RENEW).await;
             match self.attempt().await {
                 Ok(true) => last = Instant::now(),
-                // Somebody else took it.
+                // Another process took the lease.
                 Ok(false) => return,
                 Err(error) => {
                     tracing::warn!(
@@ -93,7 +93,7 @@ impl Elector {
         }
     }
 
-    /// Lets the next one begin at once.
+    /// Releases the lease, so that a standby can take it at once.
     pub async fn release(&mut self) {
         let Ok(Some(mut lease)) = self.api.get_opt(&self.name).await else {
             return;
@@ -101,7 +101,7 @@ impl Elector {
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_ref() == Some(&self.identity) {
             spec.holder_identity = None;
-            // Who can't be reached now takes the lease when it lapses.
+            // If the write fails, a standby takes the lease when it expires.
             let _ = self
                 .api
                 .replace(&self.name, &PostParams::default(), &lease)
@@ -177,7 +177,7 @@ impl Elector {
     }
 }
 
-/// Whether the write was ours: who came second holds nothing.
+/// Whether the write acquired the lease. A conflict means that another candidate was first.
 fn taken(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
     match result {
         Ok(_) => Ok(true),

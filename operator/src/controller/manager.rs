@@ -18,49 +18,49 @@ use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::connect;
 use crate::platform::kubernetes::names;
 
-/// What the command line says.
+/// The options of `kv-operator run`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Namespaces to look after; none: all.
+    /// The namespaces to manage. An empty list means all namespaces.
     pub namespaces: Vec<String>,
-    /// The image of nodes where a spec names none.
+    /// The node image for specs that name none.
     pub node_image: String,
-    /// The Secrets that it is pulled with where a spec names none.
+    /// The image pull Secrets for specs that name none.
     pub node_pull_secrets: Vec<String>,
-    /// Where metrics and health are served.
+    /// The address of the metrics and health endpoints.
     pub listen: SocketAddr,
     /// The namespace of the lease.
     pub lease_namespace: String,
-    /// The name of the lease: operators that look after the same clusters share one.
+    /// The name of the lease. Operators that manage the same clusters must share it.
     pub lease_name: String,
-    /// This process, among others.
+    /// The unique name of this process, used as the holder of the lease.
     pub identity: String,
 }
 
-/// Why the operator ended.
+/// The reason why the operator exited.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no API server to be found.
+    /// No client for the API server could be configured.
     #[error("the API server can't be reached")]
     Client(#[source] Box<kube::Error>),
-    /// The port is taken.
+    /// The metrics and health endpoints could not be started.
     #[error("can't listen on {address}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Signals can't be caught.
+    /// The signal handlers could not be installed.
     #[error("signals can't be caught")]
     Signals(#[source] std::io::Error),
-    /// Another operator may be at work now.
+    /// The lease was lost, so another operator may be the leader now.
     #[error("the lease was lost")]
     LeaseLost,
 }
 
 impl Error {
-    /// The exit status that goes with it.
+    /// Returns the exit status for this error.
     #[must_use]
     pub const fn exit(&self) -> Exit {
         match self {
@@ -71,7 +71,8 @@ impl Error {
     }
 }
 
-/// Runs until told to stop, or until the lease is lost: who starts it again stands by then.
+/// Runs the operator until it receives SIGINT or SIGTERM, or loses the lease. After a restart it
+/// waits for the lease again.
 ///
 /// # Errors
 /// See [`Error`].
@@ -115,15 +116,15 @@ fn elector(options: &Options, client: Client) -> Elector {
     Elector::new(client, lease_namespace, lease_name, identity)
 }
 
-/// What lies outside of the API server: another in a simulation.
+/// The dependencies other than the API server, which the simulator replaces.
 pub struct Environment<D> {
-    /// Makes what a cluster's nodes are asked through.
+    /// Creates the admin client of a cluster.
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
-    /// The time of day.
+    /// The wall clock.
     pub now: fn() -> Timestamp,
 }
 
-/// Stands by for the lease, then looks after all clusters for as long as it is held.
+/// Waits for the lease, and then runs the controllers for as long as it holds the lease.
 ///
 /// # Errors
 /// [`Error::LeaseLost`].
@@ -135,7 +136,7 @@ pub async fn lead<D: DataPlane + 'static>(
     environment: &Environment<D>,
 ) -> Result<(), Error> {
     let mut elector = elector(options, client.clone());
-    // Who stands by is ready too: that is its work, and the lease is all that it takes.
+    // A standby is ready, because it needs nothing but access to the lease.
     elector.acquire(|| readiness.set(true)).await;
     tracing::info!(identity = options.identity, "leading");
     metrics.set_leader(true);
@@ -146,7 +147,7 @@ pub async fn lead<D: DataPlane + 'static>(
     }
 }
 
-/// Looks after all clusters, whoever else does. Ready once the watches have shown what is there.
+/// Runs the controllers without leader election. The operator is ready once its caches have synced.
 pub async fn run_controllers<D: DataPlane + 'static>(
     options: &Options,
     client: &Client,
@@ -180,10 +181,11 @@ pub async fn run_controllers<D: DataPlane + 'static>(
     );
 }
 
-/// When it is told that the watches have not shown what is there.
+/// How long the caches may take to sync before a warning is logged.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Ready once the watches have shown what is there; no longer so if that takes too long for who stood by until now.
+/// Sets readiness once the caches have synced. A former standby becomes unready if that takes
+/// longer than [`SYNC_TIMEOUT`].
 async fn report_readiness(synced: impl Future, readiness: &Readiness) {
     let mut synced = std::pin::pin!(synced);
     while tokio::time::timeout(SYNC_TIMEOUT, &mut synced)

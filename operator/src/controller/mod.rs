@@ -13,7 +13,7 @@
 //! - [`lease`]: leader election.
 //! - [`http`]: the metrics and health endpoints.
 //! - `status`: writes the status of an object.
-//! - `ways`: connections to the nodes of each cluster.
+//! - `connections`: connections to the nodes of each cluster.
 
 mod cluster;
 mod connections;

@@ -26,12 +26,12 @@ use crate::platform::kubernetes::error::{Class, class};
 use crate::platform::kubernetes::watches::Listed;
 use crate::platform::kubernetes::{Cache, Caches, caches, names, watches};
 
-/// The watches of a namespace, or of all: what they have shown, and the queues that they wake.
+/// The controllers of a scope, and the caches that they read.
 pub struct Scope {
     clusters: Controller<KvCluster>,
     caches: Caches,
     tables: Controller<KvTable>,
-    /// What there is of both was shown.
+    /// Signals that the `KvCluster`s and the `KvTable`s have been listed.
     listed: [Listed; 2],
 }
 
@@ -80,7 +80,7 @@ impl Scope {
         }
     }
 
-    /// Ends once every watch has shown what is there.
+    /// Completes once every watch has received its initial list.
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         async move {
@@ -146,7 +146,8 @@ where
     }
 }
 
-/// A queue of what people write. One that is gone comes by too, and is forgotten.
+/// Creates the controller of a custom resource. Deletions are queued too, so that the controller
+/// can drop its state.
 fn watch_custom_resource<K>(
     api: Api<DeserializeGuard<K>>,
     blank: fn(ObjectMeta) -> K,
@@ -174,7 +175,7 @@ where
     (queue, listed)
 }
 
-/// Keeps what there is of a kind, and wakes the cluster that something belongs to.
+/// Caches the objects of one kind, and queues the cluster whose label a changed object carries.
 fn watch_dependents<K: Kind>(
     clusters: Controller<KvCluster>,
     api: Api<K>,
@@ -196,7 +197,8 @@ fn watch_dependents<K: Kind>(
     (clusters, synced)
 }
 
-/// Counts each time that a kind may not be listed or watched, or has no definition. No round tells of it: none begins before all was listed.
+/// Counts list and watch requests that are forbidden or lack a CRD. No reconcile reports these
+/// errors, because none starts before the caches have synced.
 fn count_rejections(
     metrics: &Metrics,
     kind: &'static str,

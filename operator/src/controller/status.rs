@@ -1,7 +1,10 @@
-//! The status of a `KvCluster` or a `KvTable`, as it was written last: whether it still stands there, and how it is written.
+//! Writes the status of a `KvCluster` or a `KvTable`, and restores it if another writer changes it.
 //!
-//! It is applied. An apply is refused as a whole for one field that an older definition does not have: then the status is merged, and written but for that
-//! field. Nor does an apply take away what somebody else has written besides: that is told by its answer, and merged away.
+//! The status is written by server-side apply, with a merge patch in two cases:
+//!
+//! - An older CRD lacks a field, so the API server rejects the whole apply. A merge drops only that
+//!   field.
+//! - The response shows fields from another writer, which an apply does not remove.
 
 use std::time::Duration;
 
@@ -22,17 +25,17 @@ use crate::mutants::{Mutant, active};
 use crate::platform::kubernetes::api::{SENT_KEPT, call};
 use crate::platform::kubernetes::{Error, names};
 
-/// The longest pause before a status is put right that somebody else writes again and again.
+/// The maximum interval between corrections of a status that another writer keeps changing.
 const CORRECTION_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// What an API server says of a field that is applied and that its definition does not have.
+/// The API server's error message for an applied field that the CRD lacks.
 const UNDECLARED: &str = "field not declared in schema";
 
-/// What is said of an object.
+/// The status of a custom resource.
 pub trait Status: Clone + PartialEq + Serialize {
-    /// The kind of the object.
+    /// The kind of the resource, for metrics and error messages.
     const KIND: &'static str;
 
-    /// Its conditions.
+    /// Returns the conditions.
     fn conditions(&mut self) -> &mut Vec<Condition>;
 }
 
@@ -52,27 +55,29 @@ impl Status for KvTableStatus {
     }
 }
 
-/// What was written of one object.
+/// Writes the status of one object, and remembers the last write.
 #[derive(Debug, Default)]
 pub struct StatusWriter<S> {
     last: Option<(Instant, S)>,
     correction: Option<Correction>,
-    /// A write failed, or only its answer was lost: what the API server has is not known.
+    /// Whether the last write failed or its response was lost, so that the stored status is
+    /// unknown.
     is_unsure: bool,
 }
 
-/// That a status was put right which somebody else had written.
+/// The last correction of a status that another writer had changed.
 #[derive(Debug)]
 struct Correction {
-    /// The version of the object that showed it.
+    /// The resource version that showed the foreign status.
     version: Option<String>,
     at: Instant,
-    /// How long it is until the next time.
+    /// The minimum time until the next correction.
     interval: Duration,
 }
 
 impl Correction {
-    /// The pause doubles while it keeps coming back: another operator may look after the object too.
+    /// Doubles the interval if the change recurs, because another operator may manage the object
+    /// too.
     fn again(before: Option<&Self>, version: Option<String>) -> Self {
         let again = before.filter(|before| before.at.elapsed() < 4 * before.interval);
         Self {
@@ -86,19 +91,20 @@ impl Correction {
 }
 
 impl<S: Status> StatusWriter<S> {
-    /// As it was written last.
+    /// Returns the status that was last written.
     pub fn get(&self) -> Option<&S> {
         self.last.as_ref().map(|(_, status)| status)
     }
 
-    /// Whether it was written less than so long ago, for certain.
+    /// Whether the last write succeeded less than `age` ago.
     pub fn is_younger_than(&self, age: Duration) -> bool {
         let last = self.last.as_ref().filter(|_| !self.is_unsure);
         last.is_some_and(|(at, _)| at.elapsed() < age)
     }
 
-    /// Whether the status is somebody else's: what the watch shows is not what was written, and that is long ago. It counts once a version: what
-    /// the API server makes of a status differs for good where its definition is an older one, which leaves out what it does not have.
+    /// Whether the watch still shows a different status long after the last write. Each resource
+    /// version counts only once, because under an older CRD the stored status always lacks some
+    /// fields.
     fn was_overwritten<K: Resource + HasStatus<Status = S>>(&self, object: &K) -> bool {
         let Some((at, written)) = &self.last else {
             return false;
@@ -113,10 +119,10 @@ impl<S: Status> StatusWriter<S> {
             && !object.status().is_some_and(is_same)
     }
 
-    /// Has an object's status be this, if it may be another.
+    /// Writes the status unless the object is known to have it already.
     ///
     /// # Errors
-    /// What the API server says.
+    /// The request failed or timed out.
     pub async fn write<K>(
         &mut self,
         client: &Client,
@@ -149,7 +155,7 @@ impl<S: Status> StatusWriter<S> {
     }
 }
 
-/// What a status says, whenever its conditions turned: another operator has seen that at another moment.
+/// Normalizes a status for comparison. Another operator records different transition times.
 fn without_times<S: Status>(status: &S) -> S {
     let mut status = status.clone();
     let conditions = status.conditions();
@@ -160,7 +166,7 @@ fn without_times<S: Status>(status: &S) -> S {
     status
 }
 
-/// Has an object's status be just this, but for what its definition does not have.
+/// Replaces the stored status, except for fields that the CRD lacks.
 async fn put<K>(access: (&Client, &Metrics), object: &K, status: &K::Status) -> Result<(), Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + HasStatus + DeserializeOwned,
@@ -183,7 +189,8 @@ fn is_undeclared(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.message.contains(UNDECLARED))
 }
 
-/// What takes away, merged, what is there and not wanted. Lists take each other's place as a whole, but for conditions: an apply leaves those of other types.
+/// Returns a merge patch that removes the stored fields that are not desired. An apply replaces
+/// lists whole, except for conditions, where it keeps those of other types.
 fn left_over(stored: &Value, desired: &Value) -> Option<Value> {
     let (stored, desired) = (stored.as_object()?, desired.as_object()?);
     let left = stored.iter().filter_map(|(name, stored)| {
@@ -200,7 +207,7 @@ fn left_over(stored: &Value, desired: &Value) -> Option<Value> {
     (!left.is_empty()).then_some(Value::Object(left))
 }
 
-/// Whether there are conditions of types that are not wanted.
+/// Whether `stored` has a condition whose type `desired` lacks.
 fn has_other_types(stored: &Value, desired: &Value) -> bool {
     let (stored, desired) = (stored.as_array(), desired.as_array());
     let mut stored = stored.into_iter().flatten();
@@ -215,7 +222,7 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + HasStatus + DeserializeOwned,
     K::Status: Status,
 {
-    // The uid: one of the same name that came meanwhile is another.
+    // The UID keeps the patch from reaching a new object of the same name.
     let patch = json!({
         "apiVersion": K::api_version(&()),
         "kind": K::kind(&()),
@@ -262,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_over_is_taken_away_and_nothing_else() {
+    fn removes_only_foreign_fields() {
         let stored = json!({
             "plan": {"step": "scaling", "waitingFor": "room"}, "upgrade": {"version": 2}, "nodes": [{"id": 1, "pid": 7}],
         });

@@ -1,5 +1,5 @@
-//! What waits to be looked at. `kube`'s queue does not tell how long it is, so this is kept beside it: what each cluster was asked for, from when on, and
-//! when its round began.
+//! Tracks when each cluster is due to be reconciled, because the queue of `kube` reports neither
+//! its depth nor its latency.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,26 +12,27 @@ use crate::crd::KvCluster;
 
 type Due = HashMap<ObjectRef<KvCluster>, Instant>;
 
-/// Clusters that a round is due for, now or later; as many as there are clusters.
+/// The time at which each queued cluster is due.
 #[derive(Clone, Debug, Default)]
 pub struct Queue(Arc<Mutex<Due>>);
 
 impl Queue {
-    /// A round is due from then on; one that is due earlier stays so.
+    /// Records that a cluster is due at `from`, unless it is already due earlier.
     pub fn ask(&self, cluster: ObjectRef<KvCluster>, from: Instant) {
         let mut all = self.all();
         let due = all.entry(cluster).or_insert(from);
         *due = from.min(*due);
     }
 
-    /// A round begins, or there is nothing left to look at; answers for how long it was due.
+    /// Removes a cluster whose reconcile starts or that was deleted. Returns how long it was
+    /// overdue.
     pub fn take(&self, cluster: &ObjectRef<KvCluster>, now: Instant) -> Duration {
         let due = self.all().remove(cluster);
         due.map(|due| now.saturating_duration_since(due))
             .unwrap_or_default()
     }
 
-    /// How many are due now.
+    /// Returns the number of clusters that are due.
     #[must_use]
     pub fn depth(&self, now: Instant) -> usize {
         self.all().values().filter(|due| **due <= now).count()
@@ -47,13 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_due_waits_from_then_on() {
+    fn measures_from_the_earliest_due_time() {
         let (queue, rides) = (Queue::default(), ObjectRef::new("rides").within("there"));
         let begun = Instant::now();
         let after = |seconds| begun + Duration::from_secs(seconds);
         queue.ask(rides.clone(), after(10));
         assert_eq!(queue.depth(after(4)), 0, "not yet");
-        // A watch wakes it earlier, and its own time changes nothing any more.
+        // A watch event makes the cluster due earlier, and a later time does not postpone it.
         queue.ask(rides.clone(), after(4));
         queue.ask(rides.clone(), after(14));
         assert_eq!(queue.depth(after(4)), 1);

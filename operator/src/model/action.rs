@@ -6,75 +6,76 @@ use kv_ring::NodeId;
 
 use super::DesiredMember;
 
-/// One thing that a platform can do.
+/// An idempotent change that a platform can make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Keep an identity, on stable storage before this returns. Refused if there is another one.
+    /// Stores the cluster's identity durably. It fails if another identity is stored.
     KeepIdentity {
-        /// The id.
+        /// The ID of the new cluster.
         cluster_id: String,
     },
-    /// Make what these nodes need to start, and keep what is there already.
+    /// Creates whatever these nodes lack in order to start, and keeps what exists.
     Prepare {
-        /// The cluster that they belong to.
+        /// The ID of the cluster.
         cluster_id: String,
-        /// The nodes.
+        /// The nodes to prepare.
         members: Vec<DesiredMember>,
     },
-    /// Put aside what is left of a lost cluster and keep a new identity in its place. Done half it can be done again.
+    /// Retires the remains of a lost cluster and stores a new identity. It can be resumed.
     Reinitialize {
-        /// The identity that is given up.
+        /// The ID of the lost cluster.
         old_id: String,
-        /// The new one.
+        /// The ID of the new cluster.
         cluster_id: String,
     },
-    /// Start a node's process unless it is too early to try again.
+    /// Starts a node's process, unless its restart backoff has not yet elapsed.
     Start {
-        /// The node.
+        /// The node to start.
         id: NodeId,
-        /// Noted with it, to be found as [`NodeObject::started_revision`](super::NodeObject).
+        /// The revision to record, later observed as [`super::NodeObject::started_revision`].
         revision: String,
-        /// For how many seconds it serves on when it is told to stop.
+        /// How long the node keeps serving after it is told to stop.
         drain_seconds: u32,
     },
-    /// Tell a node's process to end in order; by force if it does not in time.
+    /// Stops a node's process gracefully, and kills it after a timeout.
     Stop(NodeId),
-    /// The same for a process that is to run again: a platform that starts processes by itself is told first as what.
+    /// Stops a node's process so that it starts again. A platform that restarts processes by itself
+    /// is given the new revision first.
     Restart {
-        /// The node.
+        /// The node to restart.
         id: NodeId,
-        /// As for [`Action::Start`].
+        /// See [`Action::Start`].
         revision: String,
-        /// As for [`Action::Start`].
+        /// See [`Action::Start`].
         drain_seconds: u32,
     },
-    /// Put aside what is left of a node that is gone, or delete it.
+    /// Deletes the objects of a removed node.
     Forget {
-        /// The node.
+        /// The removed node.
         id: NodeId,
-        /// Delete it.
+        /// Whether its disk is deleted too. Otherwise the disk is retired and kept.
         deletes_disk: bool,
     },
-    /// Set [`ClusterIdentity::is_formed`](super::ClusterIdentity), on stable storage before this returns.
+    /// Sets [`super::ClusterIdentity::is_formed`] durably.
     MarkFormed {
-        /// Whom the one `Bootstrap` call names.
+        /// The nodes that the `Bootstrap` call names.
         founders: BTreeSet<NodeId>,
     },
-    /// Renew certificates or turn the CA.
+    /// Renews certificates or rotates the CA.
     Certify(Certify),
 }
 
-/// A step of a rotation ([`crate::plan::rotation`]). Done already, each does nothing.
+/// An idempotent step of a certificate rotation. See `plan::rotation`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certify {
-    /// Make another CA, that is trusted besides and does not issue yet.
+    /// Adds a new CA, which is trusted but does not issue certificates yet.
     TrustNext,
-    /// Have the next CA issue what is issued from now on, the operator's own certificate first.
+    /// Makes the new CA the issuer, starting with the operator's own certificate.
     IssueByNext,
-    /// Put the next CA in the place of the one before it, which is forgotten.
+    /// Removes the old CA.
     DropOld,
-    /// Issue the operator's certificate anew.
+    /// Reissues the operator's certificate.
     RenewOperator,
-    /// Put before these nodes what they should have loaded: the CAs, and a certificate of the one that issues.
+    /// Gives these nodes the trusted CAs and a certificate from the issuing CA.
     Give(BTreeSet<NodeId>),
 }

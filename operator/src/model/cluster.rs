@@ -9,84 +9,86 @@ use super::tls::Policy;
 use super::windows::Window;
 use crate::model::Workload;
 
-/// The group of all nodes where the spec has none.
+/// The name of the only node group if the spec has none.
 pub const GROUP_DEFAULT: &str = "default";
 
-/// The weight of a node whose group says none.
+/// The weight of a node whose group sets none.
 pub const WEIGHT_DEFAULT: u32 = 1;
 
-/// A valid cluster, defaults filled in.
+/// A valid spec with all defaults filled in.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
-    /// Its name.
+    /// The name of the `KvCluster`.
     pub name: String,
-    /// How many nodes it should have, at least 1.
+    /// The desired number of nodes, at least 1.
     pub nodes: u32,
-    /// At least one.
+    /// The zones, at least one.
     pub zones: Vec<String>,
-    /// Whether the spec names them. Else they only say where new nodes come, and who is there stays wherever it is.
+    /// Whether the spec names the zones. Default zones only place new nodes and never move existing
+    /// ones.
     pub names_zones: bool,
-    /// At least one; their counts add up to `nodes`.
+    /// The node groups, at least one. Their counts add up to `nodes`.
     pub groups: Vec<Group>,
-    /// What the data plane is told, the number of copies (`1..=nodes`) among it.
+    /// The cluster-wide settings of the data plane, including the replication factor.
     pub settings: Settings,
-    /// For how long a node that is told to stop serves on.
+    /// How long a node keeps serving after it is told to stop.
     pub drain_seconds: u32,
-    /// How long a node may be gone until it is replaced.
+    /// How long a node may be down before it is replaced.
     pub repair_after: Duration,
-    /// Whether a planned restart may cost a group its quorum.
+    /// Whether a planned restart may cost a Raft group its quorum.
     pub allow_unavailable: bool,
-    /// Whether disks of nodes that left are deleted.
+    /// Whether the disks of removed nodes are deleted.
     pub deletes_disks: bool,
-    /// How large disks may become by themselves.
+    /// The limit for automatic volume growth, if that is enabled.
     pub disk_limit_bytes: Option<u64>,
-    /// How long a newer version must run everywhere before it is used.
+    /// How long all nodes must support a newer version before it is enabled.
     pub soak: Duration,
-    /// How long certificates last, and when they are turned.
+    /// The durations and the rotation of certificates.
     pub tls: Policy,
-    /// When planned work that disrupts may begin; none: at any time.
+    /// The maintenance windows. Without any, disruptive work may start at any time.
     pub windows: Vec<Window>,
     /// The settings for pods, volumes and Services.
     pub workload: Workload,
 }
 
-/// Nodes of one kind.
+/// A set of nodes with the same configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Its name.
+    /// The name, unique within the cluster.
     pub name: String,
-    /// How many nodes.
+    /// The desired number of nodes.
     pub count: u32,
-    /// How much each bears, at least 1.
+    /// The relative share of the data that each node holds, at least 1.
     pub weight: u32,
-    /// Where they all are; `None`: spread over the zones.
+    /// The zone of all its nodes, or `None` to spread them over the cluster's zones.
     pub zone: Option<String>,
-    /// Digest of all that takes a restart to change.
+    /// A digest of all settings that require a restart to change.
     pub revision: String,
 }
 
 impl Cluster {
-    /// Copies of each item, `1..=nodes`.
+    /// Returns the number of replicas of each item, in `1..=nodes`.
     #[must_use]
     pub const fn replication_factor(&self) -> u32 {
         self.settings.replication_factor
     }
 
-    /// The group of a name.
+    /// Returns the node group with this name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Group> {
         self.groups.iter().find(|group| group.name == name)
     }
 
-    /// Whether nodes are wanted in a zone.
+    /// Whether the spec places any nodes in this zone.
     #[must_use]
     pub fn has_zone(&self, zone: &str) -> bool {
         let mut of_groups = self.groups.iter().filter_map(|group| group.zone.as_ref());
         self.zones.iter().any(|ours| ours == zone) || of_groups.any(|ours| ours == zone)
     }
 
-    /// Whether a node may leave though replicas share a zone then: its own is given up. Once the spec names no zones any more replicas are held to none
-    /// while nodes of before are in some.
+    /// Whether a node may be drained even if replicas then share a zone. That is so if its zone was
+    /// removed from the spec. If the spec no longer names any zones, it is so for every node while
+    /// any member is still in a removed zone.
     #[must_use]
     pub fn leaves_zone(&self, members: &[Node], id: u64) -> bool {
         let is_in_removed_zone = |member: &Node| {
@@ -100,24 +102,24 @@ impl Cluster {
     }
 }
 
-/// What a spec means where it says nothing: this differs by where nodes run.
+/// The defaults of a spec that differ between platforms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
-    /// The zones.
+    /// The zones for new nodes if the spec names none.
     pub zones: &'static [&'static str],
-    /// Whether the API is open to all; else access keys are made.
+    /// Whether the API needs no authentication by default. Otherwise access keys are generated.
     pub is_open: bool,
 }
 
-/// A node that should be there.
+/// A node that should exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DesiredMember {
-    /// Its id, from 1.
+    /// The node ID, starting at 1.
     pub id: NodeId,
-    /// `<cluster>-<id>`.
+    /// The name, `<cluster>-<id>`.
     pub name: String,
-    /// Its zone.
+    /// The zone in which the node runs.
     pub zone: String,
-    /// Name of its group.
+    /// The name of its node group.
     pub group: String,
 }

@@ -9,113 +9,116 @@ use super::tls::Trust;
 use crate::crd::condition::Reason;
 use crate::model::Resources;
 
-/// The exit status of a `kv-node` whose disk was damaged: its identity is retired and never comes back (`node/DESIGN.md`).
+/// The exit status of a `kv-node` with a damaged disk. Its node ID is never used again (see
+/// `node/DESIGN.md`).
 pub const RETIRED_STATUS: i32 = 65;
 
-/// Whether a node's process is there.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Certainly not.
+    /// The process is certainly not running.
     Absent,
-    /// Being brought up by the platform.
+    /// The platform is starting the process.
     Starting,
-    /// Alive; whether it serves is for the node to say.
+    /// The process is alive. Only the node itself can report whether it serves.
     Running,
-    /// Told to end.
+    /// The process was told to stop.
     Terminating,
-    /// Can't be told.
+    /// The platform cannot tell. This never counts as absent.
     Unknown,
 }
 
-/// What a node's disk holds.
+/// The contents of a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
-    /// Nothing at all.
+    /// The disk is certainly empty.
     Empty,
-    /// Something, perhaps data.
+    /// The disk may hold data.
     Used,
-    /// Can't be told.
+    /// The platform cannot tell.
     Unknown,
 }
 
-/// `host:port` of each of a node's services.
+/// The `host:port` of each of a node's services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     /// The DynamoDB API.
     pub dynamo: String,
-    /// Client gRPC.
+    /// The native gRPC API.
     pub kv: String,
-    /// Peers and admin.
+    /// The peer and admin services.
     pub peer: String,
 }
 
-/// What keeps a node from running.
+/// The reason why a node is not running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
     /// [`Reason::NodesDown`] or [`Reason::CannotStart`].
     pub reason: Reason,
-    /// For people: what is the case and what to do.
+    /// A description of the problem and its remedy, for the `Degraded` condition.
     pub message: String,
 }
 
-/// A node as the platform sees it.
+/// A node as the platform observes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeObject {
-    /// Its id.
+    /// The node ID.
     pub id: NodeId,
-    /// `<cluster>-<id>`.
+    /// The name, `<cluster>-<id>`.
     pub name: String,
-    /// Its zone.
+    /// The zone in which the node runs.
     pub zone: String,
-    /// Name of its group.
+    /// The name of its node group.
     pub group: String,
-    /// What its process was last started with; none if nobody noted it.
+    /// The revision with which the process last started, if that was recorded.
     pub started_revision: Option<String>,
-    /// The machine that it runs on.
+    /// The machine on which the node runs.
     pub host: String,
-    /// Where it listens.
+    /// The addresses that the node advertises.
     pub addresses: Addresses,
-    /// Whether its process is there.
+    /// The state of the process.
     pub phase: Phase,
-    /// What its disk holds.
+    /// The contents of the disk.
     pub disk: Disk,
-    /// Its process, where the platform has one to name.
+    /// The process ID, on the local platform.
     pub pid: Option<u32>,
-    /// For how long its process has run, where that is known.
+    /// The uptime of the process, if known.
     pub runs_for: Option<Duration>,
-    /// Why it isn't running, if there is more to say.
+    /// The reason why the node is not running, if known.
     pub trouble: Option<Trouble>,
-    /// Whether its process ended last with [`RETIRED_STATUS`].
+    /// Whether the process last exited with [`RETIRED_STATUS`].
     pub is_retired: bool,
 }
 
-/// The identity of a cluster, kept outside of its nodes.
+/// The identity of a cluster, stored outside its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterIdentity {
-    /// Never changes.
+    /// The cluster ID, which never changes.
     pub cluster_id: String,
-    /// Set before the one `Bootstrap` call: from then on nodes may hold data.
+    /// Set before the `Bootstrap` call. From then on, nodes may hold data.
     pub is_formed: bool,
-    /// The nodes that the cluster is made of, kept with the mark; who was prepared but isn't among them holds nothing of it.
+    /// The initial members, stored together with `is_formed`. A node that was prepared earlier but
+    /// is not listed holds no data.
     pub founders: BTreeSet<NodeId>,
 }
 
-/// All that the platform has of a cluster.
+/// Everything that the platform observes of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory {
-    /// Its identity, if it has been chosen.
+    /// The identity, once it has been stored.
     pub identity: Option<ClusterIdentity>,
-    /// Its nodes.
+    /// The nodes that have objects on the platform.
     pub nodes: BTreeMap<NodeId, NodeObject>,
-    /// The id of an earlier cluster of this name whose disks were kept. Nobody has said that they are this one's.
+    /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
-    /// What is to be known of its CAs, once it has any.
+    /// The public state of the CAs, once there are any.
     pub trust: Option<Trust>,
-    /// Nodes that could not be made or started when that was tried last, or never found a place to run, and can't be until somebody changes something.
+    /// Nodes that cannot run until an administrator intervenes: their last creation or start was
+    /// rejected, or they were never scheduled.
     pub refused: BTreeSet<NodeId>,
-    /// Nodes whose disks somebody has deleted: they go for good with the end of their processes, or are gone.
+    /// Nodes whose volumes were deleted. Such a volume is gone, or disappears with its pod.
     pub doomed: BTreeSet<NodeId>,
-    /// Nodes that run another image than they would be started with now.
+    /// Nodes whose image differs from the one that they would start with now.
     pub other_image: BTreeSet<NodeId>,
     /// The supporting resources, on a platform that has them.
     pub resources: Option<Resources>,
@@ -126,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_of_a_retired_node_is_the_one_that_nodes_have() {
+    fn retired_status_matches_the_node_design() {
         let design = include_str!("../../../node/DESIGN.md");
         let row = format!("| {RETIRED_STATUS} | ");
         let row = design.lines().find(|line| line.starts_with(&row));

@@ -1,12 +1,11 @@
 //! The values that the planner, the reconcile stages and the platforms share. This module performs
 //! no I/O and depends only on [`crate::crd`].
 //!
-//! | Kind | Modules |
-//! | --- | --- |
-//! | Desired state | [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy, |
-//! | | [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests. |
-//! | Observed state | [`Inventory`] and [`Resources`] from the platform; [`ClusterView`] from nodes. |
-//! | Writes | [`Action`] and [`ResourceStep`], which a platform applies. |
+//! - Desired state: [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy,
+//!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests.
+//! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
+//!   the nodes.
+//! - Writes: [`Action`] and [`ResourceStep`], which a platform applies.
 
 mod action;
 mod cluster;

@@ -1,20 +1,21 @@
-//! What a person ordered beside the spec. Orders are wishes about a state, so that doing one twice does no harm.
+//! Operations that an administrator requests outside the spec. Each request describes a desired
+//! state, so acting on it twice is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// All orders in force.
+/// All active operation requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct OperationRequests {
-    /// Restart these nodes while they still are at this incarnation or below.
+    /// Nodes to restart, each while its incarnation is at most the given one.
     pub restart: BTreeMap<u64, u64>,
-    /// Let new nodes take the places of these.
+    /// Nodes to replace with new ones.
     pub replace: BTreeSet<u64>,
-    /// Keep these nodes empty.
+    /// Nodes to drain and keep empty.
     pub drain: BTreeSet<u64>,
-    /// The cluster with this id is lost: make a new one in its place.
+    /// The ID of a lost cluster to replace with a new, empty one.
     #[serde(rename = "giveUp", skip_serializing_if = "Option::is_none")]
     pub reinitialize: Option<String>,
 }

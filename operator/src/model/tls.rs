@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use crate::crd::{KvClusterSpec, duration};
 
-/// How long certificates of nodes and of the operator are good for where the spec says nothing.
+/// The default validity of node and operator certificates: one year.
 const CERTIFICATE_DURATION_DEFAULT: Duration = Duration::from_hours(8_760);
 
-/// The same of CAs.
+/// The default validity of a CA: ten years.
 const CA_DURATION_DEFAULT: Duration = Duration::from_hours(87_600);
 
-/// What a spec says of certificates.
+/// The validated `spec.tls`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// How long those of nodes and of the operator are good for.
+    /// The validity of node and operator certificates.
     pub certificate_duration: Duration,
-    /// How long a CA is.
+    /// The validity of a generated CA.
     pub ca_duration: Duration,
-    /// The wish to have the CA turned; another one than that of the last time is a new wish.
+    /// An opaque value. Each change of it requests a rotation of the CA.
     pub rotated_at: Option<String>,
-    /// The Secret that offers a CA.
+    /// The name of a Secret that supplies the CA.
     pub secret_name: Option<String>,
 }
 
@@ -30,7 +30,7 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Reads a spec that was validated.
+    /// Reads a spec that has passed validation.
     #[must_use]
     pub fn of(spec: &KvClusterSpec) -> Self {
         let tls = spec.tls.clone().unwrap_or_default();
@@ -46,48 +46,49 @@ impl Policy {
     }
 }
 
-/// A CA without its key.
+/// The public facts about a CA.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ca {
-    /// SHA-256 of the certificate, as nodes report it.
+    /// The SHA-256 digest of the certificate, as nodes report it.
     pub fingerprint: String,
-    /// When it ends, Unix seconds.
+    /// The expiry time, in Unix seconds.
     pub expires: i64,
 }
 
-/// A CA that somebody offers, to be used instead of one that is made.
+/// A CA that the administrator supplies in place of a generated one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offered {
-    /// Its fingerprint.
+    /// The CA is usable and has this fingerprint.
     Fit(String),
-    /// Why it can't be used.
+    /// The CA is unusable for this reason.
     Refused(String),
 }
 
-/// What is to be known of the CAs.
+/// The state of a cluster's CAs, without their keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// As [`Authorities::current`].
+    /// The CA that is in use, until a rotation completes.
     pub current: Ca,
-    /// As [`Authorities::next`].
+    /// The CA that replaces it, during a rotation.
     pub next: Option<Ca>,
-    /// As [`Authorities::is_issuing`].
+    /// Whether `next` is already the issuer.
     pub is_issuing: bool,
-    /// As [`Authorities::rotated_for`].
+    /// The value of [`Policy::rotated_at`] for which the last rotation was started.
     pub rotated_for: Option<String>,
-    /// Which CA has issued the operator's certificate; empty if none of these.
+    /// The fingerprint of the CA that issued the operator's certificate. It is empty for an unknown
+    /// CA.
     pub operator_issuer: String,
-    /// When the operator's certificate ends, Unix seconds.
+    /// The expiry time of the operator's certificate, in Unix seconds.
     pub operator_expires: i64,
-    /// The CA that a Secret offers, if one is named.
+    /// The supplied CA, if the spec names a Secret.
     pub offered: Option<Offered>,
 }
 
-/// Whether it is time for a certificate to be renewed: in the last third of its life, or if it would last much longer than is wanted
-/// now. Times in Unix seconds.
+/// Whether a certificate must be renewed: it is in the last third of `validity`, or would last much
+/// longer than `validity`. Times are in Unix seconds.
 #[must_use]
 pub fn is_due(expires: i64, validity: Duration, now: i64) -> bool {
-    /// Clocks of two operators differ.
+    /// The tolerated clock skew between two operators, in seconds.
     const SLACK: i64 = 60;
     let validity = i64::try_from(validity.as_secs()).unwrap_or(i64::MAX / 4);
     let left = expires.saturating_sub(now);

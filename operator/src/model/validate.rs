@@ -10,12 +10,12 @@ use super::{Cluster, Defaults, GROUP_DEFAULT, Group, WEIGHT_DEFAULT, Workload, w
 use crate::crd::rules::{self, Violation};
 use crate::crd::{AuthMode, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
 
-/// For how many seconds a node that is told to stop serves on where the spec says nothing.
+/// The default of `spec.drainSeconds`.
 const DRAIN_SECONDS_DEFAULT: u32 = 10;
 const REPAIR_AFTER_DEFAULT: Duration = Duration::from_secs(600);
 const SOAK_DEFAULT: Duration = Duration::from_secs(600);
 
-/// A spec that admission should not have let through.
+/// A rule violation in a spec that admission should have rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {}", .0.path, .0.message)]
 pub struct Error(pub Violation);
@@ -26,10 +26,10 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// Checks an object by itself.
+/// Validates an object, without comparing it with its previous version.
 ///
 /// # Errors
-/// The first rule that it breaks.
+/// The first rule that the object violates.
 pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error> {
     let name = object.metadata.name.clone().unwrap_or_default();
     let broken = rules::name_violation(&name);
@@ -79,7 +79,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
     })
 }
 
-/// Rules keep numbers of a spec within bounds; none is negative.
+/// Converts a number that the rules have shown to be non-negative.
 fn count(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
@@ -137,9 +137,10 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<Group> {
     named.into_iter().map(make).collect()
 }
 
-/// What takes a restart: whom the API serves, the resources, and the wish itself. Nothing of the operator's own is in it.
+/// Returns a digest of the settings that require a restart. It omits the operator's own defaults,
+/// so that upgrading the operator restarts nothing.
 fn revision(spec: &KvClusterSpec, group: &NodeGroup, defaults: Defaults) -> String {
-    // The default, spelt out or not.
+    // An explicit default must give the same digest as an omitted one.
     let auth = spec
         .auth
         .as_ref()
@@ -149,11 +150,11 @@ fn revision(spec: &KvClusterSpec, group: &NodeGroup, defaults: Defaults) -> Stri
         "resources": group.resources.as_ref().or(spec.resources.as_ref()),
         "restartedAt": spec.restarted_at,
     });
-    // What came later is in it only where it is said: else nodes of before would count as outdated.
+    // Fields that were added later count only if set, so that existing revisions stay valid.
     if let Some(image) = &spec.image {
         parts["image"] = serde_json::json!(image);
     }
-    // Who runs has its image.
+    // A running node has already pulled its image.
     let pod = spec.pod.clone().map(|pod| Pod {
         image_pull_secrets: None,
         ..pod
@@ -175,9 +176,9 @@ mod tests {
         validate(&KvCluster::new("rides", spec), defaults).expect("valid")
     }
 
-    /// What a spec that says nothing means. Released: a cluster that was made by it must not change with the operator.
+    /// Released defaults must not change, or upgrading the operator would change clusters.
     #[test]
-    fn released_defaults_stay_as_they_are() {
+    fn released_defaults_are_stable() {
         let kubernetes = kubernetes::DEFAULTS;
         for (defaults, zones) in [
             (kubernetes, vec!["default"]),
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_outdated_by_what_takes_a_restart_and_nothing_else() {
+    fn revision_covers_only_settings_that_need_a_restart() {
         let defaults = kubernetes::DEFAULTS;
         let revision = |spec: &str| valid(spec, defaults).groups[0].revision.clone();
         let plain = revision("nodes: 3");
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_of_releases_stay_as_they_are() {
+    fn released_revisions_are_stable() {
         let revision = |spec| valid(spec, kubernetes::DEFAULTS).groups.remove(0).revision;
         assert_eq!(
             [

@@ -5,30 +5,32 @@ use std::collections::BTreeMap;
 use kv_proto::admin::{GetClusterReply, GetIdentityReply, GetNodeStatusReply, GetProgressReply};
 use kv_ring::NodeId;
 
-/// A node that answered.
+/// The response of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeView {
-    /// Who it is.
+    /// The node's ID, its cluster and whether it has joined.
     pub identity: GetIdentityReply,
-    /// Its load and health.
+    /// The node's load and health.
     pub status: Option<GetNodeStatusReply>,
-    /// Whether this is an earlier answer, kept since the next one is late. Good enough to show, never to act on.
+    /// Whether this is an earlier response, kept because the current one is late. It may be
+    /// displayed, but must not cause a step.
     pub is_late: bool,
 }
 
-/// All that nodes answered.
+/// The responses of all nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
-    /// Those that answered as the node and cluster that they should be.
+    /// The nodes that responded with the expected node ID and cluster ID.
     pub nodes: BTreeMap<NodeId, NodeView>,
-    /// The cluster's metadata, of the highest revision that any of them knows.
+    /// The cluster metadata, at the highest revision that any node reported.
     pub cluster: Option<GetClusterReply>,
-    /// What is wanted and not yet so, where a node knows.
+    /// The pending replica moves, if a node reported them.
     pub progress: Option<GetProgressReply>,
 }
 
 impl ClusterView {
-    /// Members that have just answered: whose word on the cluster is acted on, and who can be asked to change it.
+    /// Returns the joined nodes that responded in time. Plans rely only on them, and calls go to
+    /// them.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
         let nodes = self.nodes.iter().map(|(&id, node)| (id, node));
         nodes.filter(|(_, node)| !node.is_late && node.identity.joined)

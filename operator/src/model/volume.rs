@@ -2,46 +2,46 @@
 
 use crate::crd::{self, Bytes};
 
-/// How full a disk is when its volume grows, where the spec says nothing, percent.
+/// The default disk usage at which a volume grows.
 const AT_PERCENT_DEFAULT: u64 = 80;
 
-/// By how much a volume grows where the spec says nothing.
+/// The default increment.
 const STEP_DEFAULT: Step = Step::Percent(25);
 
 /// Bytes in a mebibyte.
 pub const MEBIBYTE: u64 = 1 << 20;
 
-/// When and how far volumes grow by themselves.
+/// The policy for automatic volume growth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {
-    /// No volume is asked to be larger, bytes.
+    /// The maximum size, in bytes.
     pub limit: u64,
-    /// How full a disk is when its volume grows, percent.
+    /// The disk usage at which a volume grows.
     pub at_percent: u64,
-    /// By how much.
+    /// The increment.
     pub step: Step,
 }
 
-/// By how much a volume grows.
+/// The amount by which a volume grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A part of what it is.
+    /// A percentage of the current size.
     Percent(u64),
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
 }
 
-/// A volume as its claim has it; two that are equal have the same file system.
+/// The sizes in a `PersistentVolumeClaim`. Equal claims imply an equal file system size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Bytes asked for.
+    /// The requested size, in bytes.
     pub request: u64,
-    /// Bytes there, by who made it: below `request` while it grows. 0 while there is no volume.
+    /// The provisioned size, in bytes. It is below `request` during a resize, and 0 while unbound.
     pub capacity: u64,
 }
 
 impl Growth {
-    /// Reads what was validated.
+    /// Reads a policy that has passed validation.
     #[must_use]
     pub fn of(spec: &crd::Growth) -> Self {
         let at = spec.at.and_then(|at| u64::try_from(at).ok());
@@ -53,14 +53,15 @@ impl Growth {
         }
     }
 
-    /// Whether a volume grows by itself when its disk fills. One that is on its way to an earlier size may hang there; where there is none yet, no disk
-    /// fills.
+    /// Whether a volume can be expected to grow when its disk fills. A resize in progress may be
+    /// stuck, so it does not count. An unbound volume counts, because it has no disk that could
+    /// fill.
     #[must_use]
     pub const fn grows(&self, claim: Claim) -> bool {
         claim.capacity == 0 || (claim.capacity >= claim.request && claim.capacity < self.limit)
     }
 
-    /// The size after this one: more, in whole mebibytes, and within the limit.
+    /// Returns the next size in bytes, rounded up to whole mebibytes and capped at the limit.
     #[must_use]
     pub fn after(&self, size: u64) -> u64 {
         let more = match self.step {
@@ -83,13 +84,13 @@ impl Step {
     }
 }
 
-/// Bytes of a quantity, as far as volumes have them.
+/// Parses a Kubernetes quantity into bytes. Returns 0 if the text is not a valid size.
 #[must_use]
 pub fn bytes(quantity: &str) -> u64 {
     Bytes::Text(quantity.to_owned()).get().unwrap_or(0)
 }
 
-/// A number of bytes as people write it, if it is a round one.
+/// Formats bytes as a Kubernetes quantity, in `Gi` or `Mi` if that is exact.
 #[must_use]
 pub fn quantity(bytes: u64) -> String {
     let units = [("Gi", 1_u64 << 30), ("Mi", MEBIBYTE)];

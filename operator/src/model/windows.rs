@@ -1,28 +1,29 @@
-//! When planned work that takes nodes away may begin. Pure, in UTC.
+//! Maintenance windows, in UTC.
 //!
-//! Held back outside of windows: restarts since the spec changed, and the use of a newer version. Never held back: repair, scaling, growth,
-//! certificates, starts of what does not run, restarts that a person ordered, and the end of a restart that was begun.
+//! Restarts for a changed spec and the activation of a newer version wait for a window. Repair,
+//! scaling, volume growth, certificate rotation, starts of stopped nodes, requested restarts and
+//! restarts in progress never wait.
 
 use crate::crd::{Day, KvClusterSpec, MaintenanceWindow, duration, time_of_day};
 
 const DAY_SECONDS: u64 = 86_400;
 const WEEK_DAYS: u64 = 7;
-/// 1970-01-01 was a Thursday, so many days after a Monday.
+/// The weekday of 1970-01-01, a Thursday, counting from Monday as 0.
 const EPOCH_DAY: u64 = 3;
 
-/// A stretch of time that comes again each week.
+/// A weekly recurring period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// On which days it opens, from Monday on.
+    /// The days on which the window opens, starting with Monday.
     days: [bool; 7],
-    /// When it opens, in seconds of the day.
+    /// The opening time, in seconds after midnight.
     start_seconds: u64,
-    /// For how long it is open, at most a day.
+    /// The length, at most one day.
     duration_seconds: u64,
 }
 
 impl Window {
-    /// Reads one that was validated.
+    /// Reads a window that has passed validation.
     fn of(window: &MaintenanceWindow) -> Self {
         let is_named = |day: Day| {
             let days = window.days.as_ref();
@@ -35,7 +36,7 @@ impl Window {
         }
     }
 
-    /// When it opens on a day since 1970, if it does.
+    /// Returns the opening time in Unix seconds, if the window opens on this day since 1970.
     fn opens(&self, day: u64) -> Option<u64> {
         let weekday = usize::try_from((day + EPOCH_DAY) % WEEK_DAYS).unwrap_or(0);
         self.days[weekday].then(|| day * DAY_SECONDS + self.start_seconds)
@@ -43,7 +44,7 @@ impl Window {
 
     fn is_open(&self, now: u64) -> bool {
         let today = now / DAY_SECONDS;
-        // One of yesterday may last over midnight.
+        // Yesterday's window may extend past midnight.
         (today.saturating_sub(1)..=today)
             .filter_map(|day| self.opens(day))
             .any(|from| (from..from + self.duration_seconds).contains(&now))
@@ -57,15 +58,15 @@ impl Window {
     }
 }
 
-/// The windows of a spec; none: any time is good.
+/// Returns the windows of a validated spec.
 #[must_use]
 pub fn windows(spec: &KvClusterSpec) -> Vec<Window> {
     let windows = spec.maintenance.iter().flat_map(|all| &all.windows);
     windows.map(Window::of).collect()
 }
 
-/// When the next window opens, in seconds since 1970; none while one is open, or where there are none. The same from one opening to
-/// the next, so that a status that says so stays as it is.
+/// Returns the next opening time in Unix seconds, or `None` if a window is open or none is defined.
+/// The result is constant until that time, so it causes no status writes.
 #[must_use]
 pub fn waits_until(windows: &[Window], now: u64) -> Option<u64> {
     if windows.iter().any(|window| window.is_open(now)) {
@@ -86,7 +87,7 @@ mod tests {
         super::windows(&serde_yaml::from_str(&spec).expect("a spec"))
     }
 
-    /// In seconds since 1970; 2026-11-23 is a Monday.
+    /// Parses a time into Unix seconds. 2026-11-23 is a Monday.
     fn at(time: &str) -> u64 {
         let time: Timestamp = time.parse().expect("a time");
         u64::try_from(time.as_second()).expect("after 1970")
@@ -104,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn without_windows_any_time_is_good() {
+    fn never_waits_without_windows() {
         check("[]", &[("2026-11-23T12:00:00Z", None)]);
     }
 
     #[test]
-    fn a_window_of_each_day_opens_at_its_minute_and_closes_at_its_end() {
+    fn daily_window_opens_and_closes_on_time() {
         check(
             r#"[{start: "02:30", duration: 2h}]"#,
             &[
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_lasts_over_midnight_and_over_the_end_of_the_week() {
+    fn window_spans_midnight_and_the_end_of_the_week() {
         check(
             r#"[{days: [Sun], start: "23:00", duration: 3h}]"#,
             &[
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_windows_the_first_to_open_counts_and_any_that_is_open() {
+    fn earliest_of_several_windows_counts() {
         check(
             r#"[{days: [Sat, Sun], start: "00:00", duration: 24h}, {days: [Wed], start: "20:00", duration: 90m}]"#,
             &[
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_of_a_whole_day_of_each_day_never_closes() {
+    fn daily_all_day_window_never_closes() {
         let windows = of(r#"[{start: "13:37", duration: 24h}]"#);
         for hour in 0..24 * 15 {
             assert_eq!(
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_stays_the_same_until_it_is_true() {
+    fn opening_time_is_stable() {
         let windows = of(r#"[{days: [Tue, Fri], start: "05:00", duration: 1m}]"#);
         let begin = at("2026-11-24T05:01:00Z");
         let next = waits_until(&windows, begin).expect("closed");

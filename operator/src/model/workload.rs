@@ -9,17 +9,17 @@ use kube::{Resource, ResourceExt};
 use super::volume::Growth;
 use crate::crd::{AuthMode, Bytes, KvCluster, Pod, Service};
 
-/// How large a volume is where the spec says nothing.
+/// The default of `spec.storage.size`.
 const SIZE_DEFAULT: &str = "10Gi";
 
-/// Whom the API serves.
+/// The source of a cluster's access keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Auth {
-    /// Everyone.
+    /// The API requires no authentication.
     Open,
-    /// Who has the keys of a Secret that the operator makes.
+    /// The operator generates the keys and stores them in a Secret.
     Generated,
-    /// Who has the keys of this Secret.
+    /// The keys are in the Secret with this name.
     Named(String),
 }
 

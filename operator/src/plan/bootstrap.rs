@@ -1,14 +1,15 @@
-//! Until there are metadata to go by: the nodes of a new cluster, and processes that are down.
+//! Plans without cluster metadata: creates a new cluster, or starts the nodes of an existing one.
 
 use super::members;
 use super::{Plan, Step, World};
 use crate::model::{DesiredMember, Disk, Phase};
 
-/// Plans what is missing of a cluster that is not made yet.
+/// Plans the remaining steps to create a cluster.
 pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
     let members = members::initial(world.cluster);
     let nodes = &world.inventory.nodes;
-    // A zone that has no workers is corrected before anybody runs there.
+    // A node that has not started yet is prepared again if its zone or group has changed, for
+    // example because the zone has no Kubernetes nodes.
     let is_due = |member: &&DesiredMember| {
         nodes.get(&member.id).is_none_or(|node| {
             let is_as_wanted = (&node.zone, &node.group) == (&member.zone, &member.group);
@@ -24,7 +25,7 @@ pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &
     }
     for member in &members {
         let node = nodes.get(&member.id);
-        // One that is corrected starts once it is seen as it should be.
+        // A node that is prepared again starts once the change has been observed.
         if node.is_some_and(|node| node.phase != Phase::Absent || due.contains(member)) {
             continue;
         }
@@ -48,7 +49,7 @@ fn revision(world: &World<'_>, member: &DesiredMember) -> String {
         .unwrap_or_default()
 }
 
-/// Starts what is down of a cluster that was made, while its metadata are not to be had: repair does not need health.
+/// Starts the stopped nodes of an existing cluster. This must work without a metadata quorum.
 pub fn start_all(world: &World<'_>, plan: &mut Plan) {
     for node in world
         .inventory
@@ -78,7 +79,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
     }
 }
 
-/// The steps that make a cluster of nodes that all run and know of none.
+/// Plans the `Bootstrap` call once all initial members run and none belongs to a cluster.
 pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
     let members = members::founders(world.cluster, world.inventory);
     let is_fresh = |member: &DesiredMember| {
@@ -88,7 +89,7 @@ pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
         })
     };
     let lowest = members.iter().map(|member| member.id).min();
-    // A node more than the seats, prepared for another number of them, may know of a cluster that these don't.
+    // A surplus node, prepared for an earlier spec, may already belong to a cluster.
     let is_whole = world
         .view
         .nodes

@@ -5,7 +5,7 @@ use kv_proto::admin::{GetClusterReply, Node};
 use super::World;
 use crate::model::{NodeObject, Phase};
 
-/// Whether somebody has the permit for the end of the very process that runs.
+/// Whether the restart lock is held for the current incarnation of a node.
 fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
     known.permit.as_ref().is_some_and(|permit| {
         let mut nodes = known.nodes.iter();
@@ -14,32 +14,35 @@ fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
     })
 }
 
-/// Whether a node's pod is among those that evictions must leave.
+/// Whether a node's pod counts towards the budget.
 fn counts(object: &NodeObject, member: Option<&Node>) -> bool {
     member.is_none_or(|member| {
         let is_empty = member.tokens.is_empty() && member.replicas == 0;
         match member.state.as_str() {
             "Removed" => false,
             "Up" => true,
-            // One that is kept empty has a pod like any other: left out, it would let two others go at once.
+            // A drained node that is kept still has a pod. Omitting it would allow two evictions at
+            // once.
             "Draining" if is_empty => object.phase == Phase::Running && member.down_since_ms == 0,
-            // Nodes to come count once they serve: a budget above all pods would hold every drain.
+            // A joining node counts once it holds data. A budget above the number of pods would
+            // block every eviction.
             _ => !is_empty,
         }
     })
 }
 
-/// What evictions must leave.
+/// The desired `PodDisruptionBudget`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Pods: all but one while every group can spare one, or a person allows that it can't; else all.
+    /// All pods but one if every Raft group can spare a member or the spec allows unavailability,
+    /// and otherwise all pods.
     pub min_available: i32,
-    /// Whether it will be less before long.
+    /// Whether the budget is expected to change soon.
     pub is_tight: bool,
 }
 
 impl Budget {
-    /// By what was observed in this round.
+    /// Computes the budget from the observed state.
     #[must_use]
     pub fn of(world: &World<'_>) -> Self {
         let known = world.view.cluster.as_ref();
@@ -55,8 +58,11 @@ impl Budget {
         Self::of_nodes(there.unwrap_or(i32::MAX), known, may_stop)
     }
 
-    /// Of so many nodes, by what the metadata leader says of their groups, if it says anything. `may_stop`: now, if a person allowed that partitions
-    /// are away while a node is restarted; then the budget lets the one go that has the permit, and where copies never suffice to spare one, any.
+    /// Computes the budget for `there` pods from the metadata leader's report, if there is one.
+    ///
+    /// `may_stop` is the current Unix time in milliseconds if the spec allows unavailability. The
+    /// budget then allows an eviction while the restart lock is held, and always with fewer than
+    /// three replicas.
     fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
         let can_spare = known.is_some_and(|known| {
             known.is_informed
@@ -89,7 +95,7 @@ mod tests {
     use crate::model::{Addresses, Disk};
 
     #[test]
-    fn an_empty_node_counts_as_long_as_its_pod_is_there() {
+    fn empty_node_counts_while_its_pod_runs() {
         use Phase::{Absent, Running, Terminating};
         let object = |phase| NodeObject {
             id: NodeId(4),
@@ -115,7 +121,7 @@ mod tests {
         };
         for (phase, member, expected) in [
             (Running, member("Draining", 0, 0), true),
-            // A budget that counted it would hold every eviction for as long as it is away.
+            // Counting this node would block every eviction while it is down.
             (Running, member("Draining", 0, 7), false),
             (Terminating, member("Draining", 0, 0), false),
             (Absent, member("Draining", 0, 0), false),
@@ -133,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn evictions_leave_all_but_one_only_while_every_group_can_spare_one() {
+    fn allows_an_eviction_only_if_every_group_can_spare_a_member() {
         let fine = GetClusterReply {
             is_informed: true,
             replication_factor: 3,
@@ -153,7 +159,7 @@ mod tests {
             (|known| known.is_informed = false, budget(5, true)),
             (|known| known.weakened = 1, budget(5, true)),
             (|known| known.without_quorum = 1, budget(5, true)),
-            // Two copies or one never have one to spare.
+            // With one or two replicas, a group can never spare a member.
             (|known| known.replication_factor = 2, budget(5, false)),
             (|known| known.replication_factor = 1, budget(5, false)),
             (|known| known.replication_factor = 5, budget(4, false)),
@@ -187,7 +193,7 @@ mod tests {
         };
         for (permit, expected) in [
             (permit(3, 1), budget(2, true)),
-            // It has ended already, or may not any more.
+            // The node has already restarted, or the lock has expired.
             (permit(2, 1), budget(3, true)),
             (permit(3, 0), budget(3, true)),
         ] {

@@ -1,40 +1,41 @@
-//! How large a node's volume should be. Pure.
+//! Computes the desired size of a volume.
 //!
-//! ```text
-//! used ≥ at %, or writes refused ──► request + step, at most limit ──► (the class expands, the kubelet grows the file system) ──► settled
-//!        ▲                                                                                                                   │
-//!        └──────────────────── what the disk says counts only if it was asked while the claim was as it is now ◄──────────────┘
-//! ```
+//! A volume grows by one step, up to the limit, when its disk usage reaches the threshold or its
+//! node rejects writes. The storage class then expands the volume, and the kubelet grows the file
+//! system.
 //!
-//! Invariants: a volume is never asked to shrink. It grows by itself only while nothing of an earlier growth is under way, by what its
-//! disk said after that had ended, and never beyond the limit. Whoever asks twice, by whatever old cache, asks for the same size.
+//! # Invariants
+//! - A volume is never asked to shrink, and never grows beyond the limit automatically.
+//! - It grows automatically only if no resize is in progress, based on a disk report that was
+//!   requested after the last resize completed.
+//! - Repeating a decision from a stale cache requests the same size.
 
 use kv_proto::admin::GetNodeStatusReply;
 
 use crate::model::volume::{Claim, Growth};
 
-/// What a node says of its disk.
+/// The disk usage that a node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// Bytes of the file system.
+    /// The size of the file system, in bytes.
     pub total: u64,
-    /// Bytes free.
+    /// The free space, in bytes.
     pub free: u64,
-    /// The node takes no more writes.
+    /// Whether the node rejects writes for lack of space.
     pub refuses_writes: bool,
 }
 
-/// What a volume should be.
+/// The desired size of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aim {
-    /// Bytes to ask for.
+    /// The size to request.
     pub bytes: u64,
-    /// It should grow and may not.
+    /// Whether the volume should grow but has reached the limit.
     pub is_at_limit: bool,
 }
 
 impl Fill {
-    /// What a node answered, if it could measure.
+    /// Reads a node's status. Returns `None` if the node could not measure its disk.
     #[must_use]
     pub const fn of(status: &GetNodeStatusReply) -> Option<Self> {
         if status.disk_total_bytes == 0 {
@@ -53,8 +54,8 @@ impl Fill {
     }
 }
 
-/// What a volume of a cluster should be. `size` is what the spec asks for, bytes; `fill` must have been asked for while the claim was
-/// as `claim` says.
+/// Computes the desired size. `size` is the size in the spec, in bytes. `fill` must have been
+/// requested after `claim` was observed.
 #[must_use]
 pub fn aim(size: u64, growth: Option<&Growth>, claim: Claim, fill: Option<Fill>) -> Aim {
     let stay = Aim {
@@ -68,7 +69,7 @@ pub fn aim(size: u64, growth: Option<&Growth>, claim: Claim, fill: Option<Fill>)
     if !fill.is_full(growth.at_percent) {
         return stay;
     }
-    // Who makes volumes may round up: a step must be one beyond what is there.
+    // A provisioner may round up, so the step starts from the larger of the two sizes.
     let there = claim.request.max(claim.capacity);
     if there >= growth.limit {
         return Aim {
@@ -106,7 +107,7 @@ mod tests {
         }
     }
 
-    /// A disk of so many bytes that is so full.
+    /// Returns a disk of `total` bytes that is `percent` full.
     fn fill(total: u64, percent: u64) -> Option<Fill> {
         Some(Fill {
             total,
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_grows_when_its_disk_is_full_enough_and_within_the_limit() {
+    fn grows_at_the_threshold_up_to_the_limit() {
         let quarter = growth(20 * GIBIBYTE, Step::Percent(25));
         let by_two = growth(9 * GIBIBYTE, Step::Bytes(2 * GIBIBYTE));
         let eight = settled(8 * GIBIBYTE);
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_at_its_limit_or_that_hangs_on_its_way_is_not_counted_on() {
+    fn cannot_grow_at_the_limit_or_during_a_resize() {
         let growth = growth(8 * GIBIBYTE, Step::Percent(25));
         let hangs = Claim {
             capacity: 4 * GIBIBYTE,
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_disk_that_refuses_writes_before_it_is_so_full_grows_too() {
+    fn grows_below_the_threshold_if_writes_are_rejected() {
         let small = Some(Fill {
             total: 900 * MEBIBYTE,
             free: 250 * MEBIBYTE,
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_shrinks_and_a_person_may_ask_for_more_than_the_limit() {
+    fn never_shrinks_and_the_spec_may_exceed_the_limit() {
         let growth = growth(2 * GIBIBYTE, Step::Percent(25));
         let grown = settled(3 * GIBIBYTE);
         for size in [1, 3, 5] {
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn while_it_grows_and_while_nothing_is_known_nothing_more_is_asked() {
+    fn waits_for_a_resize_and_for_a_disk_report() {
         let growth = growth(20 * GIBIBYTE, Step::Percent(25));
         let growing = Claim {
             request: 10 * GIBIBYTE,
@@ -219,16 +220,17 @@ mod tests {
             aim(GIBIBYTE, Some(&growth), settled, None).bytes,
             10 * GIBIBYTE
         );
-        // A person's larger size first, and alone.
+        // A larger size in the spec is applied first, without an automatic step.
         assert_eq!(
             aim(11 * GIBIBYTE, Some(&growth), settled, full).bytes,
             11 * GIBIBYTE
         );
     }
 
-    /// A world in which the operator sees claims late and dies at any time, and disks fill on: a volume ends within one step of what it needs.
+    /// Simulates stale claims, operator crashes and a filling disk. The volume must end within one
+    /// step of the size that it needs.
     #[test]
-    fn whatever_is_seen_late_a_volume_grows_by_one_step_at_a_time() {
+    fn grows_one_step_at_a_time_despite_stale_claims() {
         let growth = growth(40 * GIBIBYTE, Step::Percent(25));
         for lag in 0..4_usize {
             let (mut claim, mut past) = (settled(8 * GIBIBYTE), Vec::new());
@@ -246,7 +248,7 @@ mod tests {
                     .filter(|&(of, _)| of == seen)
                     .map(|(_, fill)| fill);
                 let aimed = aim(GIBIBYTE, Some(&growth), seen, fill).bytes;
-                // The API server refuses what goes by an old claim.
+                // The API server rejects a write that is based on a stale claim.
                 if aimed > seen.request && seen == claim {
                     assert!(used * 5 >= claim.capacity * 4, "grown without need");
                     (claim.request, grown) = (aimed, grown + 1);
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spec_is_read_with_its_defaults() {
+    fn reads_the_policy_with_defaults() {
         let read = |text| Growth::of(&serde_json::from_value(text).expect("a growth"));
         assert_eq!(
             read(json!({"limit": "4Gi"})),

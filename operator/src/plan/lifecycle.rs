@@ -235,13 +235,13 @@ impl<'a> Scene<'a> {
 
     /// New nodes up to where they serve.
     fn join(&self, plan: &mut Plan) {
-        let member = |(Vacancy { group, zone }, member): (&Vacancy, &Node)| DesiredMember {
+        let fill = |(Vacancy { group, zone }, member): (&Vacancy, &Node)| DesiredMember {
             id: NodeId(member.id),
             name: member.name.clone(),
             zone: zone.clone(),
             group: group.clone(),
         };
-        let mut members: Vec<DesiredMember> = self.to_make().map(member).collect();
+        let mut members: Vec<DesiredMember> = self.to_make().map(fill).collect();
         let taken = members.len();
         for (&id, group) in &self.membership.keep {
             // A node that another group took over.

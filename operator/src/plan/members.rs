@@ -1,11 +1,11 @@
-//! Which nodes a new cluster has, and what a seat is.
+//! The initial members of a cluster.
 
 use kv_ring::NodeId;
 
 use super::membership::{self, MembershipPlan};
 use crate::model::{Cluster, DesiredMember, Inventory, NodeObject};
 
-/// The seats of a new cluster: ids 1 to `nodes`.
+/// Returns the members of a new cluster, with IDs from 1 to `nodes`.
 #[must_use]
 pub fn initial(cluster: &Cluster) -> Vec<DesiredMember> {
     let MembershipPlan { join, .. } = membership::diff(cluster, &[]);
@@ -20,15 +20,15 @@ pub fn initial(cluster: &Cluster) -> Vec<DesiredMember> {
         .collect()
 }
 
-/// Whether the cluster may have been made of this node among others. A mark that names nobody means all that were prepared.
+/// Whether a node may be an initial member. If the identity lists none, every prepared node may be.
 #[must_use]
 pub fn may_be_founder(inventory: &Inventory, id: NodeId) -> bool {
     let identity = inventory.identity.as_ref();
     identity.is_none_or(|kept| kept.founders.is_empty() || kept.founders.contains(&id))
 }
 
-/// The nodes that the cluster is made of: those of the spec; once it may have been made, those that were named then, whatever the spec says
-/// since.
+/// Returns the initial members. They follow the spec until the identity is marked as formed, and
+/// are fixed from then on.
 #[must_use]
 pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> {
     let is_formed = inventory
@@ -51,7 +51,7 @@ pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> 
         .collect()
 }
 
-/// The name of the object that runs a node.
+/// Returns the name of a node.
 #[must_use]
 pub fn name(cluster: &Cluster, id: u64) -> String {
     format!("{}-{id}", cluster.name)

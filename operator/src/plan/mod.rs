@@ -1,22 +1,30 @@
-//! What to do next: pure functions from (what is wanted, what is there) to steps.
+//! The planners: pure functions from the desired and the observed state to steps.
 //!
 //! ```text
-//! birth:  no identity ──► KeepIdentity ──► Prepare ──► Start … ──► all nodes answer ──► MarkFormed ──► Bootstrap ──► joined
-//!
-//! life:   Configure
-//!         Reserve ──► Prepare ──► Describe ──► Start ──► ChangeRing ──► (the data plane moves)                    come
-//!         (places taken) ──► Drain ──► ChangeRing ──► (the data plane moves) ──► Remove ──► Stop ──► Forget       go
-//!         Restart with a permit ──► Start ──► (its peers see it caught up)                                       roll
-//!
-//! table:  of a KvTable, by itself
+//! bootstrap      KeepIdentity ─► Prepare ─► Start ─► (all respond) ─► MarkFormed ─► Bootstrap
+//! join           Reserve ─► Prepare ─► Describe ─► Start ─► ChangeRing ─► (replicas move)
+//! decommission   Drain ─► ChangeRing ─► (replicas move) ─► Stop ─► Remove ─► Forget
+//! restart        Restart, with the restart lock ─► Start ─► (peers see the node catch up)
 //! ```
 //!
-//! Level-triggered: only what was observed counts, so that whoever dies between two steps goes on where it stopped, and a spec that
-//! changes half-way turns the plan round from what is there.
+//! Planning is level-triggered. Only the observed state counts, so an operator that dies between
+//! two steps resumes where it stopped, and a spec change takes effect from the current state.
 //!
-//! Invariants: `Bootstrap` is planned only when an identity is kept, is marked as formed before the call (in the same plan, in
-//! this order), and every node has just said that it knows of no cluster. A node whose disk is empty is never started once it has registered: it
-//! has forgotten its votes. No process is stopped for good before the metadata say that its node is removed.
+//! # Modules
+//! - `planner`, `step`: the entry point [`plan()`] and its result.
+//! - [`bootstrap`], [`members`]: a new cluster, and a cluster whose metadata is unavailable.
+//! - `lifecycle`: joining, decommissioning and replacing nodes, and upgrades. It uses
+//!   [`membership`] (which nodes), [`tokens`] (the ring) and [`space`] (disk capacity).
+//! - `restart`: rolling restarts. `rotation`: certificates.
+//! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
+//! - [`preview`]: the output of the `plan` command.
+//! - [`table`]: the planner for a `KvTable`.
+//!
+//! # Invariants
+//! - `Bootstrap` is planned only if the identity is stored, is marked as formed before the call,
+//!   and every node has just reported that it belongs to no cluster.
+//! - A registered node with an empty disk is never started, because it has lost its Raft votes.
+//! - A process is stopped permanently only once its node is empty or removed.
 
 pub mod bootstrap;
 pub mod budget;

@@ -4,33 +4,34 @@ use super::{Blocked, Plan, Step, bootstrap, lifecycle, rotation};
 use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
 
-/// All that a plan is made of.
+/// The input of the planners.
 #[derive(Clone, Copy, Debug)]
 pub struct World<'a> {
-    /// What is wanted.
+    /// The validated spec.
     pub cluster: &'a Cluster,
-    /// What the platform has.
+    /// The state that the platform reports.
     pub inventory: &'a Inventory,
-    /// What the nodes say.
+    /// The state that the nodes report.
     pub view: &'a ClusterView,
-    /// What a person ordered.
+    /// The administrator's operation requests.
     pub operations: &'a OperationRequests,
-    /// Unix time in ms.
+    /// The current Unix time.
     pub now_ms: u64,
-    /// Becomes the cluster's id if it has none yet.
+    /// A random ID, used if the cluster needs a new identity.
     pub fresh_id: &'a str,
-    /// A version that all nodes can write, and the Unix time in ms since when.
+    /// A version that all nodes support, and the Unix time in milliseconds since which they do.
     pub soaking: Option<(u32, u64)>,
 }
 
 impl World<'_> {
-    /// When the next maintenance window opens; none if planned work that disrupts may begin now.
+    /// Returns the start of the next maintenance window, or `None` if disruptive work may start
+    /// now.
     pub(super) fn next_window(&self) -> Option<jiff::Timestamp> {
         let until = windows::waits_until(&self.cluster.windows, self.now_ms / 1_000)?;
         jiff::Timestamp::from_second(i64::try_from(until).ok()?).ok()
     }
 
-    /// The same in words.
+    /// Describes the next maintenance window, for a message.
     pub(super) fn window(&self) -> Option<String> {
         let time = self.next_window()?;
         Some(format!("the maintenance window that opens at {time}"))
@@ -89,11 +90,11 @@ pub fn plan(world: &World<'_>) -> Plan {
         };
     }
     let mut plan = Plan {
-        // Where nobody says anything, nobody takes anything back.
+        // The soak period continues while no node responds.
         newer_version: world.soaking.map(|(version, _)| version),
         ..Plan::default()
     };
-    // An answer that is late is good enough to show, never to act on; one that is no member yet knows nothing.
+    // Only a timely response from a joined node makes the metadata usable for planning.
     let is_news = view.members().next().is_some();
     match view
         .cluster

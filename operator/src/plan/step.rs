@@ -8,179 +8,181 @@ use kv_ring::NodeId;
 use super::tokens::RingChange;
 use crate::model::{Certify, DesiredMember};
 
-/// One thing to do.
+/// One step of a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Keep the cluster's identity outside of the nodes, for ever.
+    /// Stores the cluster's identity permanently, outside the nodes.
     KeepIdentity {
-        /// The id chosen for it.
+        /// The ID of the new cluster.
         cluster_id: String,
     },
-    /// Put aside what is left of a lost cluster and keep a new identity in its place.
+    /// Retires the remains of a lost cluster and stores a new identity.
     Reinitialize {
-        /// The identity that is given up.
+        /// The ID of the lost cluster.
         old_id: String,
-        /// The new one.
+        /// The ID of the new cluster.
         cluster_id: String,
     },
-    /// Make what the nodes need to start: addresses, certificates, configuration, disks.
+    /// Creates the addresses, certificates, configuration and disks that nodes need to start.
     Prepare {
-        /// The cluster that they belong to.
+        /// The ID of the cluster.
         cluster_id: String,
-        /// The nodes.
+        /// The nodes to prepare.
         members: Vec<DesiredMember>,
     },
-    /// Start a node's process, and note what it was started with.
+    /// Starts a node's process and records its revision.
     Start {
-        /// The node.
+        /// The node to start.
         id: NodeId,
-        /// Its group's revision.
+        /// The revision of its node group.
         revision: String,
     },
-    /// Note that from now on nodes may hold data under the identity.
+    /// Records that nodes may hold data from now on.
     MarkFormed {
-        /// The nodes that the cluster is made of.
+        /// The initial members.
         founders: BTreeSet<NodeId>,
     },
-    /// Make the cluster, by the one call on this node.
+    /// Creates the cluster with a single call to one node.
     Bootstrap {
         /// The node with the lowest id.
         on: NodeId,
     },
-    /// Set what holds for the whole cluster.
+    /// Updates the cluster-wide settings.
     Configure(Settings),
-    /// Reserve a node id under this name.
+    /// Reserves a node ID.
     Reserve {
-        /// Name of the object to come.
+        /// The name of the future node. A repeated call with the same name reserves the same ID.
         name: String,
     },
-    /// Tell the metadata where a node is.
+    /// Records a node's addresses, zone and host in the metadata.
     Describe {
-        /// The node.
+        /// The node to describe.
         id: NodeId,
-        /// What it bears.
+        /// The node's relative share of the data.
         weight: u32,
     },
-    /// Change tokens.
+    /// Changes the placement tokens.
     ChangeRing(RingChange),
-    /// Drain a node, or take that back.
+    /// Drains a node, or cancels its drain.
     Drain {
-        /// The node.
+        /// The node to drain.
         id: NodeId,
-        /// Take it back.
+        /// Whether to cancel the drain.
         undo: bool,
-        /// It is gone for good.
+        /// Whether to mark the node as failed.
         lost: bool,
     },
-    /// Mark an empty node as removed.
+    /// Marks an empty node as removed.
     Remove(NodeId),
-    /// End the process of a removed node.
+    /// Stops the process of an empty or removed node.
     Stop(NodeId),
-    /// Put aside or delete what is left of a removed node.
+    /// Deletes the objects of a removed node.
     Forget {
-        /// The node.
+        /// The removed node.
         id: NodeId,
-        /// Delete it.
+        /// Whether its disk is deleted too. Otherwise the disk is retired and kept.
         deletes_disk: bool,
     },
-    /// Ask for the permit, and if it is given end the process, to be started again.
+    /// Requests the restart lock, and restarts the node if the lock is granted.
     Restart {
-        /// The node.
+        /// The node to restart.
         id: NodeId,
-        /// As which it runs now.
+        /// The incarnation of the running process.
         incarnation: u64,
-        /// As what it starts again.
+        /// The revision with which the node starts again.
         revision: String,
     },
-    /// Give the permit back of a node that has left.
+    /// Releases the restart lock of a node that has left.
     ReturnPermit {
-        /// Who had it.
+        /// The node that holds the lock.
         id: NodeId,
-        /// As which.
+        /// The incarnation for which the lock was granted.
         incarnation: u64,
     },
-    /// Use the formats of this version.
+    /// Enables the formats of this cluster version.
     RaiseVersion(u32),
-    /// Renew certificates or turn the CA.
+    /// Renews certificates or rotates the CA.
     Certify(Certify),
 }
 
-/// Why nothing may be done.
+/// The reason why no step may be taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Blocked {
-    /// The identity says that there was a cluster, and no disk holds anything of it.
+    /// The cluster was bootstrapped, but all disks are empty.
     DataLost {
-        /// The identity.
+        /// The ID of the lost cluster.
         cluster_id: String,
     },
-    /// Disks hold data, but nothing says of which cluster.
+    /// Disks hold data, but the cluster's identity is missing.
     IdentityMissing,
-    /// Disks of an earlier cluster of this name were kept, and nobody has said whether they are this one's.
+    /// The disks of an earlier cluster of the same name were retained and not adopted.
     Orphaned {
-        /// The earlier cluster.
+        /// The ID of the earlier cluster.
         cluster_id: String,
     },
 }
 
-/// What is being done, the most telling first.
+/// The kind of change in progress. If several apply, the first one is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
-    /// Nodes that are gone, or that a person wants away, are replaced.
+    /// Nodes are being replaced, after a failure or on request.
     Replacing,
-    /// Nodes come or go.
+    /// Nodes are joining or leaving.
     Scaling,
-    /// Nodes are restarted.
+    /// Nodes are being restarted.
     Restarting,
-    /// Settings or weights are brought to the nodes.
+    /// Settings or weights are being updated.
     Configuring,
-    /// Certificates are renewed, or the CA is turned.
+    /// Certificates are being renewed, or the CA is being rotated.
     Certificates,
-    /// A newer version soaks.
+    /// A newer version is soaking.
     Upgrading,
-    /// Replicas are on their way.
+    /// Replicas are moving.
     Rebalancing,
-    /// Nothing, until a maintenance window opens.
+    /// A change is waiting for a maintenance window.
     OutsideWindow,
 }
 
-/// What to do now, and what stands in the way.
+/// The steps to take now, and the reasons why others must wait.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// In order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
     /// If set, there are no steps.
     pub blocked: Option<Blocked>,
-    /// Nodes that are not started, since their disks are empty though the cluster counts on them.
+    /// Nodes that are not started because their disks are unexpectedly empty.
     pub identity_lost: Vec<NodeId>,
-    /// Nodes that are gone for good.
+    /// Nodes that have failed permanently.
     pub lost: Vec<NodeId>,
-    /// Nodes that were given up and without which partitions have no quorum: whichever comes back is taken.
+    /// Failed nodes without which partitions have no quorum. Any that returns is accepted again.
     pub missed: Vec<NodeId>,
-    /// Nodes that are replaced while they serve, since their disks would not outlive their processes.
+    /// Serving nodes that are being replaced because their volumes were deleted.
     pub doomed: Vec<NodeId>,
-    /// What is being done.
+    /// The kind of change in progress.
     pub activity: Option<Activity>,
-    /// Names of nodes that come.
+    /// The names of the joining nodes.
     pub joining: Vec<String>,
-    /// Names of nodes that go.
+    /// The names of the leaving nodes.
     pub leaving: Vec<String>,
-    /// What a step that can't be taken waits for.
+    /// A message for each step that must wait.
     pub waiting: Vec<String>,
-    /// Whether a node is not drained since others have no room, or have not said how much; who is among `waiting`.
+    /// Whether a drain waits because other nodes lack space or have not reported it. `waiting`
+    /// names them.
     pub lacks_room: bool,
-    /// Whether something is held back until a maintenance window opens; what and until when is among `waiting`.
+    /// Whether a change waits for a maintenance window. `waiting` names the change and the time.
     pub is_outside_window: bool,
-    /// A version that all nodes can write and that is not used yet.
+    /// A version that all nodes support but that is not enabled yet.
     pub newer_version: Option<u32>,
-    /// How far certificates are on their way, in words; none while nothing is done about them.
+    /// The stage of the certificate rotation, if one is in progress.
     pub certificates: Option<&'static str>,
-    /// Why the CA that is offered can't be used.
+    /// The reason why the supplied CA is unusable.
     pub ca_refused: Option<String>,
 }
 
 impl Plan {
-    /// Whether its steps are only those that are tried again and again while something else is waited for: starts of what is down, and
-    /// certificates put before nodes that don't say what they have, unless these are the very thing that is being done.
+    /// Whether all steps are mere retries while the plan waits for something else. Retries are
+    /// starts of stopped nodes, and deliveries of certificates unless the rotation is the reported
+    /// activity.
     #[must_use]
     pub fn only_tries_again(&self) -> bool {
         self.steps.iter().all(|step| match step {

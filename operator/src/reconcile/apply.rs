@@ -1,4 +1,4 @@
-//! Fifth stage, the only one that changes anything.
+//! The fifth stage, and the only one that writes.
 
 use kv_ring::NodeId;
 
@@ -9,7 +9,7 @@ use crate::model::Action;
 use crate::mutants::{Mutant, active};
 use crate::platform::Platform;
 
-/// What was done, and what went wrong, in words for a condition.
+/// The result of the apply stage, with messages for the conditions.
 #[derive(Debug, Default)]
 pub struct Applied {
     failures: Vec<String>,
@@ -18,17 +18,17 @@ pub struct Applied {
     dry_run: Option<DryRun>,
 }
 
-/// Who only looks.
+/// The circumstances of a dry run, which affect how stopped nodes are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DryRun {
-    /// An operator is at work besides.
+    /// An operator is running and will start stopped nodes.
     WithOperator,
-    /// Nobody starts what is down.
+    /// No operator is running.
     WithoutOperator,
 }
 
 impl Applied {
-    /// For a look that changes nothing.
+    /// Returns the result for a dry run, in which nothing is applied.
     #[must_use]
     pub const fn nothing(dry_run: DryRun) -> Self {
         Self {
@@ -39,19 +39,19 @@ impl Applied {
         }
     }
 
-    /// Set if nothing was to be done, whatever was planned.
+    /// Returns `Some` if this is the result of a dry run.
     #[must_use]
     pub const fn dry_run(&self) -> Option<DryRun> {
         self.dry_run
     }
 
-    /// Why steps could not be taken yet, by the data plane's word.
+    /// Returns the reasons for which the data plane postponed steps.
     #[must_use]
     pub fn waiting(&self) -> &[String] {
         &self.waiting
     }
 
-    /// What went wrong, each with its causes.
+    /// Returns the error message of each failed task, including its causes.
     #[must_use]
     pub fn failures(&self) -> &[String] {
         &self.failures
@@ -64,15 +64,15 @@ impl Applied {
     }
 }
 
-/// How a task ended.
-enum End {
+/// The result of one task.
+enum TaskResult {
     Done,
-    /// Not yet, for this reason; the rest goes on.
+    /// The task was postponed for this reason. The remaining tasks run.
     Wait(String),
-    /// It failed, and the rest may go on or not.
+    /// The task failed. The remaining tasks run only if they do not depend on it.
     Failed {
         why: String,
-        is_alone: bool,
+        is_independent: bool,
     },
 }
 
@@ -104,8 +104,9 @@ pub async fn apply<P: Platform, D: DataPlane>(
     Ok(applied)
 }
 
-/// Does the tasks in order. A node that can't be prepared or does not start keeps no other from starting; any other failure ends the round,
-/// since what follows relies on it. What the metadata leader refuses for now, with a reason, is no failure: it is waited for.
+/// Runs the tasks in order. A failure that concerns one node does not keep other nodes from
+/// starting. Any other failure skips the remaining tasks, which depend on it. If the metadata
+/// leader rejects a call with a reason, the task is waiting and has not failed.
 async fn run_all<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
@@ -121,12 +122,15 @@ async fn run_all<P: Platform, D: DataPlane>(
             continue;
         }
         match run(platform, dataplane, addresses, &task).await {
-            End::Done => {}
-            End::Wait(why) => applied.waiting.push(why),
-            End::Failed { why, is_alone } => {
+            TaskResult::Done => {}
+            TaskResult::Wait(why) => applied.waiting.push(why),
+            TaskResult::Failed {
+                why,
+                is_independent,
+            } => {
                 tracing::debug!(?task, why, "a step failed; it is tried again");
                 applied.failures.push(why);
-                if !is_alone {
+                if !is_independent {
                     return applied;
                 }
                 if let Task::Platform(Action::Prepare { members, .. }) = &task {
@@ -143,10 +147,10 @@ async fn run<P: Platform, D: DataPlane>(
     dataplane: &mut D,
     addresses: &[String],
     task: &Task,
-) -> End {
+) -> TaskResult {
     match task {
         Task::Platform(action) => {
-            let is_alone = matches!(
+            let is_independent = matches!(
                 action,
                 Action::Prepare { .. }
                     | Action::Start { .. }
@@ -154,16 +158,18 @@ async fn run<P: Platform, D: DataPlane>(
                     | Action::Forget { .. }
                     | Action::Certify(_)
             );
-            end(platform.apply(action).await, is_alone)
+            task_result(platform.apply(action).await, is_independent)
         }
         Task::Bootstrap { address, request } => {
-            end(dataplane.bootstrap(address, request.clone()).await, false)
+            task_result(dataplane.bootstrap(address, request.clone()).await, false)
         }
         Task::Call(call) => match dataplane.call(addresses, call.clone()).await {
-            // A plan that came too late is made anew in the next round.
-            Err(error) if error.is_refusal() && matches!(call, Call::ChangeRing(_)) => End::Done,
-            Err(error) if error.is_refusal() => End::Wait(error.reason()),
-            result => end(result, false),
+            // The ring has changed since it was observed. The next reconcile plans again.
+            Err(error) if error.is_refusal() && matches!(call, Call::ChangeRing(_)) => {
+                TaskResult::Done
+            }
+            Err(error) if error.is_refusal() => TaskResult::Wait(error.reason()),
+            result => task_result(result, false),
         },
         Task::Restart {
             id,
@@ -178,30 +184,30 @@ async fn run<P: Platform, D: DataPlane>(
                 drain_seconds: *drain_seconds,
             };
             if active(Mutant::ForgetsPermit) {
-                return end(platform.apply(&action).await, true);
+                return task_result(platform.apply(&action).await, true);
             }
             match dataplane.ask_permit(addresses, request.clone()).await {
-                Ok(reply) if reply.given => end(platform.apply(&action).await, true),
+                Ok(reply) if reply.given => task_result(platform.apply(&action).await, true),
                 Ok(reply) => {
                     let why = [Some(reply.why_not.as_str()), *way_out];
                     let why: Vec<&str> = why.into_iter().flatten().collect();
-                    End::Wait(format!(
+                    TaskResult::Wait(format!(
                         "node {id} can't be restarted yet: {}",
                         why.join("; ")
                     ))
                 }
-                Err(error) => end::<(), _>(Err(error), true),
+                Err(error) => task_result::<(), _>(Err(error), true),
             }
         }
     }
 }
 
-fn end<T, E: std::error::Error>(result: Result<T, E>, is_alone: bool) -> End {
+fn task_result<T, E: std::error::Error>(result: Result<T, E>, is_independent: bool) -> TaskResult {
     match result {
-        Ok(_) => End::Done,
-        Err(error) => End::Failed {
+        Ok(_) => TaskResult::Done,
+        Err(error) => TaskResult::Failed {
             why: chain(&error),
-            is_alone,
+            is_independent,
         },
     }
 }

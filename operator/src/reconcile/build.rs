@@ -1,4 +1,4 @@
-//! Fourth stage: steps become complete actions and requests. Pure.
+//! The fourth stage: turns planned steps into complete actions and requests. It is pure.
 
 use std::time::Duration;
 
@@ -16,47 +16,47 @@ use crate::model::{Action, Cluster, DesiredMember, ResourceStep, WEIGHT_DEFAULT}
 use crate::plan::tokens::RingChange;
 use crate::plan::{Step, members, tokens};
 
-/// How long a permit is good for, beyond the time for which a node serves on.
+/// How long the restart lock is held, in addition to the node's drain time.
 const PERMIT: Duration = Duration::from_secs(120);
 
-/// One thing to do, with all that it takes.
+/// A step with all the data that is needed to apply it.
 #[derive(Clone, Debug)]
 pub enum Task {
-    /// By the platform.
+    /// An action of the platform.
     Platform(Action),
-    /// By a node.
+    /// The `Bootstrap` call to one node.
     Bootstrap {
-        /// Its admin service.
+        /// The address of the node's admin service.
         address: String,
-        /// The call.
+        /// The initial members and their tokens.
         request: BootstrapRequest,
     },
-    /// By the metadata leader.
+    /// A call that the metadata leader executes.
     Call(Call),
-    /// Ask for the permit; if it is given, end the process.
+    /// Requests the restart lock, and restarts the node if the lock is granted.
     Restart {
-        /// The node.
+        /// The node to restart.
         id: NodeId,
-        /// The call.
+        /// The request for the lock.
         request: AskPermitRequest,
-        /// As what it starts again.
+        /// The revision with which the node starts again.
         revision: String,
-        /// For how many seconds it serves on when it is told to stop.
+        /// How long the node keeps serving after it is told to stop.
         drain_seconds: u32,
-        /// What a person can do where the permit may never be given.
+        /// Advice for the administrator if the lock can never be granted.
         way_out: Option<&'static str>,
     },
 }
 
-/// Why a task could not be made.
+/// The reason why a task could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The planner of tokens refuses the nodes.
+    /// Token placement failed for the initial members.
     #[error("the nodes' tokens can't be planned")]
     Tokens(#[from] kv_ring::Error),
 }
 
-/// Tasks in order.
+/// The writes of one reconcile, in order.
 #[derive(Debug)]
 pub struct Built {
     /// The resource steps that precede the tasks.
@@ -64,12 +64,12 @@ pub struct Built {
     pub(super) tasks: Vec<Task>,
     /// The resource step that follows the tasks, even if one of them fails.
     pub(super) after: Option<ResourceStep>,
-    /// Admin services of members that answered just now.
+    /// The admin addresses of the members that responded in this reconcile.
     pub(super) addresses: Vec<String>,
     pub(super) error: Option<Error>,
 }
 
-/// Turns steps into tasks; stops at the first that can't be made.
+/// Turns the steps into tasks, up to the first step that cannot be built.
 #[must_use]
 pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
     let objects = &observed.inventory().nodes;
@@ -180,7 +180,7 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         reason: "restart".to_owned(),
         allow_unavailable: cluster.allow_unavailable,
     };
-    // Two copies spare none either.
+    // With fewer than three replicas, a Raft group loses its quorum when any member stops.
     let is_never_spared = cluster.replication_factor() < 3 && !cluster.allow_unavailable;
     Task::Restart {
         id,
@@ -227,7 +227,7 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
     }
 }
 
-/// The same for the same cluster each time, so that a repeated call says the same.
+/// Builds the `Bootstrap` request. It is deterministic, so a repeated call is identical.
 fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest, Error> {
     let inventory = observed.inventory();
     let members = members::founders(cluster, inventory);

@@ -1,10 +1,10 @@
-//! Second stage: what is there, as the platform and the nodes see it.
+//! The second stage: reads the state of the cluster from the platform and from the nodes.
 
 use crate::admin_client::{ObserveNodes, Targets};
 use crate::model::{ClusterView, Inventory, NodeObject, Phase};
 use crate::platform::Observe;
 
-/// What is there.
+/// The observed state of a cluster.
 #[derive(Clone, Debug)]
 pub struct Observed {
     inventory: Inventory,
@@ -12,23 +12,23 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// As the platform sees it.
+    /// Returns the state that the platform reports.
     #[must_use]
     pub const fn inventory(&self) -> &Inventory {
         &self.inventory
     }
 
-    /// As the nodes see it.
+    /// Returns the state that the nodes report.
     #[must_use]
     pub const fn view(&self) -> &ClusterView {
         &self.view
     }
 }
 
-/// Looks.
+/// Observes the platform first and the nodes second. Volume growth relies on this order.
 ///
 /// # Errors
-/// What the platform says. Nodes that do not answer are no error.
+/// The platform could not be observed. A node that does not respond causes no error.
 pub async fn observe<P: Observe, D: ObserveNodes>(
     platform: &mut P,
     dataplane: &mut D,

@@ -119,7 +119,8 @@ impl Request<'_> {
     }
 }
 
-/// Who waits for a window, or for a newer version to soak, looks as seldom as who has nothing to do.
+/// Waiting for a maintenance window or an upgrade soak counts as idle, so the slow requeue interval
+/// applies.
 fn is_busy(plan: &crate::plan::Plan) -> bool {
     let is_at_work = |activity| !matches!(activity, Activity::OutsideWindow | Activity::Upgrading);
     !plan.steps.is_empty() || plan.activity.is_some_and(is_at_work)

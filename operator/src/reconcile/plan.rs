@@ -1,4 +1,4 @@
-//! Third stage: the pure planner on what was observed.
+//! The third stage: runs the pure planners of [`crate::plan`] on the observed state.
 
 use jiff::Timestamp;
 use uuid::Uuid;
@@ -10,7 +10,7 @@ use crate::model::operations::OperationRequests;
 use crate::plan as pure;
 use crate::plan::resources::ResourcePlan;
 
-/// A plan for what was observed.
+/// The plan of one reconcile.
 #[derive(Clone, Debug)]
 pub struct Plan {
     nodes: pure::Plan,
@@ -18,7 +18,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The steps and what stands in their way.
+    /// Returns the plan for the nodes, the identity and the certificates.
     #[must_use]
     pub const fn get(&self) -> &pure::Plan {
         &self.nodes

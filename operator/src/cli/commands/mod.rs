@@ -1,5 +1,9 @@
-//! What a person's commands do with a running cluster, wherever it runs: `kv-operator local` finds it in a directory, `kubectl ringkv` on
-//! Kubernetes.
+//! The administrative commands that `kv-operator local` and `kubectl ringkv` share.
+//!
+//! - [`show`]: the `status` command.
+//! - [`operation`]: `restart`, `drain`, `replace` and `give-up`.
+//! - [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`manifest_file`]: reads a manifest. `seen`: the observed cluster on which a command works.
 
 mod error;
 pub mod manifest_file;

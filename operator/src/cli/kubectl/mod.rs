@@ -1,16 +1,18 @@
-//! `kubectl ringkv`: what `kv-operator local` does with the cluster of a directory, done with a `KvCluster` of a Kubernetes by whoever has a
-//! kubeconfig.
+//! The `kubectl ringkv` plugin: the administrative commands for a `KvCluster` on Kubernetes.
 //!
-//! ```text
-//! a person's machine                     API server                                the cluster
-//! status           ── get KvCluster ──►  .status, as the operator wrote it, held against the pods
-//! plan, top, split ── get Secret ─────►  <cluster>-identity: certificates
-//! restart, drain,  ── list ───────────►  StatefulSets, pods, volumes
-//! replace,         ── port-forward ───►  ───────────── mutual TLS ──────────────►  admin services of nodes that run, those that are ready first
-//! give-up          ── patch ──────────►  annotation ringkv.dev/orders  ◄── reads ─ the operator
-//! ```
+//! - `status` reads the status that the operator wrote, and compares it with the pods.
+//! - The other commands read the client certificate from the identity Secret, list the cluster's
+//!   objects, and call the nodes through port-forwards, ready pods first.
+//! - `restart`, `drain`, `replace` and `give-up` also patch the annotation `ringkv.dev/orders`,
+//!   which the operator reads.
 //!
-//! The API server only carries bytes: a node is trusted for its certificate, wherever it is reached.
+//! The API server only relays bytes. Nodes are authenticated by mutual TLS, as within the cluster.
+//!
+//! # Modules
+//! - `args`: the command line. [`ask`]: the commands.
+//! - `reach`, `proxy`: the connection to the API server. `choose`: selects the cluster.
+//! - `observe`, `forward`: observe the cluster through port-forwards.
+//! - `operations`: writes the annotation.
 
 pub(super) mod args;
 pub mod ask;

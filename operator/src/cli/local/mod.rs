@@ -1,4 +1,9 @@
-//! `kv-operator local`: the same reconcile core as on Kubernetes, with a file for the API server and processes for pods.
+//! `kv-operator local`: runs the reconcile stages with a file in place of the API server, and with
+//! processes in place of pods.
+//!
+//! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
+//! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
+//! - [`status`], [`ask`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
 pub mod ask;
 pub mod delete;

@@ -33,7 +33,7 @@ pub struct Failure {
     pub count: u32,
 }
 
-/// The state that the operator keeps for one cluster between reconciles. It may be lost at any time.
+/// The state that the operator keeps for one cluster between reconciles. Losing it is safe.
 pub struct ClusterReconciler<D> {
     uid: Option<String>,
     /// `None` until a spec has passed validation.

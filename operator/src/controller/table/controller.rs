@@ -17,7 +17,7 @@ use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Listed;
 
-/// How many tables are worked on at a time.
+/// The maximum number of tables that are reconciled at a time.
 const CONCURRENCY: u16 = 32;
 
 /// The state that the reconciles of all tables share.
@@ -48,7 +48,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
         .run(reconcile, error_policy, Arc::new(context))
         .for_each(|result| {
             if let Err(error) = result {
-                // Watches that break are taken up again; objects that are gone need nothing.
+                // A broken watch restarts by itself, and a deleted object needs no action.
                 tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
             }
             std::future::ready(())
@@ -57,7 +57,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
 }
 
 async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Failure> {
-    // Before the watch of clusters has shown what is there, what is missing may be there.
+    // Until the cache has synced, an existing cluster may appear to be missing.
     context.clusters_listed.wait().await;
     let reconciler = {
         let mut all = context.reconcilers.lock().await;
@@ -104,7 +104,8 @@ fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Act
     Action::requeue(failure.backoff)
 }
 
-/// An older `KvTable` that declares the same table. The older one counts; of one second, the one whose name comes first.
+/// Returns the oldest other `KvTable` that declares the same table, if it is older than `object`.
+/// Names break ties within one second.
 fn older_duplicate(all: &Store<KvTable>, object: &KvTable) -> Option<Arc<KvTable>> {
     let age = |one: &KvTable| (one.creation_timestamp().map(|time| time.0), one.name_any());
     let table = |one: &KvTable| {

@@ -1,4 +1,4 @@
-//! One `KvTable` under the operator's care: a look at its table, what is done about it, and what is written of it.
+//! Reconciles one `KvTable`: observes its table, changes it, and stores the status.
 
 use std::time::Duration;
 
@@ -22,33 +22,33 @@ use crate::platform::kubernetes::api::{TIMEOUT, call};
 use crate::platform::kubernetes::error::{Class, class};
 use crate::platform::kubernetes::{self, ACCOUNT, names};
 
-/// How soon a table is looked at again that is on its way.
+/// The requeue interval while the table is changing.
 const BUSY: Duration = Duration::from_millis(500);
-/// The same where its cluster has to be ready first, or its connections are in use.
+/// The requeue interval while the cluster is not ready or its connections are in use.
 const WAITING: Duration = Duration::from_secs(2);
-/// How soon one is looked at again that is as it should be: what the other API does to it is seen then.
+/// The requeue interval of an up-to-date table, which bounds how long drift goes unnoticed.
 const STEADY: Duration = Duration::from_secs(30);
-/// Where a person must do something first, or nodes are in trouble.
+/// The requeue interval while an administrator must intervene or the nodes keep failing.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How long another table of the cluster is waited for.
+/// How long to wait for another table to release the cluster's connections.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
-/// Settings are few: who changes more in one look is in a circle.
+/// The maximum number of changes in one reconcile. A table has few settings, so more is a loop.
 const CHANGES_MAX: usize = 8;
-/// What was said of a table stands for as many failures: nodes that restart are no news about it.
+/// The number of failures that leave the status unchanged, so that node restarts do not affect it.
 const FAILURES_TOLERATED: u32 = 5;
 
-/// Why a look failed.
+/// The reason why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// On the nodes' side.
+    /// A request to the nodes failed.
     #[error(transparent)]
     Table(#[from] tables::Error),
-    /// On the API server's side.
+    /// A request to the API server failed.
     #[error(transparent)]
     Kubernetes(#[from] kubernetes::Error),
 }
 
-/// One table, with what is remembered between looks.
+/// The state that the operator keeps for one table between reconciles.
 #[derive(Debug, Default)]
 pub struct TableReconciler {
     uid: Option<String>,
@@ -56,22 +56,22 @@ pub struct TableReconciler {
     failures: u32,
 }
 
-/// Whom a look asks.
+/// The nodes to which a reconcile sends its requests.
 struct Target {
     connection: ClusterConnection,
     addresses: Vec<String>,
 }
 
-/// Why nodes can't be asked.
+/// The reason why no request can be sent to the nodes.
 struct Unreachable {
     reason: Reason,
     why: String,
-    /// Whether it is over by itself before long, and says nothing of tables that were ready.
+    /// Whether the cause is transient, in which case a ready table stays ready.
     is_brief: bool,
 }
 
 impl TableReconciler {
-    /// How soon the table is to be looked at again after a failure.
+    /// Counts a failure and returns the backoff.
     pub fn failed(&mut self, error: &Error) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let is_lasting = match error {
@@ -85,10 +85,10 @@ impl TableReconciler {
         (BUSY * factor).min(BACKOFF_MAX)
     }
 
-    /// One look; answers how soon the next one is due, if one is.
+    /// Reconciles the table once. Returns the requeue interval, or `None` to wait for a change.
     ///
     /// # Errors
-    /// The API server or the nodes do not answer, or refuse.
+    /// A request to the API server or to the nodes failed.
     pub async fn reconcile(
         &mut self,
         context: &Context,
@@ -104,7 +104,8 @@ impl TableReconciler {
         if object.metadata.deletion_timestamp.is_some() {
             return self.end(context, object).await;
         }
-        // Before there is a table: one that is made for this KvTable must not outlive it.
+        // The finalizer is set first, so that a table that is to be deleted cannot outlive its
+        // object.
         set_finalizer(context, object, object.is_deleting_table()).await?;
         if let Some((reason, why)) = rejection(object, older_duplicate) {
             self.write(context, object, Seen::Nothing(reason, why), &[])
@@ -140,7 +141,8 @@ impl TableReconciler {
         }
     }
 
-    /// Whether a look has shown, for this very spec, that its table is ready or another one.
+    /// Whether the status of the current generation reports the table as ready or as having other
+    /// keys.
     fn is_settled(&self, object: &KvTable) -> bool {
         let before = self.written.get().or(object.status.as_ref());
         let Some(before) = before else {
@@ -171,7 +173,8 @@ impl TableReconciler {
         self.write(context, object, seen, changes).await
     }
 
-    /// The `KvTable` goes: its table too if the policy says so, and it is its own.
+    /// Finalizes a deleted `KvTable`. Its table is deleted if the policy says so and the object
+    /// owns it.
     async fn end(
         &mut self,
         context: &Context,
@@ -180,7 +183,8 @@ impl TableReconciler {
         if !has_finalizer(object) {
             return Ok(None);
         }
-        // What is deleted is not to be had again: the API server's word, not the cache's.
+        // Deleting a table cannot be undone, so the object is read from the API server, not the
+        // cache.
         let api = api::<KvTable>(context, object);
         let name = object.name_any();
         let request = api.get_opt(&name);
@@ -236,7 +240,7 @@ impl TableReconciler {
         }
     }
 
-    /// Writes the status, if it has changed, and tells what is new.
+    /// Writes the status if it has changed, and publishes events.
     async fn write(
         &mut self,
         context: &Context,
@@ -258,9 +262,9 @@ impl TableReconciler {
     }
 }
 
-/// Why nothing may be done for a `KvTable`.
+/// Returns the reason for rejecting an invalid or duplicate `KvTable`.
 fn rejection(object: &KvTable, older_duplicate: Option<&KvTable>) -> Option<(Reason, String)> {
-    // The API server refuses such specs, unless its definition is an older one.
+    // The API server rejects these specs, unless it has an older CRD.
     let broken = table_rules::violations(&object.spec, None);
     let name = table_rules::name_violation(&object.name_any(), &object.spec);
     if let Some(broken) = broken.into_iter().chain(name).next() {
@@ -280,7 +284,7 @@ fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {
     ObjectRef::new(&object.spec.cluster_name).within(&object.namespace().unwrap_or_default())
 }
 
-/// The nodes to ask.
+/// Selects the serving nodes of the table's cluster.
 async fn target(
     context: &Context,
     object: &KvTable,
@@ -328,7 +332,7 @@ async fn target(
         return Err(not_ready("no node is up", true));
     }
     let connection = context.connections.to(&cluster_of(object));
-    // After a start of the operator: the first round brings them.
+    // After the operator starts, the cluster's first reconcile supplies the certificate.
     let connection =
         connection.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
     Ok(Target {
@@ -337,7 +341,8 @@ async fn target(
     })
 }
 
-/// Looks, and does what is missing, until all is done or takes time; nothing if the connections are in use.
+/// Changes the table until it is up to date or busy. Returns the last observation and the requeue
+/// interval, or `None` if the connections are in use.
 async fn converge(
     object: &KvTable,
     target: &Target,
@@ -388,7 +393,7 @@ fn settled(step: Step, found: Found) -> (Seen, Duration) {
     }
 }
 
-/// Deletes the table, if it is the `KvTable`'s own; nothing if the connections are in use.
+/// Takes the next step of deleting an owned table. Returns `None` if the connections are in use.
 async fn delete(object: &KvTable, target: &Target) -> Result<Option<End>, tables::Error> {
     let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
         return Ok(None);
@@ -419,7 +424,7 @@ fn has_finalizer(object: &KvTable) -> bool {
     all.any(|one| one == names::TABLE_FINALIZER)
 }
 
-/// Sets our finalizer or takes it away, on just the object that was seen.
+/// Adds or removes the finalizer, provided that the object has not changed since it was read.
 async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
     if has_finalizer(object) == is_wanted {
         return Ok(());
@@ -461,7 +466,7 @@ fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
     api(context, object)
 }
 
-/// Events. One that can't be written is no reason to stop.
+/// Publishes events. A failure is only logged.
 async fn publish(context: &Context, object: &KvTable, events: Vec<Event>) {
     let reference = object.object_ref(&());
     for event in events {

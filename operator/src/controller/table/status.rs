@@ -1,4 +1,4 @@
-//! What is said of a table: status and events, from what a look has shown. Pure.
+//! Computes the status and the events of a `KvTable`. It is pure.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -8,29 +8,29 @@ use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use crate::crd::{KvTable, KvTableStatus, TableOrigin};
 use crate::plan::table::{Change, Declared, Found, State};
 
-/// What a look has shown.
+/// The result of observing a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// The table could not be looked at, or nothing may be done: why.
+    /// The table was not observed, for the given reason.
     Nothing(Reason, String),
-    /// A table, and what of it is not as declared.
+    /// The table exists, and may differ from its declaration.
     Table(Found, Option<Difference>),
-    /// It was asked for and is not there yet, or no more.
+    /// The table does not exist, or its creation has only just been requested.
     Absent,
 }
 
-/// What stays different.
+/// A difference from the declaration that the reconcile did not remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// The keys.
+    /// The key schema differs, as described.
     Keys(String),
-    /// A setting that the API refuses to change: its words.
+    /// The API rejected the change of a setting with this error message.
     Setting(String),
-    /// Nobody can say before the table has done what it is at.
+    /// The table is still changing, so it cannot be compared yet.
     Pending,
 }
 
-/// The status after a look.
+/// Computes the new status.
 #[must_use]
 pub fn status(
     object: &KvTable,
@@ -47,7 +47,7 @@ pub fn status(
     let ready =
         |reason, message: String| ConditionUpdate::no(ConditionType::Ready, reason, message);
     let updates = match seen {
-        // What was known of the table still is.
+        // The fields that describe the table keep their last known values.
         Seen::Nothing(reason, why) => vec![ready(reason, why)],
         Seen::Absent => {
             (status.table_status, status.table_id) = (None, None);
@@ -97,7 +97,7 @@ fn of_table(
             Reason::TableCreating,
             format!("table {name} is being made"),
         )],
-        // It serves, though not quite as declared.
+        // The table serves requests although a setting differs.
         (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
             ConditionUpdate::yes(ready, Reason::TableActive, ""),
             ConditionUpdate::yes(drifted, Reason::SettingsDiffer, why),
@@ -114,7 +114,7 @@ fn of_table(
     }
 }
 
-/// Puts a verdict in the place of the one of its type.
+/// Replaces the condition of the same type, or adds it.
 fn replace(
     conditions: &mut Vec<Condition>,
     update: ConditionUpdate,
@@ -132,7 +132,7 @@ fn replace(
     }
 }
 
-/// News for who watches: what turned, and what was put right.
+/// Returns events for a created or adopted table, changed settings and changed conditions.
 #[must_use]
 pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change]) -> Vec<Event> {
     let name = after.table_name.as_deref().unwrap_or_default();
@@ -158,23 +158,27 @@ pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change])
         events.push(event(EventType::Normal, "TableChanged", note));
     }
     for type_ in [ConditionType::Drifted, ConditionType::Ready] {
-        events.extend(turned(before, after, type_));
+        events.extend(transition(before, after, type_));
     }
     events
 }
 
-fn turned(before: &KvTableStatus, after: &KvTableStatus, type_: ConditionType) -> Option<Event> {
+fn transition(
+    before: &KvTableStatus,
+    after: &KvTableStatus,
+    type_: ConditionType,
+) -> Option<Event> {
     let now = find(&after.conditions, type_)?;
     let was = find(&before.conditions, type_);
     if was.is_some_and(|was| (&was.status, &was.reason) == (&now.status, &now.reason)) {
         return None;
     }
     let holds = now.status == "True";
-    let (kind, is_told) = match type_ {
-        // That nothing is wrong is news only after something was.
+    let (kind, is_published) = match type_ {
+        // The absence of drift is reported only after drift was.
         ConditionType::Drifted if holds => (EventType::Warning, true),
         ConditionType::Drifted => (EventType::Normal, was.is_some()),
-        // Created and adopted are told above, other keys by the other condition.
+        // `events` reports creation and adoption, and `Drifted` reports different keys.
         _ if holds || now.reason == Reason::KeysDiffer.to_string() => (EventType::Normal, false),
         _ if is_trouble(&now.reason) => (EventType::Warning, true),
         _ => (
@@ -187,7 +191,7 @@ fn turned(before: &KvTableStatus, after: &KvTableStatus, type_: ConditionType) -
     } else {
         now.message.clone()
     };
-    is_told.then(|| event(kind, &now.reason, note))
+    is_published.then(|| event(kind, &now.reason, note))
 }
 
 fn is_trouble(reason: &str) -> bool {
@@ -202,7 +206,7 @@ fn is_trouble(reason: &str) -> bool {
     .any(|trouble| trouble.to_string() == reason)
 }
 
-/// An event of a `KvTable`.
+/// Creates an event for a `KvTable`.
 #[must_use]
 pub fn event(type_: EventType, reason: &str, note: String) -> Event {
     Event {
@@ -241,8 +245,11 @@ mod tests {
 
     fn after(before: &KvTableStatus, seen: Seen) -> (KvTableStatus, Vec<String>) {
         let after = status(&object(), before, seen, Timestamp::UNIX_EPOCH);
-        let event = events(before, &after, &[]);
-        (after, event.into_iter().map(|event| event.reason).collect())
+        let events = events(before, &after, &[]);
+        (
+            after,
+            events.into_iter().map(|event| event.reason).collect(),
+        )
     }
 
     fn reasons(status: &KvTableStatus) -> Vec<(String, String)> {
@@ -251,31 +258,31 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_made_is_told_once() {
+    fn reports_creation_once() {
         let waiting = Seen::Nothing(Reason::ClusterNotReady, "why".into());
-        let (first, event) = after(&KvTableStatus::default(), waiting);
-        assert_eq!(event, ["ClusterNotReady"]);
+        let (first, events) = after(&KvTableStatus::default(), waiting);
+        assert_eq!(events, ["ClusterNotReady"]);
         let creating = found(State::Creating, None);
-        let (second, event) = after(&first, Seen::Table(creating, None));
-        assert_eq!((event, second.origin), (vec![], None));
+        let (second, events) = after(&first, Seen::Table(creating, None));
+        assert_eq!((events, second.origin), (vec![], None));
         let active = found(State::Active, Some("uid-1"));
-        let (third, event) = after(&second, Seen::Table(active.clone(), None));
-        assert_eq!(event, ["TableCreated"]);
+        let (third, events) = after(&second, Seen::Table(active.clone(), None));
+        assert_eq!(events, ["TableCreated"]);
         assert_eq!(third.origin, Some(TableOrigin::Created));
         assert_eq!(
             (third.observed_generation, third.table_status.as_deref()),
             (Some(3), Some("ACTIVE"))
         );
-        let (fourth, event) = after(&third, Seen::Table(active, None));
-        assert_eq!((event, &fourth), (vec![], &third), "nothing new");
+        let (fourth, events) = after(&third, Seen::Table(active, None));
+        assert_eq!((events, &fourth), (vec![], &third), "nothing new");
     }
 
     #[test]
-    fn drift_is_a_warning_and_its_end_is_told() {
+    fn reports_drift_and_its_end() {
         let other = found(State::Active, None);
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
-        let (first, event) = after(&KvTableStatus::default(), drifted);
-        assert_eq!(event, ["KeysDiffer"]);
+        let (first, events) = after(&KvTableStatus::default(), drifted);
+        assert_eq!(events, ["KeysDiffer"]);
         assert_eq!(first.origin, None, "it is not ours");
         assert_eq!(
             reasons(&first),
@@ -284,11 +291,11 @@ mod tests {
                 ("True".into(), "KeysDiffer".into())
             ]
         );
-        let (second, event) = after(&first, Seen::Table(other.clone(), None));
-        assert_eq!(event, ["TableAdopted", "AsDeclared"]);
+        let (second, events) = after(&first, Seen::Table(other.clone(), None));
+        assert_eq!(events, ["TableAdopted", "AsDeclared"]);
         let refused = Seen::Table(other, Some(Difference::Setting("why".into())));
-        let (third, event) = after(&second, refused);
-        assert_eq!(event, ["SettingsDiffer"]);
+        let (third, events) = after(&second, refused);
+        assert_eq!(events, ["SettingsDiffer"]);
         assert_eq!(
             reasons(&third)[0],
             ("True".into(), "TableActive".into()),
@@ -297,13 +304,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_forgotten_and_what_can_not_be_seen_is_not() {
+    fn clears_an_absent_table_but_keeps_an_unreachable_one() {
         let active = found(State::Active, Some("uid-1"));
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
         let silent = Seen::Nothing(Reason::NodesNotAnswering, "why".into());
-        let (unseen, event) = after(&there, silent);
+        let (unseen, events) = after(&there, silent);
         assert_eq!(
-            (event, &unseen.table_id),
+            (events, &unseen.table_id),
             (vec!["NodesNotAnswering".to_owned()], &there.table_id)
         );
         let (gone, _) = after(&unseen, Seen::Absent);

@@ -1,4 +1,5 @@
-//! Writes to the API server: server-side apply under our own field manager, deletes with preconditions. What is as it should be is not sent.
+//! Requests to the API server. Writes use server-side apply or preconditions, and are skipped if
+//! the object is up to date.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -20,18 +21,18 @@ use super::names;
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
 
-/// How long one request may take.
+/// The timeout of one request.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// For so long what was sent counts as there though no watch has shown it yet.
+/// How long a write is assumed to have taken effect before a watch shows it.
 pub const SENT_KEPT: Duration = Duration::from_secs(10);
 
-/// A client of the API server that the environment names. It asks once: what is refused is tried again by a later round, which looks first.
+/// Creates a client from the environment. The client does not retry; the next reconcile does.
 ///
-/// `kube` would repeat what is answered with 429 by itself, and that is how a budget refuses an eviction: the round would stand for all of
-/// [`TIMEOUT`], and not get to the budget, which is ours to loosen.
+/// By default `kube` retries on status 429, which is also how a disruption budget rejects an
+/// eviction. The reconcile would then stall for [`TIMEOUT`] before it could relax the budget.
 ///
 /// # Errors
-/// There is no API server to be found.
+/// The environment has no usable client configuration.
 pub async fn connect() -> Result<Client, kube::Error> {
     let mut config = Config::infer().await.map_err(kube::Error::InferConfig)?;
     config.default_retry = false;
@@ -71,14 +72,14 @@ impl Reader {
     }
 }
 
-/// One namespace of the API server, as one cluster's objects are written to it.
+/// Write access to the objects of one cluster.
 pub struct Writer {
     client: Client,
     namespace: String,
     metrics: Metrics,
-    /// By kind and name: digest and when.
+    /// The digest and the time of each recent apply, by kind and name.
     sent: HashMap<(&'static str, String), (String, Instant)>,
-    /// Attempts to change something so far, but for those that were refused: they will be again.
+    /// The number of attempted writes, excluding those that were permanently rejected.
     writes: AtomicU64,
 }
 
@@ -90,7 +91,7 @@ impl Debug for Writer {
     }
 }
 
-/// What all our kinds have in common.
+/// The bounds that all managed kinds satisfy.
 pub trait Kind:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + k8s_openapi::Resource
@@ -118,7 +119,7 @@ impl<K> Kind for K where
 }
 
 impl Writer {
-    /// For one cluster's objects.
+    /// Creates a writer that counts its requests in `metrics`.
     #[must_use]
     pub fn new(client: Client, namespace: &str, metrics: Metrics) -> Self {
         Self {
@@ -130,13 +131,13 @@ impl Writer {
         }
     }
 
-    /// How often something was to be changed so far, done or not. What is refused until somebody changes something does not count.
+    /// Returns the number of attempted writes, excluding those that were permanently rejected.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// The namespace.
+    /// Returns the namespace of the cluster.
     #[must_use]
     pub fn namespace(&self) -> &str {
         &self.namespace
@@ -167,18 +168,19 @@ impl Writer {
         result
     }
 
-    /// Makes an object so, unless `there` is so already; whether it was sent.
+    /// Applies an object unless the cached copy, `there`, already matches. Returns whether it was
+    /// sent.
     ///
     /// # Errors
-    /// What the API server says.
+    /// The request failed, or an object of this name belongs to someone else.
     pub async fn apply<K: Kind>(&mut self, desired: &K, there: Option<&K>) -> Result<bool, Error> {
         self.apply_at(desired, there, None).await
     }
 
-    /// The same, only while the object is as it was seen.
+    /// Like [`Writer::apply`], but only if the object is still at the version of `seen`.
     ///
     /// # Errors
-    /// What the API server says; [`Class::Conflict`] if it has changed since.
+    /// The request failed. The class is [`Class::Conflict`] if the object has changed.
     pub async fn apply_unchanged<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
         self.apply_at(desired, Some(seen), seen.resource_version())
             .await
@@ -208,7 +210,8 @@ impl Writer {
         {
             return Ok(false);
         }
-        // What no watch of ours has shown may still be there, as another's: an apply by force would make it ours.
+        // An object that the watches do not show may belong to someone else, and a forced apply
+        // would take it over.
         let found = match there {
             Some(_) => None,
             None => {
@@ -235,10 +238,10 @@ impl Writer {
         Ok(true)
     }
 
-    /// Sets annotations of an object that are not applied with the rest.
+    /// Sets annotations with a merge patch, so that later applies keep them.
     ///
     /// # Errors
-    /// What the API server says.
+    /// The request failed or timed out.
     pub async fn annotate<K: Kind>(
         &self,
         name: &str,
@@ -260,10 +263,10 @@ impl Writer {
         self.call("annotate", kind, name, request).await.map(|_| ())
     }
 
-    /// Makes an object that is not there; none if it is.
+    /// Creates an object. Returns `None` if it already exists.
     ///
     /// # Errors
-    /// What the API server says.
+    /// The request failed or timed out.
     pub async fn create<K: Kind>(&self, object: &K) -> Result<Option<K>, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = object.name_any();
@@ -282,10 +285,10 @@ impl Writer {
         }
     }
 
-    /// Puts an object in the place of the one with the same `resourceVersion`.
+    /// Replaces the object that has the same `resourceVersion`.
     ///
     /// # Errors
-    /// What the API server says; [`Class::Conflict`] if it has changed since.
+    /// The request failed. The class is [`Class::Conflict`] if the object has changed.
     pub async fn replace<K: Kind>(&self, object: &K) -> Result<K, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = object.name_any();
@@ -298,10 +301,10 @@ impl Writer {
             .await
     }
 
-    /// Deletes just the object that was seen; one that is gone is no error.
+    /// Deletes exactly the object that was observed. It succeeds if the object is already gone.
     ///
     /// # Errors
-    /// What the API server says; [`Class::Conflict`] if it has changed since.
+    /// The request failed. The class is [`Class::Conflict`] if the object has changed.
     pub async fn delete<K: Kind>(&mut self, seen: &K) -> Result<(), Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = seen.name_any();
@@ -320,16 +323,17 @@ impl Writer {
         }
     }
 
-    /// Asks a pod to leave, if its budget allows.
+    /// Evicts exactly the pod that was observed.
     ///
     /// # Errors
-    /// [`Error::Held`] if the budget does not, else what the API server says.
+    /// The request failed, or the disruption budget blocks the eviction ([`Error::Held`]).
     pub async fn evict(&self, seen: &Pod) -> Result<(), Error> {
         let name = seen.name_any();
         if seen.metadata.deletion_timestamp.is_some() {
             return Ok(());
         }
-        // `Api::evict` says `delete_options`, which the API server does not know: the preconditions would be lost without a word.
+        // `Api::evict` sends `delete_options`, which the API server silently ignores together with
+        // the preconditions.
         let eviction = serde_json::json!({
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -350,10 +354,10 @@ impl Writer {
     }
 }
 
-/// A request to the API server, counted and with an end.
+/// Sends a request with a timeout, and counts it in the metrics.
 ///
 /// # Errors
-/// What the API server says, or that it says nothing in time.
+/// The request failed or timed out.
 pub async fn call<T>(
     metrics: &Metrics,
     verb: &'static str,
@@ -386,7 +390,7 @@ fn is_held(error: &kube::Error) -> bool {
         && class(error) == Class::Passing
 }
 
-/// Just this object, unchanged.
+/// Returns preconditions that match only this version of this object.
 fn preconditions<K: Kind>(seen: &K) -> Preconditions {
     if active(Mutant::ActsOnStaleCache) {
         return Preconditions::default();
@@ -397,14 +401,15 @@ fn preconditions<K: Kind>(seen: &K) -> Preconditions {
     }
 }
 
-/// Whether all that `wanted` says stands in `there`, which may say more. Lists must be as long, their elements within each other.
+/// Whether `desired` is a subset of `there`. Lists must have equal lengths and are compared element
+/// by element.
 fn is_within(desired: &Value, there: &Value) -> bool {
     match (desired, there) {
         (Value::Object(desired), Value::Object(there)) => desired.iter().all(|(key, value)| {
             there
                 .get(key)
                 .is_some_and(|there| is_within(value, there))
-                // What is empty is left out.
+                // The API server omits empty values.
                 || (!there.contains_key(key) && is_empty(value))
         }),
         (Value::Array(desired), Value::Array(there)) => {
@@ -444,7 +449,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_applied_is_under_a_manager_of_specs_and_not_sent_twice() {
+    async fn applies_once_under_the_spec_field_manager() {
         let (mut first, heard) = writer(BTreeMap::new());
         assert!(first.apply(&service(), None).await.expect("sent"));
         let again = first.apply(&service(), None).await.expect("known");
@@ -477,7 +482,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_anothers_is_not_applied_over() {
+    async fn does_not_overwrite_foreign_objects() {
         let mut ours = service();
         let labels = [
             (names::MANAGED_BY, names::OPERATOR),
@@ -494,14 +499,14 @@ mod tests {
             assert!(matches!(refused, Err(Error::Foreign { .. })), "{refused:?}");
         }
         assert!(heard.take().iter().all(|sent| sent.method == "GET"));
-        // Ours that no watch has shown yet is applied.
+        // An object of this cluster is applied even if no watch has shown it yet.
         let there = serde_json::to_value(&ours).expect("JSON");
         let (mut unseen, _) = writer(BTreeMap::from([(path, there)]));
         assert!(unseen.apply(&ours, None).await.expect("sent"));
     }
 
     #[tokio::test]
-    async fn deletes_and_evictions_are_of_just_what_was_seen_and_never_by_force() {
+    async fn deletes_and_evictions_have_preconditions_and_no_force() {
         let meta = json!({"name": "rides-1-0", "namespace": "there", "uid": "u-1", "resourceVersion": "7"});
         let pod: Pod = serde_json::from_value(json!({"metadata": meta})).expect("a pod");
         let (mut writer, heard) = writer(BTreeMap::new());
@@ -528,7 +533,7 @@ mod tests {
         let options = &evicted.body["deleteOptions"];
         assert_eq!(options["preconditions"], expected, "{options}");
         assert_eq!(options.get("gracePeriodSeconds"), None);
-        // One that goes already is left alone, however long that takes.
+        // A terminating pod is left alone, however long it takes.
         let mut going = pod;
         going.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
         writer.delete(&going).await.expect("left");
@@ -537,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_adds_makes_no_difference() {
+    fn ignores_fields_added_by_the_server() {
         let desired = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}, "metadata": {"labels": {}}});
         let there = json!({
             "spec": {"ports": [{"port": 1, "protocol": "TCP"}], "selector": {"a": "b"}, "clusterIP": "10.0.0.1"},

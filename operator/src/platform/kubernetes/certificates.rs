@@ -15,13 +15,14 @@ use super::{Error, Observer};
 use crate::model::tls::Offered;
 use crate::platform::pki;
 
-/// A text of a Secret.
+/// Returns an entry of a Secret as UTF-8 text.
 pub(super) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
     let data = secret?.data.as_ref()?.get(key)?;
     String::from_utf8(data.0.clone()).ok()
 }
 
-/// The files of a node's Secret: its configuration, and what it should have loaded. A certificate that is as it should be stays.
+/// Returns the files of a node's Secret: its configuration, the trusted CAs and its certificate. A
+/// certificate that is still good is kept.
 ///
 /// # Errors
 /// The CA is damaged.
@@ -50,7 +51,7 @@ pub(super) fn files(
     Ok(files.into())
 }
 
-/// A CA that a Secret offered when it was read last.
+/// The supplied CA as it was last read.
 #[derive(Debug)]
 pub(super) struct Offer {
     secret_name: String,
@@ -58,8 +59,8 @@ pub(super) struct Offer {
     pair: Result<pki::Pair, String>,
 }
 
-/// The CA of a Secret, or why it can't be used.
-fn judge(name: &str, secret: Option<&Secret>) -> Result<pki::Pair, String> {
+/// Returns the CA in a Secret, or the reason why it is unusable.
+fn parse_ca(name: &str, secret: Option<&Secret>) -> Result<pki::Pair, String> {
     let Some(secret) = secret else {
         return Err(format!("the Secret {name} of spec.tls does not exist"));
     };
@@ -72,10 +73,10 @@ fn judge(name: &str, secret: Option<&Secret>) -> Result<pki::Pair, String> {
 }
 
 impl Observer {
-    /// Reads the Secret that offers a CA, if the spec names one and it is time.
+    /// Reads the supplied CA, if the spec names a Secret and the cached copy has expired.
     ///
     /// # Errors
-    /// What the API server says.
+    /// The request failed or timed out.
     pub(super) async fn read_offer(&mut self) -> Result<(), Error> {
         let Some(name) = self.desired.tls.secret_name.clone() else {
             self.offer = None;
@@ -86,7 +87,7 @@ impl Observer {
         if !self.offer.as_ref().is_some_and(is_fresh) {
             let secret = self.reader.secret(&name).await?;
             self.offer = Some(Offer {
-                pair: judge(&name, secret.as_ref()),
+                pair: parse_ca(&name, secret.as_ref()),
                 secret_name: name,
                 read: Instant::now(),
             });
@@ -94,12 +95,12 @@ impl Observer {
         Ok(())
     }
 
-    /// The CA that is offered and can be used.
+    /// Returns the supplied CA if it is usable.
     pub(super) fn offered_pair(&self) -> Option<&pki::Pair> {
         self.offer.as_ref()?.pair.as_ref().ok()
     }
 
-    /// What the planner is to know of it.
+    /// Returns the state of the supplied CA for the planner.
     pub(super) fn offered(&self) -> Option<Offered> {
         let offer = self.offer.as_ref()?;
         let fingerprint = |pair: &pki::Pair| match pki::facts(&pair.cert) {

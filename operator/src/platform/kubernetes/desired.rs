@@ -9,7 +9,7 @@ use crate::crd::{Pod, PullSecret, Service};
 use crate::model::tls::Policy;
 use crate::model::{Auth, Cluster, Defaults, Workload};
 
-/// The zone of all nodes where the spec names none.
+/// The zone of all nodes if the spec names none.
 pub const ZONE_DEFAULT: &str = "default";
 
 /// The defaults of a spec on Kubernetes. Without `spec.zones`, all nodes count as one zone.
@@ -27,43 +27,43 @@ pub struct NodeDefaults {
     pub pull_secrets: Vec<String>,
 }
 
-/// A cluster as its objects show it.
+/// Everything from which a cluster's objects are built.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Desired {
-    /// Its name.
+    /// The name of the `KvCluster`.
     pub name: String,
-    /// Its namespace.
+    /// The namespace of the `KvCluster`.
     pub namespace: String,
-    /// UID of the `KvCluster`.
+    /// The UID of the `KvCluster`.
     pub uid: String,
-    /// For whatever goes with the `KvCluster`.
+    /// The owner reference for objects that are deleted with the `KvCluster`.
     pub owner: OwnerReference,
-    /// The image that nodes run.
+    /// The node image.
     pub image: String,
-    /// Whom the API serves.
+    /// The source of the access keys.
     pub auth: Auth,
-    /// Resources by group; the group of none for the others.
+    /// Compute resources by node group, for the groups that set their own.
     resources: BTreeMap<String, ResourceRequirements>,
     resources_default: Option<ResourceRequirements>,
-    /// What pods have besides.
+    /// Additions to the pod template.
     pub pod: Pod,
-    /// The client Service.
+    /// Settings of the client Service.
     pub service: Service,
-    /// Whether Prometheus is told of the nodes by annotations.
+    /// Whether the headless Service has the annotations by which Prometheus discovers nodes.
     pub is_annotated: bool,
-    /// How large volumes are, a quantity.
+    /// The minimum size of each volume, as a Kubernetes quantity.
     pub size: String,
-    /// Their class.
+    /// The storage class of new volumes.
     pub class_name: Option<String>,
-    /// Whether volumes go with the `KvCluster`.
+    /// Whether the volumes are deleted with the `KvCluster`.
     pub deletes_volumes: bool,
-    /// Whose volumes are taken over.
+    /// The ID of an earlier cluster whose volumes this cluster adopts.
     pub adopt: Option<String>,
-    /// Zones of workers, where the spec names any.
+    /// The zones of the Kubernetes nodes, if the spec names any.
     zones: Option<Vec<String>>,
-    /// For how long a node serves on that was told to stop, seconds.
+    /// How long a node keeps serving after it is told to stop.
     pub drain_seconds: u32,
-    /// How long certificates last, and when they are turned.
+    /// The durations and the rotation of certificates.
     pub tls: Policy,
 }
 
@@ -124,7 +124,8 @@ impl Desired {
         Self::new(&cluster.expect("a valid spec"), &defaults)
     }
 
-    /// Whether a node's zone is one of workers. Where the spec named none when the node was made, its zone is only a word.
+    /// Whether a node's zone constrains its scheduling. A node that was created while the spec
+    /// named no zones has a placeholder zone.
     #[must_use]
     pub fn is_topology_zone(&self, zone: &str) -> bool {
         let names =
@@ -132,7 +133,7 @@ impl Desired {
         self.zones.as_ref().is_some_and(names)
     }
 
-    /// Resources of a group's nodes.
+    /// Returns the compute resources of a group's nodes.
     #[must_use]
     pub fn resources(&self, group: &str) -> Option<&ResourceRequirements> {
         self.resources

@@ -1,5 +1,9 @@
-//! Nodes whose `StatefulSet` makes no pod, for one since a quota is used up or a service account is missing. Whose pod is refused only the controller
-//! knows. It tries again later and later, up to 16 min after a person has corrected what is wrong; any change of the `StatefulSet` has it try at once.
+//! Tracks nodes whose `StatefulSet` cannot create a pod, for example because a quota is exhausted
+//! or a service account is missing.
+//!
+//! Only the `StatefulSet` controller sees the error. It backs off for up to 16 minutes, even after
+//! the cause is fixed, but retries at once when the `StatefulSet` changes. The operator therefore
+//! annotates the `StatefulSet` periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,33 +14,33 @@ use kv_ring::NodeId;
 use super::objects::NodeRef;
 use super::{Observer, pod_state};
 
-/// How soon a controller is asked to try again.
-const ASKED_EVERY: SignedDuration = SignedDuration::from_secs(30);
-/// How late at most.
-const ASKED_EVERY_MAX: SignedDuration = SignedDuration::from_mins(5);
-/// In between after this part of the time for which there has been no pod.
-const PART: i32 = 8;
+/// The minimum interval between retries.
+const RETRY_INTERVAL_MIN: SignedDuration = SignedDuration::from_secs(30);
+/// The maximum interval between retries.
+const RETRY_INTERVAL_MAX: SignedDuration = SignedDuration::from_mins(5);
+/// Between those bounds, the interval is the time without a pod divided by this.
+const RETRY_DIVISOR: i32 = 8;
 
-/// A node without a pod.
+/// A node whose pod could not be created.
 #[derive(Clone, Debug)]
 pub(super) struct FailedCreate {
-    /// Its `StatefulSet`.
+    /// The name of its `StatefulSet`.
     pub name: String,
     pub since: Timestamp,
-    /// When the controller was asked last to try again.
+    /// The time of the last retry.
     pub asked: Timestamp,
 }
 
 impl FailedCreate {
-    /// In how long the controller is to be asked again.
+    /// Returns the time until the next retry, which is negative if it is overdue.
     fn due_in(&self, now: Timestamp) -> SignedDuration {
-        let pause = self.asked.duration_since(self.since) / PART;
-        pause.clamp(ASKED_EVERY, ASKED_EVERY_MAX) - now.duration_since(self.asked)
+        let pause = self.asked.duration_since(self.since) / RETRY_DIVISOR;
+        pause.clamp(RETRY_INTERVAL_MIN, RETRY_INTERVAL_MAX) - now.duration_since(self.asked)
     }
 }
 
 impl Observer {
-    /// Takes note of who has no pod.
+    /// Updates the set of nodes without a pod.
     pub(super) fn note_failed_creates(&mut self, members: &BTreeMap<NodeId, NodeRef>) {
         let has_no_pod = |member: &NodeRef| {
             let set = self.cached(&self.caches.stateful_sets, &member.name);
@@ -63,7 +67,7 @@ impl Observer {
         due.map(|(&id, _)| id).collect()
     }
 
-    /// Whether it is to be told before long that a node gets no pod.
+    /// Whether a node has lacked its pod so briefly that this is not reported yet.
     #[must_use]
     pub fn waits_for_pods(&self) -> bool {
         let mut failed_create = self.failed_create.values();
@@ -71,7 +75,7 @@ impl Observer {
             .any(|node| self.now.duration_since(node.since) <= pod_state::FAILED_CREATE_AFTER)
     }
 
-    /// In how long a controller is to be asked again to make a pod, if one is.
+    /// Returns the time until the next retry for any node.
     #[must_use]
     pub fn next_pod_retry_in(&self) -> Option<Duration> {
         let due = self

@@ -108,10 +108,11 @@ impl Observer {
         ]
     }
 
-    /// Nodes by what is there of them: a `StatefulSet`, or at least a volume that was not put aside.
+    /// Returns the nodes that have a `StatefulSet` or a volume that is not retired.
     pub(super) fn members(&self) -> BTreeMap<NodeId, NodeRef> {
         let ours = self.kept().map(|kept| kept.file.cluster_id.as_str());
-        // A volume that is being deleted may take long to go. Nothing comes back on it: alone it is no node any more.
+        // Deleting a volume can take long. Without a `StatefulSet` or a pod, it is no longer a
+        // node.
         let has_more = |meta: &ObjectMeta| {
             let name = member_of(meta, "data-").map(|member| member.name);
             name.is_some_and(|name| {
@@ -123,14 +124,15 @@ impl Observer {
         volumes.retain(|volume| {
             let meta = &volume.metadata;
             names::label(meta, names::RETIRED).is_none()
-                // What was never made goes with its KvCluster, and is none of a new one's.
+                // Volumes of a cluster that was never bootstrapped are deleted with their
+                // `KvCluster`, and do not belong to a new one.
                 && (meta.deletion_timestamp.is_none() || (ours.is_some() && has_more(meta)))
                 && (ours.is_none() || names::annotation(meta, names::CLUSTER_ID) == ours)
         });
         let mut sets = self.all(&self.caches.stateful_sets);
         sets.retain(|set| {
             set.metadata.deletion_timestamp.is_none()
-                // One of a KvCluster of the same name that was deleted just now goes by itself.
+                // A `StatefulSet` of a deleted `KvCluster` of the same name is garbage collected.
                 && set.owner_references().iter().any(|owner| owner.uid == self.desired.uid)
         });
         let metas = volumes
@@ -142,8 +144,8 @@ impl Observer {
             .collect()
     }
 
-    /// Whether somebody has deleted a volume that may hold data: it stays for as long as there is a pod that uses it. Once it is gone its node is so
-    /// until there is another.
+    /// Whether a volume that may hold data was deleted. Kubernetes keeps it while a pod uses it.
+    /// After it has gone, the node stays doomed until a new volume exists.
     pub(super) fn is_doomed(&self, id: NodeId, member: &NodeRef) -> bool {
         let volume = self.cached(&self.caches.volumes, &names::volume(&member.name));
         let is_deleted = volume.map_or_else(
@@ -153,7 +155,8 @@ impl Observer {
         is_deleted && self.is_formed()
     }
 
-    /// Whether a node never found a place to run. As a rule its volume is made there: without one it can't have run, whatever it is made of.
+    /// Whether a node's pod was never scheduled. A volume is normally bound when its pod is
+    /// scheduled, so a pending volume shows that the node never ran.
     pub(super) fn finds_no_room(&self, node: &NodeObject) -> bool {
         let volume = self.cached(&self.caches.volumes, &names::volume(&node.name));
         let status = volume.as_ref().and_then(|volume| volume.status.as_ref());
@@ -176,7 +179,7 @@ impl Observer {
             }
             _ => pod_state::phase(pod.as_deref(), self.now),
         };
-        // Once the cluster is made it goes on without that node.
+        // A bootstrapped cluster continues without the node, so only a new one is blocked.
         let hanging = pod
             .as_deref()
             .filter(|_| phase == Phase::Unknown && !self.is_formed());
@@ -192,7 +195,7 @@ impl Observer {
             .clone()
             .or_else(|| self.hosts.get(&id).cloned())
             .or_else(|| selected.map(str::to_owned))
-            // Until it has a worker it counts as being on one of its own: a host without a name is none.
+            // A host name must not be empty, so an unscheduled pod counts as its own host.
             .unwrap_or_else(|| names::pod(&member.name));
         let is_used = volume
             .as_ref()
@@ -255,7 +258,8 @@ fn member_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeRef> {
     })
 }
 
-/// Replicas, revision and seconds of draining of a `StatefulSet`; one that is not there yet has none.
+/// Returns the replica count, the revision and the drain seconds of a `StatefulSet`. A missing one
+/// has no replicas.
 pub(super) fn running_as(set: Option<&StatefulSet>) -> (i32, String, Option<u32>) {
     let Some(spec) = set.map(|set| &set.spec) else {
         return (0, String::new(), None);

@@ -1,11 +1,12 @@
-//! Access keys: the pair of a Secret, as nodes accept it.
+//! Reads the access keys, and decides which pairs a node accepts.
 //!
 //! ```text
-//! {A} ─ the Secret says B ─► restarts, one by one ─► {B, A} ─ every node knows B, and the next change of the spec restarts them ─► {B}
+//! {A} ── the Secret changes to B; rolling restart ──► {B, A} ── next spec change ──► {B}
 //! ```
 //!
-//! A node takes its keys when it starts. What it was started with is noted with its revision, so that one with other keys than those of now is
-//! outdated as one of another spec is. The pair before stays accepted: whoever signs with it is refused by nobody while some don't know the new one.
+//! A node reads its keys at startup. A digest of them is recorded with its revision, so changed
+//! keys make the node outdated, as a changed spec does. The previous pair stays valid, so that no
+//! client is rejected while some nodes lack the new pair.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -19,25 +20,26 @@ use super::{Observer, certificates, names, pod_state};
 use crate::model::Auth;
 use crate::platform::node_config::{AccessKey, NodeConfig};
 
-/// The account of the keys of a Secret, and of everybody where there are none: whose tables a cluster's tables are.
+/// The default account. It owns the tables of clients without keys or without an explicit account.
 pub const ACCOUNT: &str = "000000000000";
-/// How many pairs a node accepts: that of now and those before.
+/// The maximum number of key pairs that a node accepts, including the current one.
 const PAIRS_MAX: usize = 4;
 
-/// Enough to tell pairs apart.
+/// The length of the digest, which only has to distinguish key pairs.
 const DIGEST_CHARS: usize = 16;
 
-/// Keys as they were read last.
+/// The result of the last read of the credentials Secret.
 #[derive(Debug)]
 pub(super) struct Seen {
     at: Instant,
-    /// None where everybody is served, or the keys can't be had.
+    /// `None` without authentication, or if the keys are unavailable.
     digest: Option<String>,
     /// Whether the generated Secret was deleted or has the wrong owner.
     needs_repair: bool,
 }
 
-/// Tells keys apart. Whoever may read pods sees it, and learns nothing by guessing: only who may read the identity knows the salt.
+/// Returns a digest of the keys. It is visible on pods, so it is salted against guessing. The salt
+/// is stored in the identity Secret.
 fn digest(salt: &str, keys: &[AccessKey]) -> String {
     let mut hash = Sha256::new();
     hash.update(salt);
@@ -139,7 +141,7 @@ impl Observer {
         self.keys.as_ref()?.digest.as_deref()
     }
 
-    /// What is noted of a node that is started now: its revision, and with which keys.
+    /// Returns the value to record for a starting node: its revision and the digest of its keys.
     pub(super) fn noted(&self, revision: &str) -> String {
         match self.digest_of_keys() {
             Some(digest) => format!("{revision}.{digest}"),
@@ -147,7 +149,8 @@ impl Observer {
         }
     }
 
-    /// The revision of what was noted; where the keys have changed since, one that no spec has.
+    /// Extracts the revision from a recorded value. If the keys have changed, the result matches no
+    /// spec.
     pub(super) fn revision_of(&self, noted: &str) -> String {
         match noted.split_once('.') {
             Some((revision, keys)) if self.digest_of_keys().is_none_or(|now| now == keys) => {
@@ -157,8 +160,9 @@ impl Observer {
         }
     }
 
-    /// What a node is to accept from its next start on: the keys of now, and those that it accepts already. These go when the spec restarts it,
-    /// and all nodes run with those of now.
+    /// Returns the keys that a node accepts after its next start: the current ones, and those that
+    /// it already accepts. The old keys are dropped when a spec change restarts the node and all
+    /// nodes have the current keys.
     pub(super) fn accepted(
         &self,
         member: &NodeRef,

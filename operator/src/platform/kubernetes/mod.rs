@@ -1,17 +1,24 @@
-//! The Kubernetes platform: a node is a `StatefulSet` of one pod, a volume and a Secret, all named after it.
+//! The Kubernetes platform. Each node has a `StatefulSet` with one pod, a volume and a Secret.
 //!
-//! ```text
-//! Prepare   volume, Secret, StatefulSet with 0 replicas, each if it is missing
-//! Start     Secret anew, volume marked as used, StatefulSet with 1 replica; a pod that doesn't run and is outdated is deleted;
-//!           nothing, where it comes back by itself and another doesn't run as it is made now (`trial`)
-//! Restart   as Start, then the pod is evicted: the StatefulSet makes it anew from the newer template, whether the operator lives or not
-//! Stop      StatefulSet with 0 replicas
-//! Forget    volume deleted or marked as retired, Secret and StatefulSet deleted
-//! ```
+//! | Action | Effect |
+//! | --- | --- |
+//! | `Prepare` | Creates the volume and a `StatefulSet` with no replicas. |
+//! | `Start` | Writes the Secret, marks the volume as used, and scales to one replica. |
+//! | `Restart` | Like `Start`, and then evicts the pod. |
+//! | `Stop` | Scales to no replicas. |
+//! | `Forget` | Deletes or retires the volume, and deletes the Secret and the `StatefulSet`. |
 //!
-//! What is observed comes from watches and may be old. So each of these is safe to do twice and late: applies say the whole of what is
-//! wanted, deletes and evictions name the very object that was seen, the identity is replaced only as it was read. `observe` never
-//! takes a pod for dead that it merely does not hear of, but for one whose container was not made within minutes.
+//! Observations come from watches and may be stale, so every write is safe to repeat or delay.
+//! Applies state the whole desired object, deletes and evictions carry preconditions, and the
+//! identity is replaced only at the version that was read. A pod that is merely silent never counts
+//! as absent, unless its container was not created within minutes.
+//!
+//! # Modules
+//! - Reading: `observer` and `inventory`, with [`pod_state`], `failed_create`, `pending`,
+//!   `volumes`, `keys` and `certificates`. [`caches`] and [`watches`] supply the objects.
+//! - Writing: `apply`.
+//! - Pure builders: [`desired`], [`objects`], `affinity`, [`identity`] and [`names`].
+//! - Requests to the API server: [`api`] and [`error`].
 
 mod affinity;
 pub mod api;

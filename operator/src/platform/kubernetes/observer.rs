@@ -21,7 +21,7 @@ use super::objects::NodeRef;
 use super::{Cache, Caches, Error, certificates, keys, names};
 use crate::model::{ClusterIdentity, Inventory};
 
-/// For how long the identity is taken from memory: only the operator changes it, a person may take it away.
+/// How long the content of a Secret is cached. Secrets are not watched.
 pub(super) const IDENTITY_KEPT: Duration = Duration::from_secs(30);
 
 /// Observes the objects of one cluster, and caches what no watch reports.
@@ -167,7 +167,7 @@ impl Observer {
             .is_ok_and(|kept| self.is_identity_deleted || kept.adopted(&self.desired).is_some())
     }
 
-    /// Goes on with the identity as it is there now.
+    /// Caches the identity as it was just read or written.
     pub(super) fn note_identity(&mut self, kept: Option<IdentitySecret>) {
         self.identity = Some((Instant::now(), kept));
         self.is_identity_deleted = false;
@@ -180,7 +180,7 @@ impl Observer {
         self.identity.as_ref()?.1.as_ref()
     }
 
-    /// Whether there may be data.
+    /// Whether the cluster was bootstrapped, so that volumes may hold data.
     pub(super) fn is_formed(&self) -> bool {
         self.own().is_ok_and(|kept| kept.file.is_formed)
     }
@@ -206,7 +206,7 @@ impl Observer {
         shown.get(&self.desired.namespace, name)
     }
 
-    /// What there is of a kind that belongs to the cluster.
+    /// Returns the cluster's cached objects of one kind.
     pub(super) fn all<K: Kind>(&self, shown: &Cache<K>) -> Vec<Arc<K>> {
         shown.of_cluster(&self.desired.namespace, &self.desired.name)
     }
@@ -216,7 +216,7 @@ impl Observer {
             && names::label(meta, names::CLUSTER) == Some(&self.desired.name)
     }
 
-    /// Whether a Secret was made for a node.
+    /// Whether the operator created a Secret for this node.
     pub(super) fn is_of_node(&self, secret: &Secret, member: &NodeRef) -> bool {
         let meta = &secret.metadata;
         self.belongs(meta)

@@ -23,8 +23,8 @@ impl Observer {
         stale.collect()
     }
 
-    /// Whether a node's pod was made with another image than it would be made with now. Where it doesn't say with which, it is the same one if its
-    /// template is.
+    /// Whether a node's pod has an image other than the desired one. A matching template digest
+    /// implies the same image, even if admission rewrote it.
     pub(super) fn runs_other_image(&mut self, node: &NodeObject) -> bool {
         let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
         let Some(pod) = pod.filter(|pod| image(pod).is_some_and(|runs| runs != self.desired.image))
@@ -34,7 +34,8 @@ impl Observer {
         names::annotation(&pod.metadata, names::TEMPLATE) != Some(&self.digest(node))
     }
 
-    /// The digest of the template that a node would be made from now. It costs too much to be made each round anew.
+    /// Returns the digest of a node's desired template. It is cached because it is expensive to
+    /// compute.
     fn digest(&mut self, node: &NodeObject) -> String {
         let desired = &self.desired;
         let digest = self.digests.entry(node.id).or_insert_with(|| {
@@ -50,7 +51,8 @@ impl Observer {
     }
 }
 
-/// The image that a pod's node was to have. A pod of an earlier operator tells only what admission has made of that.
+/// Returns the image that the operator chose for a pod. A pod from an earlier operator lacks the
+/// annotation, and shows only the image after admission.
 fn image(pod: &Pod) -> Option<&str> {
     names::annotation(&pod.metadata, names::IMAGE).or_else(|| {
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);

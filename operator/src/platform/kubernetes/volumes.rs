@@ -24,10 +24,10 @@ fn storage(quantities: Option<&BTreeMap<String, Quantity>>) -> u64 {
     size.map_or(0, |size| bytes(&size.0))
 }
 
-/// What a pod is to be told of its volume: the kubelet grows a file system when it next looks at the pod, which is at once when that
-/// changes and else within a minute or two.
+/// Returns the size with which to annotate a pod whose file system is waiting to grow. The kubelet
+/// resizes it at once when the pod changes, and otherwise within a minute or two.
 #[must_use]
-pub fn news(volume: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
+pub fn pending_resize(volume: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
     let conditions = volume.status.as_ref()?.conditions.as_ref()?;
     let waits = |name: &str| {
         conditions
@@ -51,7 +51,7 @@ mod tests {
     const GIBIBYTE: u64 = 1 << 30;
 
     #[test]
-    fn a_pod_is_told_once_that_its_file_system_may_grow() {
+    fn annotates_a_pod_once_per_resize() {
         let volume = |conditions| -> PersistentVolumeClaim {
             serde_json::from_value(json!({
                 "metadata": {"name": "data-rides-1"}, "spec": {"resources": {"requests": {"storage": "2Gi"}}},
@@ -67,9 +67,12 @@ mod tests {
         let pending = volume(json!([{"type": "FileSystemResizePending", "status": "True"}]));
         let size = (2 * GIBIBYTE).to_string();
         assert_eq!(claim(&pending).capacity, GIBIBYTE);
-        assert_eq!(news(&pending, &pod(None)), Some(size.clone()));
-        assert_eq!(news(&pending, &pod(Some("1"))), Some(size.clone()));
-        assert_eq!(news(&pending, &pod(Some(&size))), None);
-        assert_eq!(news(&volume(json!([])), &pod(None)), None);
+        assert_eq!(pending_resize(&pending, &pod(None)), Some(size.clone()));
+        assert_eq!(
+            pending_resize(&pending, &pod(Some("1"))),
+            Some(size.clone())
+        );
+        assert_eq!(pending_resize(&pending, &pod(Some(&size))), None);
+        assert_eq!(pending_resize(&volume(json!([])), &pod(None)), None);
     }
 }

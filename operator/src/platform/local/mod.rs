@@ -1,7 +1,13 @@
-//! The local platform: nodes are child processes below one directory, all on loopback.
+//! The local platform. Nodes are child processes that keep their files in one directory and listen
+//! on the loopback interface.
 //!
-//! Processes survive the operator: the next one finds them by their pid files ([`process`]) and takes them over. Invariant: at
-//! most one process runs for a node, whoever started it ([`launch`]).
+//! Nodes outlive the operator. The next operator finds them by their PID files and adopts them. At
+//! most one process runs for each node.
+//!
+//! - `platform`: [`LocalPlatform`]. `slot` supervises one node, with a restart [`backoff`].
+//! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
+//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `place`, [`tls`] and `log` each
+//!   manage one kind of file in it.
 
 pub mod backoff;
 pub mod dir;

@@ -18,7 +18,7 @@ use crate::error_chain::chain;
 use crate::model::validate;
 use crate::plan::Blocked;
 
-/// Makes the status.
+/// Computes the status. Equal inputs give an equal status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
     let Inputs {

@@ -51,7 +51,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     let troubles = |reason| -> Vec<&str> {
         let of_reason = |node: &&NodeObject| {
             let trouble = node.trouble.as_ref();
-            // One that nobody waits for may be started by its platform again and again.
+            // The platform may keep restarting a node that the cluster no longer needs.
             trouble.is_some_and(|trouble| trouble.reason == reason) && !inputs.is_gone(node.id.0)
         };
         let troubled = nodes.values().filter(of_reason);
@@ -71,7 +71,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     }
     let weakness = progress::weakness(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
-    // A disk that is full takes no copies: then that is why some lag behind.
+    // A full disk accepts no replicas, so it is reported as the cause of under-replication.
     let is_told =
         |update: &ConditionUpdate| full.is_none() || update.reason != Reason::UnderReplicated;
     if let Some(update) = weakness.filter(is_told) {
@@ -97,7 +97,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     ConditionUpdate::no(Degraded, Reason::AsExpected, "")
 }
 
-/// Who should serve, and nobody hears of it.
+/// Reports nodes that should be serving but do not respond.
 fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
     let answers = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
     let silent = facts.names(|node| node.state == NodeState::Unresponsive);
@@ -124,7 +124,7 @@ fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
     })
 }
 
-/// Whose disks refuse writes.
+/// Reports nodes that reject writes because they are low on disk space.
 fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
     let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
@@ -138,15 +138,16 @@ fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
         .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::WritesRefused, message))
 }
 
-/// What who only looks can say of nodes that are down: why, the operator knows and has written. That holds too while such a
-/// node has been started again and does not serve yet, or a process that ends at each start would be fine now and then.
+/// Reports stopped nodes in a dry run. Only the running operator knows why a node stopped, so its
+/// condition is kept. The condition is also kept while the node starts again, because a crash loop
+/// would otherwise look healthy at times.
 fn down_in_dry_run(
     inputs: &Inputs<'_>,
     facts: &Facts<'_>,
     before: &[Condition],
 ) -> Option<ConditionUpdate> {
     let dry_run = inputs.applied.dry_run()?;
-    // One that was never started yet is about to come.
+    // A node that holds no data yet is still joining.
     let is_down = |node: &&NodeStatus| node.state == NodeState::Down && inputs.holds_data(node.id);
     let down: Vec<&str> = facts
         .nodes

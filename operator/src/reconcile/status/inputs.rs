@@ -14,48 +14,48 @@ use crate::reconcile::apply::Applied;
 use crate::reconcile::observe::Observed;
 use crate::reconcile::plan::Plan;
 
-/// A newer spec that was not taken.
+/// A newer spec that the local platform rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedSpec {
     /// [`Reason::InvalidSpec`] or [`Reason::ChangeNotSupported`].
     pub reason: Reason,
-    /// Where and why.
+    /// The location and the description of the problem.
     pub message: String,
 }
 
-/// All that a status is made of.
+/// Everything from which a status is computed.
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The validated spec.
     pub cluster: &'a Cluster,
     /// The object, for its generation and its previous status.
     pub object: &'a KvCluster,
-    /// What is there.
+    /// The result of the observe stage.
     pub observed: &'a Observed,
-    /// What stands in the way.
+    /// The result of the plan stage.
     pub plan: &'a Plan,
-    /// What went wrong.
+    /// The result of the apply stage.
     pub applied: &'a Applied,
-    /// A newer spec that was not taken.
+    /// A newer spec that was rejected.
     pub refused: Option<&'a RejectedSpec>,
-    /// Now.
+    /// The wall-clock time, for the transition times of conditions.
     pub now: Timestamp,
 }
 
 impl Inputs<'_> {
-    /// A node as the metadata have it.
+    /// Returns a node's record in the cluster metadata.
     pub(super) fn member(&self, id: u64) -> Option<&Node> {
         let known = self.observed.view().cluster.as_ref()?;
         known.nodes.iter().find(|node| node.id == id)
     }
 
-    /// Whether a node has left, or was given up and nothing is missed without it.
+    /// Whether a node was removed, or was marked failed and no partition needs it for a quorum.
     pub(super) fn is_gone(&self, id: u64) -> bool {
         let is_gone = |member: &Node| member.state == "Removed" || (member.lost && !member.missed);
         self.member(id).is_some_and(is_gone)
     }
 
-    /// Whether data lies on a node, as far as is known.
+    /// Whether a node holds data. Without metadata, every node is assumed to.
     pub(super) fn holds_data(&self, id: u64) -> bool {
         match (&self.observed.view().cluster, self.member(id)) {
             (Some(_), Some(member)) => {
@@ -71,15 +71,15 @@ impl Inputs<'_> {
 
 pub(super) struct Facts<'a> {
     pub desired: usize,
-    /// Nodes that bear data and serve.
+    /// The number of serving nodes that are neither joining nor draining.
     pub up: usize,
-    /// Nodes that serve.
+    /// The number of serving nodes.
     pub serving: usize,
     pub nodes: &'a [NodeStatus],
 }
 
 impl Facts<'_> {
-    /// The names of some nodes, for a message.
+    /// Returns the comma-separated names of the selected nodes.
     pub(super) fn names(&self, is_meant: impl Fn(&NodeStatus) -> bool) -> String {
         let meant = self.nodes.iter().filter(|node| is_meant(node));
         let names: Vec<&str> = meant.map(|node| node.name.as_str()).collect();
@@ -87,7 +87,7 @@ impl Facts<'_> {
     }
 }
 
-/// The condition before, if it had one of these reasons.
+/// Returns the previous condition of a type if it has one of the given reasons.
 pub(super) fn keep(
     before: &[Condition],
     type_: ConditionType,

@@ -44,7 +44,7 @@ fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatu
     match node.phase {
         Phase::Absent => NodeState::Down,
         Phase::Terminating => match before.map(|before| before.state) {
-            // Nobody hears whether one on a worker out of reach ends.
+            // A pod on an unreachable Kubernetes node may not be stopping at all.
             Some(was @ (NodeState::Unresponsive | NodeState::Unknown)) if answer.is_none() => was,
             _ => NodeState::Stopping,
         },
@@ -72,7 +72,7 @@ fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatu
     }
 }
 
-/// What the metadata say of a node that serves.
+/// Refines a node's state with its membership state in the metadata.
 fn in_the_cluster(state: NodeState, member: Option<&Node>) -> NodeState {
     match member {
         Some(member) if member.state == "Removed" => NodeState::Removed,
@@ -101,7 +101,7 @@ pub fn endpoints(node: &NodeStatus, observed: &Observed) -> Vec<Endpoint> {
         .collect()
 }
 
-/// Four digits: a status is written on change only, and digits beyond these always change.
+/// Rounds to four decimals. Further digits change constantly and would cause status writes.
 fn round(share: f64) -> f64 {
     (share * 1e4).round() / 1e4
 }

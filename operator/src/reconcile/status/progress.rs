@@ -1,4 +1,4 @@
-//! What is under way, as the status and its conditions tell it. Rounded: a status is written on change only.
+//! Reports the changes in progress. Numbers are rounded, because each change causes a status write.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -10,10 +10,10 @@ use crate::model::ClusterView;
 use crate::plan::{Activity, Plan};
 use crate::reconcile::apply::Applied;
 
-/// How many nodes a plan names.
+/// The maximum number of joining or leaving nodes that `status.plan` lists.
 const NAMES_MAX: usize = 20;
 
-/// The plan's status, or none while nothing is under way.
+/// Returns `status.plan`, or `None` if no change is in progress.
 #[must_use]
 pub fn plan(plan: &Plan, applied: &Applied, view: &ClusterView) -> Option<PlanStatus> {
     plan.activity?;
@@ -37,13 +37,13 @@ pub fn plan(plan: &Plan, applied: &Applied, view: &ClusterView) -> Option<PlanSt
         bytes_per_second: two_digits(whole(rate)),
         eta_seconds: (left > 0 && rate >= 1.0)
             .then(|| two_digits(whole(lossy(left) / rate).max(1))),
-        // As long as a condition's message may be: each of a thousand nodes may wait for something of its own.
+        // The text is truncated because each of a thousand nodes may add its own reason.
         waiting_for: (!waiting.is_empty())
             .then(|| waiting.join("; ").chars().take(MESSAGE_CHARS_MAX).collect()),
     })
 }
 
-/// The step under way, in words.
+/// Describes the step in progress.
 #[must_use]
 pub fn step(plan: &Plan, view: &ClusterView) -> String {
     let moves = view.cluster.as_ref().map_or(0, |known| known.moves_left);
@@ -84,7 +84,7 @@ fn named(names: &[String]) -> String {
     }
 }
 
-/// Since when all nodes can write a newer version.
+/// Returns `status.upgrade`: a newer version that all nodes support, and since when they do.
 #[must_use]
 pub fn upgrade(
     newer: Option<u32>,
@@ -101,7 +101,8 @@ pub fn upgrade(
     })
 }
 
-/// What the metadata leader says is weak, once it has heard all leaders.
+/// Reports lost quorums, failed nodes and under-replication. Counts of partitions are used only
+/// once the metadata leader has heard from all partition leaders.
 #[must_use]
 pub fn weakness(
     plan: &Plan,
@@ -154,7 +155,7 @@ pub fn weakness(
     None
 }
 
-/// Whether a key is too hot for any split to help.
+/// Computes the `HotKey` condition, for keys whose load no split can reduce.
 #[must_use]
 pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     let keys = view.cluster.iter().flat_map(|known| &known.hot_keys);
@@ -171,7 +172,7 @@ pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
 
-/// A number rounded to its first two digits.
+/// Rounds a number down to two significant digits.
 fn two_digits(number: u64) -> u64 {
     let mut unit = 1_u64;
     while number / unit >= 100 {
@@ -202,7 +203,7 @@ mod tests {
     use crate::reconcile::apply::DryRun;
 
     #[test]
-    fn a_hot_key_is_told_with_what_names_it() {
+    fn hot_key_message_names_the_command() {
         let hot = HotKey {
             table: "rides".to_owned(),
             ..HotKey::default()
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_is_told_within_bounds() {
+    fn plan_status_is_bounded() {
         let nodes: Vec<String> = (1..=1_000).map(|id| format!("rides-{id}")).collect();
         let waiting = nodes
             .iter()

@@ -23,7 +23,7 @@ pub fn progressing(
             &[Reason::InvalidSpec, Reason::ChangeNotSupported],
         )
     {
-        // Only the operator that watches the file knows whether that has changed.
+        // Only the operator that watches the file knows whether the spec has been corrected.
         return kept;
     }
     if inputs.plan.get().blocked.is_some() {
@@ -38,7 +38,8 @@ pub fn progressing(
         Reason::UpToDate,
         "what the spec asks for is there",
     );
-    // Once reached, a generation stays so: a node that fails later degrades the cluster, it does not change it.
+    // A generation stays up to date once it has been reached. A later node failure is reported as
+    // `Degraded`.
     let generation = inputs.object.metadata.generation.unwrap_or(1);
     let was_done = condition::find(before, Progressing).is_some_and(|before| {
         before.observed_generation == Some(generation)
@@ -53,13 +54,13 @@ pub fn progressing(
         return done;
     }
     if is_made {
-        // The spec says nothing new; what is wrong is told by the other conditions.
+        // The spec asks for nothing new. The other conditions report the problem.
         return keep(before, Progressing, &[Reason::UpToDate]).unwrap_or(done);
     }
     ConditionUpdate::yes(Progressing, Reason::Creating, &ready.message)
 }
 
-/// What is being done, or what it waits for.
+/// Describes the change in progress, or the reason why it is waiting.
 fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
     let plan = inputs.plan.get();
     let waiting = plan.waiting.iter().chain(inputs.applied.waiting());
@@ -75,7 +76,8 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
             .cluster
             .as_ref()
             .is_some_and(|known| known.moves_left > 0);
-        // Nodes also move partitions of their own accord, which brings a drain that has no room no nearer.
+        // The data plane also moves replicas on its own. Those moves are no progress for a drain
+        // that lacks space.
         if !waiting.is_empty() && (!is_moving || plan.lacks_room) {
             return ConditionUpdate::yes(
                 ConditionType::Progressing,

@@ -42,7 +42,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
             "the cluster is not made yet",
         );
     }
-    // Who comes bears nothing yet, and who has left nothing more: the cluster is as ready without them.
+    // Readiness does not depend on nodes that are joining, draining or removed.
     let is_needed = |node: &&NodeStatus| match node.state {
         NodeState::Joining | NodeState::Draining | NodeState::Removed => false,
         _ => inputs.holds_data(node.id),

@@ -1,7 +1,8 @@
-//! Nodes that are down for a moment while nobody knows whether any would run as it is made now.
+//! Limits an unproven pod template to one node, the canary.
 //!
-//! What doesn't run is started as it is wanted now, so that a corrected spec takes hold at once. But while another node that was made so doesn't run, a
-//! second one that takes the same template may cost a quorum: one that Kubernetes brings back by itself is left to that, and comes back as it was.
+//! A stopped node normally starts with the desired template, so that a corrected spec takes effect
+//! at once. While a canary is not running, however, giving the same template to a second node could
+//! cost a quorum. A node that Kubernetes will restart by itself then keeps its old template.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kv_ring::NodeId;
@@ -14,7 +15,7 @@ use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{api, names, pod_state};
 
 impl KubernetesPlatform {
-    /// Whether a node that doesn't run is left to come back as it was, rather than be started as this revision.
+    /// Whether a stopped node keeps its old template instead of starting with this revision.
     pub(super) fn is_left_alone(&self, id: NodeId, revision: &str) -> bool {
         let mut members = self.observer.members();
         let Some(own) = members.remove(&id) else {
@@ -28,8 +29,9 @@ impl KubernetesPlatform {
             })
     }
 
-    /// Whether Kubernetes brings a node back that ran before: its pod was taken away, or its process ended after it had run for a while. One that ends
-    /// soon after each start, or again and again, or can't be started, has nothing to come back to.
+    /// Whether Kubernetes is expected to restart a node successfully: its pod was deleted, or its
+    /// process exited after running for a while. A node that exits soon after starting, is in a
+    /// crash loop or cannot start does not qualify.
     fn comes_back(&self, id: NodeId, member: NodeRef) -> bool {
         let set = self
             .observer
@@ -43,8 +45,9 @@ impl KubernetesPlatform {
             && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
     }
 
-    /// Whether a node should run, is made as it would be now, and has not shown yet that it runs so. Its revision counts where it is known: in the
-    /// group of the node that is to start.
+    /// Whether a node has the desired template and should be running, but has not shown that it
+    /// can. `revision` is known, and compared, only within the group of the node that is about to
+    /// start.
     fn is_canary(&self, id: NodeId, member: &NodeRef, revision: Option<&str>) -> bool {
         let set = self
             .observer
@@ -53,7 +56,7 @@ impl KubernetesPlatform {
         if running_as(set.as_deref()).0 == 0 || self.observer.finds_no_room(&object) {
             return false;
         }
-        // What was written just now no watch need show yet.
+        // The watches may not show a recent write yet.
         let given = self.set_up.get(&id);
         if given.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
             return true;

@@ -19,23 +19,23 @@ use crate::platform::kubernetes::inventory::running_as;
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, names};
 
-/// For so long nothing is put before a node that was put before it already: it takes a while to load.
+/// How long a node may take to load its certificates before they are delivered again.
 const GIVEN_KEPT: Duration = Duration::from_secs(10);
 
-/// What was put before nodes, and when.
+/// The certificate state that was last delivered to each node, and when.
 pub(super) type Given = BTreeMap<NodeId, (String, Instant)>;
 
 impl KubernetesPlatform {
-    /// Takes a step of a rotation.
+    /// Applies one step of a rotation.
     ///
     /// # Errors
-    /// What the API server says.
+    /// A request failed, or a certificate could not be issued.
     pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
         let after = match step {
             Certify::Give(ids) => return self.give(ids).await,
             step => {
                 let offered = self.observer.offered_pair();
-                // Where a Secret is named none is made in its place.
+                // If the spec names a Secret, no CA is generated in its place.
                 let is_named = self.observer.desired.tls.secret_name.is_some();
                 if *step == Certify::TrustNext && is_named && offered.is_none() {
                     return Ok(());
@@ -48,7 +48,7 @@ impl KubernetesPlatform {
         let Some(secret) = after else {
             return Ok(());
         };
-        // In the place of the very one that was looked at: who has taken another step meanwhile is not overtaken.
+        // The write fails if another operator has advanced the rotation since the Secret was read.
         match self.writer.replace(&secret).await {
             Ok(replaced) => {
                 self.observer
@@ -70,7 +70,7 @@ impl KubernetesPlatform {
         if due.is_empty() {
             return Ok(());
         }
-        // Nodes must not be given what another operator has gone on from.
+        // Nodes must not receive certificates from a state that another operator has left.
         self.reload_identity().await?;
         let mark = self.observer.own()?.issue_mark();
         let mut members = self.observer.members();
@@ -102,10 +102,10 @@ impl KubernetesPlatform {
                 .cached(&self.observer.caches.stateful_sets, &member.name);
             let (replicas, noted, drain) = running_as(set.as_deref());
             if replicas == 0 {
-                // It was never started, and gets all of it when it is.
+                // The node was never started. It gets its Secret when it starts.
                 return Ok(());
             }
-            // Somebody has deleted it.
+            // The node's Secret was deleted.
             let revision = self.observer.revision_of(&noted);
             let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
             self.apply_secret(member, &revision, drain).await?;
@@ -120,7 +120,7 @@ impl KubernetesPlatform {
         }
         let annotations = [(names::CERTIFICATES, mark)];
         match self.writer.annotate::<Pod>(&pod, &annotations).await {
-            // It loads them all the same, a little later.
+            // The kubelet still refreshes the Secret, only later.
             Err(error) => {
                 tracing::debug!(
                     pod,

@@ -10,7 +10,7 @@ use crate::platform::kubernetes::keys::{ACCOUNT, access_key};
 use crate::platform::kubernetes::{certificates, objects};
 use crate::platform::node_config::{AccessKey, NodeConfig};
 
-/// Ids of the keys that the operator makes begin so.
+/// The prefix of generated access key IDs.
 const ID_PREFIX: &str = "RKV";
 
 impl KubernetesPlatform {
@@ -66,14 +66,14 @@ impl KubernetesPlatform {
         }
     }
 
-    /// The pair that a node accepts first: that of the Secret when the node was started.
+    /// Returns the generated key pair with which a node was started, if there is one.
     async fn pair_of_a_node(&self) -> Result<Option<AccessKey>, Error> {
         for member in self.observer.members().into_values() {
             let secret = self.observer.reader.secret(&member.name).await?;
             let config = certificates::text(secret.as_ref(), "node.json");
             let config = config.and_then(|text| serde_json::from_str::<NodeConfig>(&text).ok());
             let first = config.and_then(|config| config.auth.access_keys.into_iter().next());
-            // A pair that a person made was never ours to give.
+            // A pair that an administrator supplied must not be copied into the generated Secret.
             if let Some(first) = first.filter(|first| first.id.starts_with(ID_PREFIX)) {
                 return Ok(Some(first));
             }
@@ -81,8 +81,9 @@ impl KubernetesPlatform {
         Ok(None)
     }
 
-    /// Keys of the shape that SDKs know, named so that a pod can take the Secret as its environment. Where nodes run with some it is these: somebody
-    /// has deleted the Secret, and who has a copy of it goes on.
+    /// Creates the Secret, with names and formats that a pod can use as environment variables for
+    /// an AWS SDK. If nodes already use a generated pair, the Secret was deleted, and that pair is
+    /// restored so that clients keep working.
     async fn make_credentials(&self, name: &str) -> Result<Secret, Error> {
         let random = |chars: usize| -> String {
             const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
@@ -103,7 +104,7 @@ impl KubernetesPlatform {
             },
         };
         let pair = [("AWS_ACCESS_KEY_ID", id), ("AWS_SECRET_ACCESS_KEY", secret)];
-        // Left out where it is everybody's: pods take all of the Secret as their environment.
+        // The default account is omitted, because every entry becomes an environment variable.
         let account = Some(("account", account)).filter(|(_, account)| account != ACCOUNT);
         let data = pair.into_iter().chain(account);
         let data = data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));

@@ -60,7 +60,8 @@ impl KubernetesPlatform {
             self.observer.offered_pair(),
         )?;
         let is_made = self.writer.create(&secret).await?.is_some();
-        // Who else made one first: its id counts, and the next round goes on with it.
+        // If another operator created an identity first, the next reconcile continues with that
+        // one.
         self.reload_identity().await?;
         if is_made
             || self
@@ -77,7 +78,8 @@ impl KubernetesPlatform {
     }
 
     pub(super) async fn mark_formed(&mut self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
-        // From now on there may be data: volumes stay if the policy says so, and before that is noted.
+        // Nodes may hold data from now on, so the volumes get their final owner before the mark is
+        // set.
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
         for member in self.observer.members().into_values() {
             self.write_volume(&cluster_id, &member, true).await?;
@@ -93,12 +95,13 @@ impl KubernetesPlatform {
         }
         self.observer
             .note_identity(Some(IdentitySecret::read(replaced?)?));
-        // Credentials stay as well from now on: they are looked at anew.
+        // The credentials need their final owner too, which the next observation detects.
         self.observer.keys = None;
         Ok(())
     }
 
-    /// Puts aside what is left of a lost cluster. The identity goes last: until then all of this is done again.
+    /// Retires the remains of a lost cluster. The identity is replaced last, so that an interrupted
+    /// attempt is repeated.
     pub(super) async fn reinitialize(
         &mut self,
         old_id: &str,

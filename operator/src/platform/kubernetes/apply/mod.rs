@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `platform` | Dispatches the steps; the Services and the `PodDisruptionBudget`. |
 //! | `nodes` | The `StatefulSet`, Secret and pod of a node, including restarts. |
-//! | `trial` | Nothing; it keeps an unproven pod template from reaching a second node. |
+//! | `canary` | Nothing; it keeps an unproven pod template from reaching a second node. |
 //! | `volumes` | `PersistentVolumeClaim`s. |
 //! | `identity` | The identity Secret. |
 //! | `credentials` | The generated access keys. |

@@ -16,10 +16,11 @@ use crate::platform::node_config::{
     AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
 };
 
-/// For so long a budget may hold an eviction before that is told: one that was loosened counts only once its controller has seen that.
+/// How long a disruption budget may block an eviction before that is reported. A relaxed budget
+/// takes effect only after the disruption controller has seen it.
 const HELD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An eviction that a budget holds: since when, and when that was seen last.
+/// An eviction that the disruption budget blocks, with the times of the first and the last attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     id: NodeId,
@@ -28,7 +29,7 @@ pub(super) struct Held {
 }
 
 impl KubernetesPlatform {
-    /// What can't be prepared, for one since a quota is used up, keeps no other node from being so.
+    /// Prepares each node. A failure, such as an exhausted quota, does not affect the other nodes.
     pub(super) async fn prepare(
         &mut self,
         cluster_id: &str,
@@ -63,7 +64,7 @@ impl KubernetesPlatform {
         let there = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
-        // One that runs goes on as what it runs as.
+        // An existing node keeps its replica count and its revision.
         let (replicas, revision, drain) = running_as(there.as_deref());
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
@@ -78,7 +79,8 @@ impl KubernetesPlatform {
         drain_seconds: u32,
     ) -> Result<(), Error> {
         let there = self.observer.reader.secret(&member.name).await?;
-        // A node must not start with what another operator has gone on from, nor on an empty disk once there may have been data.
+        // A node must not start with an identity that another operator has replaced, or on an empty
+        // disk after the cluster was bootstrapped.
         self.reload_identity().await?;
         let file = &self.observer.own()?.file;
         let seen = self.observer.seen.as_ref();
@@ -159,7 +161,8 @@ impl KubernetesPlatform {
         }
     }
 
-    /// All that a node takes to run, the pod itself left alone. What was done just now is not looked at again.
+    /// Writes everything that a node needs to run, but does not touch its pod. It skips a node that
+    /// was recently set up in the same way.
     pub(super) async fn set_up(
         &mut self,
         id: NodeId,
@@ -179,7 +182,8 @@ impl KubernetesPlatform {
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
         self.apply_secret(&member, revision, drain_seconds).await?;
         let noted = self.observer.noted(revision);
-        // Before the pod: a node that was started may hold data, whatever becomes of the operator.
+        // The volume is marked before the pod exists, because a started node may hold data even if
+        // the operator crashes next.
         let is_formed = self.observer.is_formed();
         self.apply_volume(&cluster_id, &member, is_formed).await?;
         self.mark_used(&member).await?;
@@ -216,7 +220,8 @@ impl KubernetesPlatform {
                 .observer
                 .cached(&self.observer.caches.stateful_sets, &member.name)
                 .is_some_and(|set| pod_state::is_of_an_older_template(&pod, &set));
-        // A volume that somebody has deleted goes with the pod: that one is left as it is, and its node replaced.
+        // A deleted volume would disappear with the pod, so the pod stays until the node is
+        // replaced.
         if !is_running && is_outdated && !self.observer.is_doomed(id, &member) {
             self.writer.delete(&*pod).await?;
         }
@@ -239,7 +244,7 @@ impl KubernetesPlatform {
             return Ok(());
         };
         match self.writer.evict(&pod).await {
-            // The budget may follow the permit a moment later, at the end of this round.
+            // The budget is relaxed only after the restart lock has been observed.
             Err(Error::Held { .. }) if self.is_held_for_now(id) => {
                 self.overtaken += 1;
                 Ok(())
@@ -248,7 +253,8 @@ impl KubernetesPlatform {
         }
     }
 
-    /// Whether a budget has held a node's eviction for no longer than it takes to see a change of it.
+    /// Records a blocked eviction, and returns whether it has been blocked for less than
+    /// [`HELD_TIMEOUT`].
     fn is_held_for_now(&mut self, id: NodeId) -> bool {
         let before = self
             .held
@@ -268,7 +274,7 @@ impl KubernetesPlatform {
         let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
         };
-        // Where somebody took the `StatefulSet` from its pod, another one takes the pod over and ends it.
+        // If the `StatefulSet` was deleted without its pod, a new one adopts the pod and stops it.
         let there = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
@@ -309,7 +315,7 @@ impl KubernetesPlatform {
         }
     }
 
-    /// Takes note of how it ended to make or start a node.
+    /// Records whether the creation or the start of a node was permanently rejected.
     pub(super) fn note_refusal(&mut self, id: NodeId, result: &Result<(), Error>) {
         let class = result.as_ref().err().map(Error::class);
         if class == Some(error::Class::Refused) {
@@ -332,7 +338,8 @@ impl KubernetesPlatform {
         Ok(())
     }
 
-    /// The volume first: without it the rest is nobody's, and is not taken for a node.
+    /// Deletes a node's objects. The volume goes first, so that the rest is not mistaken for a node
+    /// with data.
     pub(super) async fn forget(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
         let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
@@ -347,7 +354,7 @@ impl KubernetesPlatform {
                 self.retire(&volume).await?;
             }
         }
-        // Others' that bears the name stays: their labels are not a node's of ours.
+        // A Secret of the same name that lacks this node's labels belongs to someone else.
         let secret = self.observer.reader.secret(&member.name).await?;
         if let Some(secret) = secret.filter(|secret| self.observer.is_of_node(secret, &member)) {
             self.writer.delete(&secret).await?;

@@ -66,13 +66,13 @@ impl KubernetesPlatform {
         &self.observer
     }
 
-    /// How often something was to be changed so far, done or not, unless it was refused.
+    /// Returns the number of attempted writes, excluding those that were permanently rejected.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writer.writes() + self.overtaken
     }
 
-    /// What is refused until somebody changes something is told, and keeps nothing else from being done.
+    /// Records a permanent rejection for the status, so that it does not fail the step.
     pub(super) fn tolerate_rejection<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
         match result {
             Err(error) if error.class() == error::Class::Refused => {
@@ -148,7 +148,7 @@ impl Platform for KubernetesPlatform {
             self.note_refusal(*id, &result);
         }
         match result {
-            // What was seen is old: the next round sees better.
+            // The observation was stale. The next reconcile plans again.
             Err(error) if error.class() == error::Class::Conflict && is_of_a_node(action) => {
                 self.overtaken += 1;
                 Ok(())
@@ -180,7 +180,7 @@ impl Platform for KubernetesPlatform {
     }
 }
 
-/// Steps on which nothing else in a round relies.
+/// Whether no other step of the same reconcile depends on this action.
 const fn is_of_a_node(action: &Action) -> bool {
     matches!(
         action,

@@ -46,7 +46,7 @@ const GROW: ResourceStep = ResourceStep::ApplyVolume {
 };
 
 #[tokio::test]
-async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched() {
+async fn growing_a_volume_writes_only_its_claim() {
     let (before, now) = (desired("1Gi"), desired("2Gi"));
     let member = member();
     let mut volume = objects::volume(&before, &member, "c-1", true, None, "1Gi".into());
@@ -88,17 +88,18 @@ async fn a_volume_grows_though_no_node_answers_and_nothing_that_runs_is_touched(
     assert!(others.is_empty(), "{others:?}");
 }
 
-/// A node that is started, or restarted.
+/// The result of starting or restarting a node.
 struct Begun {
-    /// Ids of the keys that it accepts.
+    /// The IDs of the access keys that the node accepts.
     accepts: Vec<String>,
-    /// What is noted of it.
+    /// The recorded revision and key digest.
     noted: String,
-    /// Its Secret.
+    /// The node's Secret.
     secret: serde_json::Value,
 }
 
-/// Starts the one node of a cluster whose Secret has this key, where it ran before as `before`; answers too as which revision that counts.
+/// Restarts the only node of a cluster with this access key. Also returns the revision that was
+/// observed for the node's previous run, `before`.
 async fn begin(
     identity: &serde_json::Value,
     key: &str,
@@ -173,7 +174,7 @@ async fn begin(
 }
 
 #[tokio::test]
-async fn changed_keys_restart_a_node_and_those_before_are_accepted_until_the_next_change() {
+async fn old_keys_are_accepted_until_the_next_spec_change() {
     let identity = identity::make(&desired("1Gi"), "c-1", None).expect("made");
     let kept = IdentitySecret::read(identity).expect("read");
     let formed = kept.formed(&desired("1Gi"), [1].into()).expect("made");
@@ -200,7 +201,7 @@ async fn changed_keys_restart_a_node_and_those_before_are_accepted_until_the_nex
     assert_eq!(next.accepts, ["B"]);
 }
 
-/// A cluster that was made: its one node runs, and its objects are there but for some Secrets.
+/// Returns a bootstrapped cluster with one node. The identity and credentials Secrets are missing.
 async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
     let desired = desired("1Gi");
     let kept =
@@ -247,7 +248,7 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
 }
 
 #[tokio::test]
-async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
+async fn restores_a_deleted_identity() {
     let (mut platform, heard) = running(1).await;
     let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
     platform
@@ -265,7 +266,7 @@ async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
         .find(|sent| sent.method == "POST")
         .expect("made");
     assert_eq!(made.body["metadata"]["name"], "rides-identity");
-    // Another KvCluster of the name has nothing to do with it.
+    // Another `KvCluster` of the same name does not inherit the identity.
     let (mut platform, heard) = running(1).await;
     platform.observer.desired.uid = "uid-2".into();
     platform.reload_identity().await.expect("looked");
@@ -274,7 +275,7 @@ async fn an_identity_that_somebody_deletes_is_made_again_as_it_was() {
 }
 
 #[tokio::test]
-async fn credentials_that_somebody_deletes_are_those_that_nodes_accept() {
+async fn restores_deleted_credentials_from_a_node() {
     let (mut platform, heard) = running(1).await;
     let keys = platform.access_keys().await.expect("made");
     let [key] = &keys[..] else {
@@ -290,7 +291,7 @@ async fn credentials_that_somebody_deletes_are_those_that_nodes_accept() {
 }
 
 #[tokio::test]
-async fn a_node_has_one_pod_whatever_its_stateful_set_is_asked_for() {
+async fn scales_a_stateful_set_back_to_one_pod() {
     for (replicas, expected) in [(0, None), (1, None), (2, Some(1))] {
         let (mut platform, heard) = running(replicas).await;
         platform.scale_to_one(NodeId(1)).await.expect("done");
@@ -302,7 +303,7 @@ async fn a_node_has_one_pod_whatever_its_stateful_set_is_asked_for() {
 }
 
 #[tokio::test]
-async fn who_can_not_be_made_is_told_of_until_it_is() {
+async fn reports_a_rejected_node_until_it_is_prepared() {
     let (mut platform, _) = running(1).await;
     let left = NodeRef {
         id: 2,
@@ -342,7 +343,7 @@ async fn who_can_not_be_made_is_told_of_until_it_is() {
 }
 
 #[tokio::test]
-async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
+async fn a_terminating_volume_alone_is_not_a_node() {
     let (mut platform, _) = running(1).await;
     let mut volume = objects::volume(
         &platform.observer.desired,
@@ -379,9 +380,9 @@ async fn a_volume_that_does_not_go_is_no_node_once_it_is_alone() {
     }
 }
 
-/// `kubectl delete statefulset --cascade=orphan` leaves it so.
+/// `kubectl delete statefulset --cascade=orphan` leaves such a pod.
 #[tokio::test]
-async fn a_pod_without_a_stateful_set_is_ended_by_another_one() {
+async fn stops_an_orphaned_pod_through_a_new_stateful_set() {
     let (mut platform, heard) = running(1).await;
     let volume = objects::volume(
         &platform.observer.desired,
@@ -404,7 +405,7 @@ async fn a_pod_without_a_stateful_set_is_ended_by_another_one() {
     assert_eq!(set.body["spec"]["replicas"], 0);
 }
 
-/// The pod of a `StatefulSet`, whose container is in this state.
+/// Returns the pod of a `StatefulSet`, with its container in the given state.
 fn pod_of(set: &StatefulSet, state: &serde_json::Value) -> Pod {
     let node = serde_json::json!({
         "name": names::CONTAINER, "image": "i", "imageID": "", "ready": false, "restartCount": 1, "state": state,
@@ -421,7 +422,7 @@ fn pod_of(set: &StatefulSet, state: &serde_json::Value) -> Pod {
     }
 }
 
-/// The `StatefulSet` that a node would have now.
+/// Returns the desired `StatefulSet` of a node.
 fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet {
     let member = NodeRef {
         id,
@@ -431,14 +432,14 @@ fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet
     objects::stateful_set(&platform.observer.desired, &member, revision, 10, 1)
 }
 
-/// Whether a node's `StatefulSet` was written since this was asked last.
+/// Whether a node's `StatefulSet` was written since the last call.
 fn is_changed_in(heard: &recorder::Heard, id: u64) -> bool {
     let set = format!("/statefulsets/rides-{id}?");
     let mut sent = heard.take().into_iter();
     sent.any(|sent| sent.method == "PATCH" && sent.uri.contains(&set))
 }
 
-/// Starts a node as another revision.
+/// Starts a node with a new revision.
 fn start(id: u64) -> Action {
     Action::Start {
         id: NodeId(id),
@@ -448,18 +449,18 @@ fn start(id: u64) -> Action {
 }
 
 #[tokio::test]
-async fn a_template_that_does_not_run_is_given_to_no_node_that_comes_back_by_itself() {
+async fn a_failing_template_does_not_reach_a_recovering_node() {
     let ended = |at: &str| serde_json::json!({"terminated": {"exitCode": 137, "startedAt": "2026-11-23T12:00:00Z", "finishedAt": at}});
     let (late, soon) = (ended("2026-11-24T12:00:00Z"), ended("2026-11-23T12:00:01Z"));
     let runs = serde_json::json!({"running": {}});
     let waits = |reason: &str| serde_json::json!({"waiting": {"reason": reason}});
     let (no_image, again) = (waits("ImagePullBackOff"), waits("CrashLoopBackOff"));
-    // The first was made as nodes are now, the second was made before and doesn't run.
+    // The first node has the new template. The second has the old one and is not running.
     for (first, second, is_changed) in [
         (&no_image, Some(&late), false),
         (&no_image, None, false),
         (&soon, Some(&late), false),
-        // What can't run as it was gets what is wanted now.
+        // A node that cannot run with its old template gets the new one.
         (&no_image, Some(&soon), true),
         (&no_image, Some(&no_image), true),
         (&no_image, Some(&again), true),
@@ -482,7 +483,7 @@ async fn a_template_that_does_not_run_is_given_to_no_node_that_comes_back_by_its
 }
 
 #[tokio::test]
-async fn a_node_of_another_image_is_known_and_not_by_what_admission_makes_of_it() {
+async fn detects_another_image_despite_admission_rewrites() {
     let (mut platform, _) = running(1).await;
     let set = set_of(&platform, 1, "r1");
     let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
@@ -554,9 +555,9 @@ async fn observing_reports_what_needs_repair_and_writes_nothing() {
     assert!(!resources.identity_needs_repair && !resources.credentials_need_repair);
 }
 
-/// The watches show none of what is written meanwhile.
+/// The watches show none of the writes in this test.
 #[tokio::test]
-async fn of_nodes_that_are_down_together_one_tries_what_is_new() {
+async fn only_one_stopped_node_becomes_the_canary() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2, 3].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
@@ -570,9 +571,9 @@ async fn of_nodes_that_are_down_together_one_tries_what_is_new() {
     }
 }
 
-/// What a group's nodes have of their own stands in their revision alone.
+/// Settings of a node group affect only the revision, not the template digest.
 #[tokio::test]
-async fn who_was_made_as_of_an_earlier_revision_keeps_no_other_from_the_next() {
+async fn a_node_of_an_earlier_revision_is_not_a_canary() {
     let (mut platform, heard) = running(1).await;
     let sets = [1, 2].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
@@ -584,7 +585,7 @@ async fn who_was_made_as_of_an_earlier_revision_keeps_no_other_from_the_next() {
 }
 
 #[tokio::test]
-async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
+async fn an_unscheduled_new_node_is_not_a_canary() {
     for (phase, finds_no_room) in [("Pending", true), ("Bound", false)] {
         let (mut platform, heard) = running(1).await;
         let (newcomer, other) = (set_of(&platform, 1, "r2"), set_of(&platform, 2, "r1"));
@@ -612,7 +613,7 @@ async fn a_newcomer_without_a_worker_keeps_nobody_from_what_is_wanted_now() {
 }
 
 #[tokio::test]
-async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
+async fn keeps_a_pod_whose_volume_was_deleted() {
     for is_deleted in [false, true] {
         let (mut platform, heard) = running(1).await;
         let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
@@ -634,7 +635,7 @@ async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
         let sent = heard.take();
         let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
         assert_eq!(is_taken, !is_deleted);
-        // Somebody takes the pod away, and the volume goes with it.
+        // The pod is deleted, and the volume disappears with it.
         platform.observer.caches.volumes = Cache::of([]);
         let seen = platform.observe().await.expect("looked");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
@@ -642,7 +643,7 @@ async fn a_pod_whose_volume_was_deleted_is_not_taken_away() {
 }
 
 #[tokio::test]
-async fn a_nodes_secret_that_somebody_deletes_is_made_again() {
+async fn restores_a_deleted_node_secret() {
     let (mut platform, _) = running(1).await;
     let (writer, heard) = recorder::writer([].into());
     platform.observer.reader = writer.reader();
@@ -660,9 +661,9 @@ async fn a_nodes_secret_that_somebody_deletes_is_made_again() {
     assert!(files["node.json"].is_string() && files["tls.key"].is_string());
 }
 
-/// A pod of an earlier cluster of the name has the name that a new one's is to have.
+/// A pod of an earlier cluster occupies the name that the new cluster needs.
 #[tokio::test]
-async fn who_makes_a_cluster_is_told_of_a_pod_that_hangs_and_what_to_do() {
+async fn reports_a_stuck_pod_that_blocks_bootstrap() {
     for is_formed in [false, true] {
         let (mut platform, _) = running(1).await;
         if !is_formed {

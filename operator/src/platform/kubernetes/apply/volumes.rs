@@ -12,7 +12,7 @@ use crate::model::volume;
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, error, names, volumes};
 
-/// Annotation of a volume: its class was named by the spec, not by admission.
+/// The annotation of a volume whose storage class came from the spec, not from admission.
 const CLASS_OURS: &str = "ringkv.dev/class-named";
 
 impl KubernetesPlatform {
@@ -69,8 +69,11 @@ impl KubernetesPlatform {
             .await
     }
 
-    /// A volume that is there keeps its class and is never asked to shrink. It is changed only as it was seen: by an old claim it would be
-    /// asked for a size that it has outgrown. One that may not grow is told of, and good enough to go on with.
+    /// Creates a volume, or updates the existing one in `there` to the size given with it.
+    ///
+    /// An existing volume keeps its storage class. It is updated only at the version that was read,
+    /// because a stale claim could request a size that the volume has outgrown. If growth is
+    /// rejected, that is reported but the step succeeds.
     async fn write_volume_at(
         &mut self,
         cluster_id: &str,
@@ -86,7 +89,7 @@ impl KubernetesPlatform {
         }
         let spec = there.as_ref().and_then(|volume| volume.spec.as_ref());
         let class_name = match &there {
-            // Named by admission where nobody else did: then it isn't ours to say.
+            // The operator does not manage a class that admission filled in.
             Some(volume) => names::annotation(&volume.metadata, CLASS_OURS)
                 .is_some()
                 .then(|| spec.and_then(|spec| spec.storage_class_name.clone()))
@@ -123,7 +126,7 @@ impl KubernetesPlatform {
             .as_ref()
             .is_err_and(|error| error.class() == error::Class::Refused);
         self.tolerate_rejection(applied)?;
-        // All but the size holds nevertheless.
+        // Apply everything except the size.
         if let Some(asked) = asked.filter(|_| is_refused) {
             let requests = [("storage".to_owned(), Quantity(asked))].into();
             let resources = volume
@@ -138,7 +141,7 @@ impl KubernetesPlatform {
         Ok(())
     }
 
-    /// What is left of a removed node bears the name that a new one's volume is to have.
+    /// Frees the name of a retired volume for a new node, unless that volume may hold data.
     async fn clear_name(&mut self, left: &PersistentVolumeClaim) -> Result<(), Error> {
         let is_used = names::annotation(&left.metadata, names::USED).is_some();
         let phase = left
@@ -149,17 +152,18 @@ impl KubernetesPlatform {
             let name = left.name_any();
             return Err(Error::Retired { name });
         }
-        // Nothing was ever on it.
+        // The volume was never used.
         self.writer.delete(left).await
     }
 
-    /// Has the kubelet look at a file system that is to grow. Without it that is done too, later.
+    /// Annotates the pod so that the kubelet grows the file system at once. A failure only delays
+    /// that.
     async fn notify_kubelet(&self, volume: &PersistentVolumeClaim, member: &NodeRef) {
         let name = member.name_of_pod();
         let Some(pod) = self.observer.cached(&self.observer.caches.pods, &name) else {
             return;
         };
-        let Some(size) = volumes::news(volume, &pod) else {
+        let Some(size) = volumes::pending_resize(volume, &pod) else {
             return;
         };
         let annotations = [(names::VOLUME_BYTES, size.as_str())];
@@ -172,7 +176,8 @@ impl KubernetesPlatform {
         }
     }
 
-    /// Apart from what is applied: an apply that goes by an old cache must not take the mark away.
+    /// Marks a volume as used. This is a separate patch, so that an apply from a stale cache cannot
+    /// remove the mark.
     pub(super) async fn mark_used(&mut self, member: &NodeRef) -> Result<(), Error> {
         let name = names::volume(&member.name);
         let there = self.observer.cached(&self.observer.caches.volumes, &name);
@@ -187,7 +192,7 @@ impl KubernetesPlatform {
             .await
     }
 
-    /// Marks a volume as one that no node is started on any more.
+    /// Labels a volume so that no node starts on it again.
     pub(super) async fn retire(&mut self, volume: &PersistentVolumeClaim) -> Result<(), Error> {
         let cluster_id = names::annotation(&volume.metadata, names::CLUSTER_ID);
         let mut retired = volume.clone();
