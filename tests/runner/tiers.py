@@ -23,6 +23,8 @@ TEST_SEEDS = {
     "LYING_SEEDS": "24",
     "GROWTH_SEEDS": "4",
     "BACKFILL_SEEDS": "24",
+    "CONTENTION_SEEDS": "6",
+    "SCALE_OUT_SEEDS": "8",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
@@ -134,6 +136,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),

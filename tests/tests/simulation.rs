@@ -1,11 +1,14 @@
 //! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
-//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS` and `REPLAY_SEEDS`. `FIRST_SEED` sets the first
-//! seed of the main scenario. The test runner selects these tests by the prefix `simulation_`.
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS` and
+//! `REPLAY_SEEDS`.
+//! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
+//! the prefix `simulation_`.
 
 use kv_tests::sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -94,11 +97,23 @@ fn simulation_adds_replicas_under_constant_writes() {
 }
 
 #[test]
+fn simulation_gives_new_nodes_their_share() {
+    let seeds = setting("SCALE_OUT_SEEDS", 1);
+    run_seeds(run_with_scale_out, Some("scale-out"), 1, seeds);
+}
+
+#[test]
 fn simulation_builds_correct_indexes_on_a_live_table() {
     let seeds = setting("BACKFILL_SEEDS", 2);
     let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
     let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
     assert!(built, "no index was built");
+}
+
+#[test]
+fn simulation_gives_background_work_its_guaranteed_share() {
+    let seeds = setting("CONTENTION_SEEDS", 1);
+    run_seeds(run_with_contention, Some("contention"), 0, seeds);
 }
 
 #[test]

@@ -81,6 +81,8 @@ mutants! {
     ChildForgetsVote,
     /// Says with a snapshot the range and index of the moment when sending ends, where the range has changed meanwhile.
     SnapshotAcrossRangeChange,
+    /// Reads each page of a metadata snapshot from the current state instead of the pinned one.
+    PagesFromLiveMetadata,
     /// Gives a permit to restart though a group would be without its quorum.
     PermitBelowQuorum,
     /// A new metadata leader knows nothing of the permit that an earlier one gave.
@@ -91,12 +93,14 @@ mutants! {
     LogsNoOldItems,
     /// Takes a partition's items for entered in a new index after their first page.
     FillsOnePage,
-    /// Fills a new index with rows whose changes are not logged for it yet.
-    FillsBeyondReach,
     /// Cuts changes from the log without purging the tombstones that they made.
     SweepsPastTombstones,
     /// Lets a new index read the change log while a transaction has prepared a row without its old item.
     NamesReadersBesideIntents,
+    /// Lets the share of background work fall below the guaranteed share.
+    BackgroundStarves,
+    /// Runs background work at full speed while it delays clients.
+    BackgroundIgnoresContention,
 }
 
 /// Whether this build has them at all.

@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database::Database;
 use crate::frontend::{Limits, Listener, Reservation, Timeouts};
-pub use auth::{AccessKey, Authority, Principal, account_of};
+pub use auth::{AccessKey, Principal, Verifier, account_of};
 pub use clock::WallClock;
 pub(crate) use error::{Error, Reason, shortened};
 pub use metrics::Metrics;
@@ -113,8 +113,8 @@ impl Default for Config {
     }
 }
 
-/// Runs an operation for another front end: the same checks on the same body, without HTTP. The
-/// memory that it needs is added to `memory`.
+/// Runs an operation for another front end: the same checks on the same body, without HTTP. It
+/// resizes `memory` to what it needs.
 ///
 /// # Errors
 /// What the client is answered instead.
@@ -144,7 +144,7 @@ pub(crate) async fn run<D: Database>(
 }
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
-/// HTTP would. The memory that it needs is added to `memory`.
+/// HTTP would. It resizes `memory` to what it needs.
 pub async fn answer<D: Database>(
     database: &Arc<D>,
     operation: Operation,
@@ -183,7 +183,7 @@ pub async fn answer<D: Database>(
 struct Server<D> {
     database: Arc<D>,
     config: Config,
-    authority: Authority,
+    authority: Verifier,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
     ids: request_id::Ids,
@@ -209,7 +209,7 @@ pub async fn serve<D: Database>(
         open_connections: metrics.connections.clone(),
     };
     let server = Arc::new(Server {
-        authority: Authority::new(
+        authority: Verifier::new(
             config.keys.clone(),
             config.default_account.clone(),
             config.region.clone(),

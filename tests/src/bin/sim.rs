@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kv_tests::sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_growth, run_with_lying_gossip,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip, run_with_scale_out,
 };
 
 /// Simulates clusters from seeds.
@@ -29,6 +30,12 @@ struct Arguments {
     /// Global indexes come and go on a table that is written to.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth"])]
     backfill: bool,
+    /// Clients compete with background work, whose speed is measured.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill"])]
+    contention: bool,
+    /// Three nodes become six.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention"])]
+    scale_out: bool,
     /// Run seed after seed.
     #[arg(long)]
     soak: bool,
@@ -48,6 +55,8 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         lying_gossip,
         growth,
         backfill,
+        contention,
+        scale_out,
         soak,
     } = arguments;
     let end = if soak {
@@ -59,6 +68,8 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         (true, _, _) => (run_with_lying_gossip, " WORLD=lying-gossip"),
         (_, true, _) => (run_with_growth, " WORLD=growth"),
         (_, _, true) => (run_with_backfill, " WORLD=backfill"),
+        _ if contention => (run_with_contention, " WORLD=contention"),
+        _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

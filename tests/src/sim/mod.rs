@@ -9,9 +9,11 @@
 //! A run is a function of its seed. What it found is an [`Outcome`].
 
 mod backfill;
+mod barriers;
 mod bootstrap;
 pub mod checker;
 pub mod clock;
+mod contention;
 pub mod counts;
 pub mod disk;
 mod faults;
@@ -24,6 +26,7 @@ pub mod node;
 mod operator;
 mod permits;
 pub mod random;
+mod scale_out;
 pub mod schedule;
 pub mod serial;
 mod splits;
@@ -64,26 +67,36 @@ pub struct Outcome {
 
 /// Runs one seed. A panic of the core counts as broken.
 pub fn run(options: Options) -> Outcome {
-    run_world(options, || World::new(options))
+    run_world(options, || World::new(options).run())
 }
 
 /// Runs one seed with gossip that calls nodes away at random, so that requests go astray at first.
 pub fn run_with_lying_gossip(options: Options) -> Outcome {
-    run_world(options, || World::new(options).with_lying_gossip())
+    run_world(options, || World::new(options).with_lying_gossip().run())
 }
 
 /// Runs one seed in which nothing goes wrong, and everything gets more copies while one partition is written to all the time.
 pub fn run_with_growth(options: Options) -> Outcome {
-    run_world(options, || World::growing(options))
+    run_world(options, || World::growing(options).run())
+}
+
+/// Runs one seed in which three nodes become six, and checks their balance.
+pub fn run_with_scale_out(options: Options) -> Outcome {
+    run_world(options, || World::scaling_out(options).run())
 }
 
 /// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.
 pub fn run_with_backfill(options: Options) -> Outcome {
-    run_world(options, || World::backfilling(options))
+    run_world(options, || World::backfilling(options).run())
 }
 
-fn run_world(options: Options, make: impl FnOnce() -> World + UnwindSafe) -> Outcome {
-    catch_unwind(|| make().run()).unwrap_or_else(|panic| {
+/// Runs one seed that measures the speed of background work while clients compete with it.
+pub fn run_with_contention(options: Options) -> Outcome {
+    run_world(options, || contention::run(options))
+}
+
+fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
+    catch_unwind(run).unwrap_or_else(|panic| {
         let words = panic
             .downcast_ref::<String>()
             .cloned()

@@ -20,6 +20,9 @@ use super::schedule::Plan;
 
 /// Shards of a node.
 pub const SHARDS: u32 = 2;
+/// Sizes of metadata pages, by node. They are small, so that snapshots and single revisions take
+/// several pages, and they differ, so that transfers resume on replicas with other page sizes.
+const META_PAGE_BYTES: [usize; 3] = [700, 1_500, 4_000];
 /// Bytes of a piece of a snapshot; small, so that a transfer has many.
 const PIECE_BYTES: usize = 3_000;
 /// A partition with so many requests a second may be too much for its node.
@@ -91,6 +94,8 @@ pub struct Node {
     pub flush_log_bytes: usize,
     pub requests_max: usize,
     fill_bytes: u64,
+    /// How long a shard waits for a CPU whenever it wakes up, in microseconds.
+    pub cpu_wait_us: u64,
 }
 
 /// Why a node did not start.
@@ -118,6 +123,7 @@ impl Node {
             flush_log_bytes: plan.flush_log_bytes,
             requests_max: plan.requests_max,
             fill_bytes: plan.fill_bytes,
+            cpu_wait_us: 0,
         }
     }
 
@@ -155,6 +161,8 @@ impl Node {
                 incarnation: self.disk.incarnation,
                 nonce: self.disk.nonce,
                 version: self.disk.version,
+                replicas_max: 0,
+                meta_page_bytes: META_PAGE_BYTES[self.id as usize % META_PAGE_BYTES.len()],
                 seeds: seeds.clone().map(NodeId).collect(),
                 flush_log_bytes: self.flush_log_bytes,
                 buffer_scale: 1,
@@ -204,6 +212,12 @@ impl Node {
             inputs.push(Input::Tick);
         }
         inputs
+    }
+
+    /// Whether the node is sending a snapshot of a partition of `table`.
+    pub fn sends_snapshot_of(&self, table: u64) -> bool {
+        let mut ranges = self.transfers.values().flat_map(|t| &t.ranges);
+        ranges.any(|r| r.keyspace == Keyspace::Data && r.start.starts_with(&table.to_be_bytes()))
     }
 
     pub fn open_snapshot(

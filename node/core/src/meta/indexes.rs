@@ -44,6 +44,11 @@ impl Index {
     pub fn fills_aside(&self) -> bool {
         self.backfilling && self.state() == TableState::Creating && !self.allocating
     }
+
+    /// Whether the index was added to an existing table and is not active yet.
+    pub fn is_building(&self) -> bool {
+        self.backfilling && self.state() == TableState::Creating
+    }
 }
 
 impl records::Vector {
@@ -196,6 +201,8 @@ impl Edit<'_> {
                 ..asked.clone()
             };
             let made = self.new_indexes(&mut cluster, &[asked])?;
+            self.state
+                .check_new_partitions(self.state.cluster.next_group)?;
             table.indexes.extend(made);
             self.set(Record::Cluster(cluster));
         }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use kv_model::encoding::item;
 use kv_model::expression::{
-    Condition, Kind, Limits, Placeholders, Update, parse_condition, parse_update,
+    Condition, Kind, Limits, Placeholders, Update, Work, parse_condition, parse_update,
 };
 use kv_model::value::{self, AttributeValue, ITEM_SIZE_MAX, Item};
 
@@ -90,8 +90,9 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
     if write.sized_by_statement {
         check_statement(parsed.update.as_ref(), old_item.as_ref())?;
     }
+    let work = Work::for_item(old.map_or(0, <[u8]>::len));
     if let Some(condition) = &parsed.condition
-        && !condition.matches(old_item.as_ref())
+        && !condition.matches_within(old_item.as_ref(), &work)?
     {
         let item = old
             .filter(|_| write.return_on_failure)
@@ -139,7 +140,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
 /// Refuses an update whose statement is too large, whatever comes of it and whatever the condition says (paritysuite/dynamodb-conformance,
 /// `limits/itemSizeBySurface`, October 2026).
 fn check_statement(update: Option<&Update>, old: Option<&Item>) -> Result<(), Error> {
-    match update.is_some_and(|update| update.charge(old) > ITEM_SIZE_MAX) {
+    match update.is_some_and(|update| update.statement_size(old) > ITEM_SIZE_MAX) {
         true => Err(Error::Validation(UPDATE_TOO_LARGE.into())),
         false => Ok(()),
     }
@@ -152,7 +153,7 @@ fn apply(
     write: &Write,
     update: Option<&Update>,
 ) -> Result<Mutation, Error> {
-    if old.is_none() && update.is_some_and(Update::only_takes_away) {
+    if old.is_none() && update.is_some_and(Update::is_removal_only) {
         return Ok(Mutation {
             new: None,
             attributes: None,

@@ -28,7 +28,7 @@ use crate::transactions::ATTEMPT_MS;
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
 /// Whether it deletes an item whose time has come.
-fn expires(forward: &Forward) -> bool {
+pub(super) fn expires(forward: &Forward) -> bool {
     let caller = forward.caller.as_ref();
     caller.is_some_and(|caller| caller.class() == RequestClass::TimeToLive)
 }
@@ -503,7 +503,7 @@ mod tests {
             feeds: reader.map(feed).into_iter().collect(),
             ..Default::default()
         });
-        partition.define(Some(&Table::default()), 1);
+        partition.define(Some(&Table::default().into()), 1);
         let forward = Forward {
             caller: Some(Caller {
                 class: class as i32,

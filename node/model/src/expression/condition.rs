@@ -10,6 +10,7 @@ use super::error::{Error, Reason};
 use super::path::Path;
 use super::placeholders::Placeholders;
 use super::resolve::resolve_condition;
+use super::work::{TooExpensive, Work};
 use super::{Kind, Limits, MAX_BYTES, Source, grammar, lexer, print};
 use crate::number::Number;
 use crate::value::{AttributeValue, Item};
@@ -20,10 +21,11 @@ pub struct Condition {
     expr: Expr,
 }
 
-/// Parses a condition: `kind` is [`Kind::Condition`] or [`Kind::Filter`], and names it in errors.
+/// Parses a condition. `kind` must be [`Kind::Condition`] or [`Kind::Filter`], and appears in error
+/// messages.
 ///
 /// # Errors
-/// [`Error::Invalid`].
+/// Returns [`Error::Invalid`] if the expression is invalid.
 pub fn parse_condition(
     kind: Kind,
     text: &str,
@@ -46,7 +48,7 @@ pub(super) fn parse_expr(
     resolve_condition(&syntax, placeholders)
 }
 
-/// Refuses empty and oversized texts.
+/// Rejects empty and oversized expressions.
 pub(super) fn check_size(text: &str, limits: Limits) -> Result<(), Reason> {
     if text.trim_ascii().is_empty() {
         return Err(Reason::Empty);
@@ -58,7 +60,7 @@ pub(super) fn check_size(text: &str, limits: Limits) -> Result<(), Reason> {
 }
 
 impl Condition {
-    /// A condition made from its tree instead of a text.
+    /// Creates a condition from a syntax tree.
     pub fn new(expr: Expr) -> Self {
         Condition { expr }
     }
@@ -67,30 +69,39 @@ impl Condition {
         &self.expr
     }
 
-    /// Whether the condition holds for `item`; an item that does not exist has no attributes.
+    /// Returns whether `item` satisfies the condition. A missing item has no attributes.
     pub fn matches(&self, item: Option<&Item>) -> bool {
-        const NOTHING: &Item = &Item::new();
-        holds(&self.expr, item.unwrap_or(NOTHING))
+        self.matches_within(item, &Work::for_item(usize::MAX)) == Ok(true)
     }
 
-    /// Whether its text would be parsed without an error whatever its placeholders stood for, if only their types were the same. Of updates that is
-    /// always so.
-    pub fn is_valid_by_types(&self) -> bool {
-        self.expr.is_valid_by_types()
+    /// Like [`Condition::matches`], for a condition that a client wrote.
+    ///
+    /// # Errors
+    /// [`TooExpensive`] if the evaluation exceeds `work`.
+    pub fn matches_within(&self, item: Option<&Item>, work: &Work) -> Result<bool, TooExpensive> {
+        const EMPTY: &Item = &Item::new();
+        let holds = holds(&self.expr, item.unwrap_or(EMPTY), work);
+        work.check().map(|()| holds)
     }
 
-    /// All document paths, in the order of the text.
+    /// Returns whether the expression would also be valid with any other placeholder values of the
+    /// same types. This is always true for updates.
+    pub fn validity_depends_only_on_types(&self) -> bool {
+        self.expr.validity_depends_only_on_types()
+    }
+
+    /// Returns all document paths, in source order.
     pub fn paths(&self) -> Vec<&Path> {
         let mut paths = Vec::new();
         self.expr.visit_paths(&mut |path| paths.push(path));
         paths
     }
 
-    /// Refuses a filter on one of the attributes by which a `Query` finds its items.
+    /// Rejects a `Query` filter that refers to one of the key attributes in `keys`.
     ///
     /// # Errors
-    /// [`Error::FilterOnKey`] for the first of `keys` that the condition mentions.
-    pub fn check_spares_keys(&self, keys: &[&str]) -> Result<(), Error> {
+    /// Returns [`Error::FilterOnKey`] for the first of `keys` that the condition refers to.
+    pub fn check_no_key_attributes(&self, keys: &[&str]) -> Result<(), Error> {
         let paths = self.paths();
         match keys
             .iter()
@@ -103,20 +114,20 @@ impl Condition {
         }
     }
 
-    /// The condition as a text with placeholders of its own: parsed, it gives an equal condition.
+    /// Prints the condition with generated placeholders. The result parses to an equal condition.
     pub fn to_source(&self) -> Source {
         print::condition(&self.expr)
     }
 }
 
-/// The text of [`Condition::to_source`].
+/// Prints the text of [`Condition::to_source`].
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_source().text)
     }
 }
 
-/// A value of the item or of the request, or one that was computed.
+/// An evaluated operand: borrowed from the item or the request, or computed by `size`.
 enum Evaluated<'v> {
     Borrowed(&'v AttributeValue),
     Size(AttributeValue),
@@ -131,22 +142,28 @@ impl Evaluated<'_> {
     }
 }
 
-fn evaluate<'v>(operand: &'v Operand, item: &'v Item) -> Option<Evaluated<'v>> {
+fn evaluate<'v>(operand: &'v Operand, item: &'v Item, work: &Work) -> Option<Evaluated<'v>> {
     match operand {
         Operand::Path(path) => path.get(item).map(Evaluated::Borrowed),
         Operand::Value(value) => Some(Evaluated::Borrowed(value)),
+        Operand::Size(_) if work.check().is_err() => None,
         Operand::Size(inner) => {
-            let size = size(evaluate(inner, item)?.get())?;
+            let size = size(evaluate(inner, item, work)?.get(), work)?;
             Some(Evaluated::Size(AttributeValue::N(Number::from(size))))
         }
     }
 }
 
-/// UTF-16 code units of a string (so the service and DynamoDB Local 2.6 count), bytes of a binary, elements of a set, list or map; other
-/// types have no size.
-fn size(value: &AttributeValue) -> Option<u64> {
+/// Returns the result of the `size` function: UTF-16 code units for a string (as in DynamoDB and
+/// DynamoDB Local 2.6), bytes for a binary, and elements for a set, list or map. Other types have
+/// no size.
+fn size(value: &AttributeValue, work: &Work) -> Option<u64> {
     let size = match value {
-        AttributeValue::S(text) => text.encode_utf16().count(),
+        // Decoding is about eight times as slow as comparing.
+        AttributeValue::S(text) if !text.is_ascii() => work
+            .spend(8 * text.len())
+            .then(|| text.encode_utf16().count())?,
+        AttributeValue::S(text) => work.spend(text.len()).then_some(text.len())?,
         AttributeValue::B(bytes) => bytes.len(),
         AttributeValue::M(members) => members.len(),
         AttributeValue::L(elements) => elements.len(),
@@ -158,19 +175,20 @@ fn size(value: &AttributeValue) -> Option<u64> {
     u64::try_from(size).ok()
 }
 
-fn holds(expr: &Expr, item: &Item) -> bool {
+fn holds(expr: &Expr, item: &Item, work: &Work) -> bool {
     match expr {
-        Expr::And(terms) => terms.iter().all(|term| holds(term, item)),
-        Expr::Or(terms) => terms.iter().any(|term| holds(term, item)),
-        Expr::Not(inner) => !holds(inner, item),
+        _ if work.check().is_err() => false,
+        Expr::And(terms) => terms.iter().all(|term| holds(term, item, work)),
+        Expr::Or(terms) => terms.iter().any(|term| holds(term, item, work)),
+        Expr::Not(inner) => !holds(inner, item, work),
         Expr::Compare {
             comparator,
             left,
             right,
         } => {
-            match (evaluate(left, item), evaluate(right, item)) {
-                (Some(left), Some(right)) => compare(*comparator, left.get(), right.get()),
-                // What is missing differs from everything, also from what else is missing.
+            match (evaluate(left, item, work), evaluate(right, item, work)) {
+                (Some(left), Some(right)) => compare(*comparator, left.get(), right.get(), work),
+                // A missing operand is unequal to everything, including another missing operand.
                 _ => *comparator == Comparator::NotEqual,
             }
         }
@@ -180,41 +198,48 @@ fn holds(expr: &Expr, item: &Item) -> bool {
             upper,
         } => {
             let values = (
-                evaluate(operand, item),
-                evaluate(lower, item),
-                evaluate(upper, item),
+                evaluate(operand, item, work),
+                evaluate(lower, item, work),
+                evaluate(upper, item, work),
             );
             let (Some(value), Some(lower), Some(upper)) = values else {
                 return false;
             };
-            compare(Comparator::GreaterOrEqual, value.get(), lower.get())
-                && compare(Comparator::LessOrEqual, value.get(), upper.get())
+            compare(Comparator::GreaterOrEqual, value.get(), lower.get(), work)
+                && compare(Comparator::LessOrEqual, value.get(), upper.get(), work)
         }
-        Expr::In { operand, list } => evaluate(operand, item).is_some_and(|value| {
-            let mut elements = list.iter().filter_map(|element| evaluate(element, item));
-            elements.any(|element| element.get() == value.get())
+        Expr::In { operand, list } => evaluate(operand, item, work).is_some_and(|value| {
+            let mut elements = list
+                .iter()
+                .filter_map(|element| evaluate(element, item, work));
+            elements.any(|element| work.equal(element.get(), value.get()))
         }),
         Expr::AttributeExists(path) => path.get(item).is_some(),
         Expr::AttributeNotExists(path) => path.get(item).is_none(),
-        Expr::AttributeType { operand, expected } => {
-            evaluate(operand, item).is_some_and(|value| AttributeType::of(value.get()) == *expected)
-        }
+        Expr::AttributeType { operand, expected } => evaluate(operand, item, work)
+            .is_some_and(|value| AttributeType::of(value.get()) == *expected),
         Expr::BeginsWith { operand, prefix } => {
-            match (evaluate(operand, item), evaluate(prefix, item)) {
-                (Some(value), Some(prefix)) => begins_with(value.get(), prefix.get()),
+            match (evaluate(operand, item, work), evaluate(prefix, item, work)) {
+                (Some(value), Some(prefix)) => {
+                    work.spend(text_bytes(value.get()).min(text_bytes(prefix.get())))
+                        && begins_with(value.get(), prefix.get())
+                }
                 _ => false,
             }
         }
         Expr::Contains { container, element } => {
-            match (evaluate(container, item), evaluate(element, item)) {
-                (Some(container), Some(element)) => contains(container.get(), element.get()),
+            match (
+                evaluate(container, item, work),
+                evaluate(element, item, work),
+            ) {
+                (Some(container), Some(element)) => contains(container.get(), element.get(), work),
                 _ => false,
             }
         }
     }
 }
 
-/// How two values of the same ordered type compare: strings and binaries by their bytes.
+/// Compares two values of the same ordered type. Strings and binaries compare bytewise.
 pub(super) fn order(left: &AttributeValue, right: &AttributeValue) -> Option<Ordering> {
     match (left, right) {
         (AttributeValue::S(left), AttributeValue::S(right)) => Some(left.cmp(right)),
@@ -224,11 +249,17 @@ pub(super) fn order(left: &AttributeValue, right: &AttributeValue) -> Option<Ord
     }
 }
 
-/// Values of different types are unequal and in no order.
-fn compare(comparator: Comparator, left: &AttributeValue, right: &AttributeValue) -> bool {
+/// Evaluates a comparison. Values of different types are unequal and unordered.
+fn compare(
+    comparator: Comparator,
+    left: &AttributeValue,
+    right: &AttributeValue,
+    work: &Work,
+) -> bool {
     match comparator {
-        Comparator::Equal => left == right,
-        Comparator::NotEqual => left != right,
+        Comparator::Equal => work.equal(left, right),
+        Comparator::NotEqual => !work.equal(left, right),
+        _ if !work.spend(text_bytes(left).min(text_bytes(right))) => false,
         Comparator::Less => order(left, right).is_some_and(Ordering::is_lt),
         Comparator::LessOrEqual => order(left, right).is_some_and(Ordering::is_le),
         Comparator::Greater => order(left, right).is_some_and(Ordering::is_gt),
@@ -244,11 +275,23 @@ pub(super) fn begins_with(value: &AttributeValue, prefix: &AttributeValue) -> bo
     }
 }
 
-/// A substring, a member of a set, or an element of a list.
-fn contains(container: &AttributeValue, element: &AttributeValue) -> bool {
+/// The length of a string or a binary. Other values have none.
+fn text_bytes(value: &AttributeValue) -> usize {
+    match value {
+        AttributeValue::S(text) => text.len(),
+        AttributeValue::B(bytes) => bytes.len(),
+        _ => 0,
+    }
+}
+
+/// Returns whether `element` is a substring, set member or list element of `container`.
+fn contains(container: &AttributeValue, element: &AttributeValue, work: &Work) -> bool {
     match (container, element) {
-        (AttributeValue::L(list), element) => list.contains(element),
-        (AttributeValue::S(text), AttributeValue::S(part)) => text.contains(part.as_str()),
+        _ if !work.spend(text_bytes(container)) => false,
+        (AttributeValue::L(list), element) => list.iter().any(|other| work.equal(other, element)),
+        (AttributeValue::S(text), AttributeValue::S(part)) => {
+            memmem::find(text.as_bytes(), part.as_bytes()).is_some()
+        }
         (AttributeValue::B(bytes), AttributeValue::B(part)) => memmem::find(bytes, part).is_some(),
         (AttributeValue::Ss(set), AttributeValue::S(member)) => set.binary_search(member).is_ok(),
         (AttributeValue::Ns(set), AttributeValue::N(member)) => set.binary_search(member).is_ok(),

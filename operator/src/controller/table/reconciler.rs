@@ -28,6 +28,8 @@ const BUSY: Duration = Duration::from_millis(500);
 const WAITING: Duration = Duration::from_secs(2);
 /// The requeue interval of an up-to-date table, which bounds how long drift goes unnoticed.
 const STEADY: Duration = Duration::from_secs(30);
+/// How often the progress of an index build is copied from the status of the cluster.
+const BUILDING: Duration = Duration::from_secs(10);
 /// The requeue interval while an administrator must intervene or the nodes keep failing.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for another table to release the cluster's connections.
@@ -131,7 +133,12 @@ impl TableReconciler {
             Ok(Some((seen, interval))) => {
                 self.write(context, object, seen, &changes).await?;
                 self.failures = 0;
-                Ok(Some(interval))
+                let is_building = !status::index_builds(object, cluster.as_deref()).is_empty();
+                Ok(Some(interval.min(if is_building {
+                    BUILDING
+                } else {
+                    interval
+                })))
             }
             Err(error) => {
                 self.report_failure(context, object, &error, &changes)
@@ -253,7 +260,9 @@ impl TableReconciler {
         let before = before.unwrap_or_default();
         let now = Timestamp::now();
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        let after = status::status(object, &before, seen, now);
+        let mut after = status::status(object, &before, seen, now);
+        let cluster = context.clusters.get(&cluster_of(object));
+        after.index_builds = status::index_builds(object, cluster.as_deref());
         self.written
             .write(&context.client, &context.metrics, object, &after)
             .await?;

@@ -80,6 +80,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         nodes_ready: format!("{}/{}", facts.serving, facts.desired),
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
         plan: progress::plan(plan.get(), applied, view),
+        index_builds: progress::index_builds(view, &before.index_builds),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
         endpoints,
         conditions,
@@ -144,7 +145,8 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
         _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),
     };
     let hot_key = progress::hot_key(inputs.observed.view());
-    let mut updates = vec![ready, progressing, degraded, lost, hot_key];
+    let splits_blocked = progress::splits_blocked(inputs.observed.view());
+    let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
         updates.push(restart_pending(inputs.cluster, inventory, resources));

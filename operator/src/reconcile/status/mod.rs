@@ -5,7 +5,8 @@
 //! - `inputs`: the inputs and shared helpers.
 //! - `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
 //! - `nodes`: `status.nodes`.
-//! - `progress`: `status.plan`, `status.upgrade`, replica health and hot keys.
+//! - `progress`: `status.plan`, `status.upgrade`, index builds, replica health, hot keys and
+//!   blocked splits.
 
 mod assemble;
 mod degraded;

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kv_ring::NodeId;
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, Reason};
-use crate::crd::{PlanStatus, UpgradeStatus};
+use crate::crd::{IndexBuildStatus, PlanStatus, UpgradeStatus};
 use crate::model::ClusterView;
 use crate::plan::{Activity, Plan};
 use crate::reconcile::apply::Applied;
@@ -41,6 +41,22 @@ pub fn plan(plan: &Plan, applied: &Applied, view: &ClusterView) -> Option<PlanSt
         waiting_for: (!waiting.is_empty())
             .then(|| waiting.join("; ").chars().take(MESSAGE_CHARS_MAX).collect()),
     })
+}
+
+/// The index builds that the metadata leader reports, or the previous ones if no node responded.
+#[must_use]
+pub fn index_builds(view: &ClusterView, before: &[IndexBuildStatus]) -> Vec<IndexBuildStatus> {
+    let Some(progress) = &view.progress else {
+        return before.to_vec();
+    };
+    let builds = progress.index_builds.iter().map(|build| IndexBuildStatus {
+        account: build.account.clone(),
+        table: build.table.clone(),
+        index: build.index.clone(),
+        percent_done: build.percent_done,
+        eta_seconds: build.seconds_left.map(two_digits),
+    });
+    builds.collect()
 }
 
 /// Describes the step in progress.
@@ -172,6 +188,29 @@ pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
 
+/// Reports whether the replica limit keeps partitions from splitting.
+#[must_use]
+pub fn splits_blocked(view: &ClusterView) -> ConditionUpdate {
+    use ConditionType::SplitsBlocked;
+    let cluster = view.cluster.as_ref();
+    let Some(cluster) = cluster.filter(|cluster| cluster.blocked_splits > 0) else {
+        return ConditionUpdate::no(SplitsBlocked, Reason::NoBlockedSplits, "");
+    };
+    let full = cluster.nodes.iter().filter(|node| node.blocks_splits);
+    let full: Vec<String> = full
+        .map(|node| format!("{} ({} replicas)", node.name, node.replicas_max))
+        .collect();
+    // The nodes come last, because a long message is cut off.
+    let message = format!(
+        "Partitions cannot split because their nodes are at the replica limit. Raise spec.nodes, \
+         raise the memory limit in spec.resources, or delete unused tables and indexes. \
+         Blocked partitions: {}. Nodes at the limit: {}.",
+        cluster.blocked_splits,
+        full.join(", ")
+    );
+    ConditionUpdate::yes(SplitsBlocked, Reason::ReplicaLimitReached, message)
+}
+
 /// Rounds a number down to two significant digits.
 fn two_digits(number: u64) -> u64 {
     let mut unit = 1_u64;
@@ -221,6 +260,28 @@ mod tests {
             "{}",
             told.message
         );
+    }
+
+    #[test]
+    fn blocked_splits_name_the_full_nodes_and_the_remedy() {
+        assert!(!splits_blocked(&ClusterView::default()).holds);
+        let node = |name: &str, blocks_splits| kv_proto::admin::Node {
+            name: name.to_owned(),
+            replicas_max: 1024,
+            blocks_splits,
+            ..Default::default()
+        };
+        let view = ClusterView {
+            cluster: Some(GetClusterReply {
+                blocked_splits: 2,
+                nodes: vec![node("a", false), node("b", true)],
+                ..GetClusterReply::default()
+            }),
+            ..ClusterView::default()
+        };
+        let ConditionUpdate { holds, message, .. } = splits_blocked(&view);
+        assert!(holds && message.contains("Raise spec.nodes"), "{message}");
+        assert!(message.ends_with("limit: b (1024 replicas)."), "{message}");
     }
 
     #[test]

@@ -29,8 +29,10 @@ use crate::sim::operator::BEGINS_US;
 use crate::sim::operator::Operator;
 use crate::sim::permits::Restarts;
 use crate::sim::random::Random;
+use crate::sim::scale_out;
 use crate::sim::schedule::Fault;
 use crate::sim::schedule::Order;
+use crate::sim::schedule::Scenario;
 use crate::sim::topology::Missing;
 use crate::sim::trace::Trace;
 use crate::sim::workload::PARTITIONS;
@@ -140,6 +142,8 @@ pub(super) enum What {
     Operator,
     /// By a permit that was given.
     Restart(Permit),
+    /// [`World::run_until`] returns.
+    Pause,
     Sample,
 }
 
@@ -166,6 +170,10 @@ pub struct World {
     pub(super) bootstrapped: bool,
     pub(super) healed: bool,
     pub(super) entries_built: u64,
+    /// The highest metadata revision that any request has been told.
+    pub(super) acknowledged_revision: u64,
+    /// The status has reported a complete scale-out.
+    pub(super) was_balanced: bool,
     next_uuid: u64,
     /// By partition: when a write and a strong read last succeeded.
     progress: Vec<(u64, u64)>,
@@ -180,7 +188,16 @@ impl World {
 
     /// One that grows, and nothing else.
     pub fn growing(options: Options) -> World {
-        World::planned(options, growth::plan(), Random::new(options.seed))
+        World::with_plan(options, growth::plan())
+    }
+
+    pub(super) fn with_plan(options: Options, plan: Plan) -> World {
+        World::planned(options, plan, Random::new(options.seed))
+    }
+
+    /// One in which three nodes become six.
+    pub fn scaling_out(options: Options) -> World {
+        World::planned(options, scale_out::plan(), Random::new(options.seed))
     }
 
     /// One with the faults of [`World::new`], in which indexes are built too.
@@ -234,6 +251,8 @@ impl World {
             bootstrapped: false,
             healed: false,
             entries_built: 0,
+            acknowledged_revision: 0,
+            was_balanced: false,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -254,10 +273,13 @@ impl World {
             self.begin_ledger();
         }
         self.push(50 * MILLISECOND, What::Tables);
-        self.push(3_000 * MILLISECOND, What::Nodes);
+        let is_disturbed = self.plan.scenario != Scenario::Contention;
+        if is_disturbed {
+            self.push(3_000 * MILLISECOND, What::Nodes);
+        }
         if self.is_growth() {
             self.push(growth::BEGINS_US, What::Growth);
-        } else {
+        } else if is_disturbed && self.plan.scenario != Scenario::ScaleOut {
             self.push(2_000 * MILLISECOND, What::Splits);
             self.push(4_000 * MILLISECOND, What::Restarts);
         }
@@ -305,11 +327,27 @@ impl World {
         }
         if self.failure.is_none() {
             self.finish();
+            if self.plan.scenario == Scenario::ScaleOut && !self.was_balanced {
+                self.fail("the scale-out never ended");
+            }
         }
         self.outcome()
     }
 
-    fn outcome(mut self) -> Outcome {
+    /// Runs until the given time. The invariants of each step are checked, but not the final ones.
+    pub(super) fn run_until(&mut self, until_us: u64) {
+        self.push(until_us, What::Pause);
+        while let Some((at, what)) = self.agenda.pop() {
+            self.at_us = at;
+            self.sequence += 1;
+            if matches!(what, What::Pause) {
+                return;
+            }
+            self.happen(what);
+        }
+    }
+
+    pub(super) fn outcome(mut self) -> Outcome {
         for node in &mut self.nodes {
             for cell in &node.cells {
                 self.counts.add_core(&cell.shard.counts);
@@ -399,8 +437,11 @@ impl World {
             What::Order(order) => self.operator.obey(order),
             What::Operator => self.tend_cluster(),
             What::Restart(permit) => self.restart_by_permit(permit),
+            What::Pause => {}
             What::Sample => {
                 self.sample();
+                self.ask_barriers();
+                self.check_scale_out();
                 let next = self.at_us + 300 * MILLISECOND + self.random.below(400 * MILLISECOND);
                 self.push(next, What::Sample);
             }

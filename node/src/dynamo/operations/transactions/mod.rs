@@ -120,9 +120,9 @@ async fn write_all<D: Database>(
     let done = coordinate(context, returned, transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
-    let written = match done {
-        Transacted::Written(written) => Some(written),
-        Transacted::Before => None,
+    let (written, sizes_before) = match done {
+        Transacted::Written(written) => (Some(written), Vec::new()),
+        Transacted::Before(sizes) => (None, sizes),
         Transacted::Read(_) => return Err(Error::Internal("a read among writes".into())),
     };
     let mut used = Vec::new();
@@ -133,8 +133,11 @@ async fn write_all<D: Database>(
                 sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
                 sum.indexes.push(&one.indexes);
             }
-            // Done before: its items are read, to say so.
-            None => sum.units += capacity::read_units(item.bytes, true) * FACTOR,
+            // A repetition is charged as a read of the items that the first request was charged for.
+            None => {
+                let size = sizes_before.get(at).copied().unwrap_or(item.bytes);
+                sum.units += capacity::read_units(size, true) * FACTOR;
+            }
         }
     }
     output::object(out, |o| {
@@ -164,7 +167,7 @@ async fn write_all<D: Database>(
     Ok(())
 }
 
-/// Runs a transaction whose coordinator may collect up to `items` stored items.
+/// Runs a transaction whose coordinator may collect the items of `items` failed conditions.
 ///
 /// The coordinator continues when the client leaves, so a task keeps the memory reserved until the
 /// transaction has ended.
@@ -299,12 +302,17 @@ async fn get_all<D: Database>(
     let (database, caller) = (context.database.clone(), context.caller.clone());
     let deadline = context.deadline;
     let transaction = async move { database.transact_read(&caller, gets, deadline).await };
-    let done = coordinate(context, all.len(), transaction)
+    let done = coordinate(context, 0, transaction)
         .await
         .map_err(|error| refusal(error, &all, context.region))?;
     let Transacted::Read(found) = done else {
         return Err(Error::Internal("a write among reads".into()));
     };
+    // Until now, the coordinator's own limit has covered the items.
+    let items = found.iter().filter_map(|got| got.item.as_ref());
+    context
+        .memory
+        .try_grow(items.map(|item| item.len()).sum())?;
     check_shown(&all, &found)?;
     let mut used = Vec::new();
     for ((item, table), got) in all.iter().zip(&found) {
