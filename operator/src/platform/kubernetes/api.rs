@@ -174,7 +174,7 @@ impl Writer {
     /// # Errors
     /// The request failed, or an object of this name belongs to someone else.
     pub async fn apply<K: Kind>(&mut self, desired: &K, there: Option<&K>) -> Result<bool, Error> {
-        self.apply_at(desired, there, None).await
+        self.apply_at(desired, there, None, false).await
     }
 
     /// Like [`Writer::apply`], but only if the object is still at the version of `seen`.
@@ -182,7 +182,17 @@ impl Writer {
     /// # Errors
     /// The request failed. The class is [`Class::Conflict`] if the object has changed.
     pub async fn apply_unchanged<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
-        self.apply_at(desired, Some(seen), seen.resource_version())
+        self.apply_at(desired, Some(seen), seen.resource_version(), false)
+            .await
+    }
+
+    /// Like [`Writer::apply_unchanged`], but sends the request even if `seen` already matches.
+    /// Success therefore proves that the stored object matches, however stale the cache is.
+    ///
+    /// # Errors
+    /// The request failed. The class is [`Class::Conflict`] if the object has changed.
+    pub async fn apply_confirmed<K: Kind>(&mut self, desired: &K, seen: &K) -> Result<bool, Error> {
+        self.apply_at(desired, Some(seen), seen.resource_version(), true)
             .await
     }
 
@@ -191,6 +201,7 @@ impl Writer {
         desired: &K,
         there: Option<&K>,
         resource_version: Option<String>,
+        must_send: bool,
     ) -> Result<bool, Error> {
         let kind = <K as k8s_openapi::Resource>::KIND;
         let name = desired.name_any();
@@ -198,6 +209,7 @@ impl Writer {
             serde_json::to_value(desired).map_err(|source| Error::Json { kind, source })?;
         let digest = Token::of(value.to_string().as_bytes()).to_string();
         if let Some(there) = there
+            && !must_send
             && names::annotation(there.meta(), names::APPLIED) == Some(&digest)
             && serde_json::to_value(there).is_ok_and(|there| is_within(&value, &there))
         {
@@ -205,6 +217,7 @@ impl Writer {
         }
         let key = (kind, name.clone());
         if let Some((sent, at)) = self.sent.get(&key)
+            && !must_send
             && *sent == digest
             && at.elapsed() < SENT_KEPT
         {

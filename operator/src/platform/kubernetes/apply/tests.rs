@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 use kv_ring::NodeId;
@@ -523,6 +523,28 @@ async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
     platform.observer.caches.volumes = at_version("8");
     platform.apply_resource(GROW).await.expect("skipped");
     assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+}
+
+#[tokio::test]
+async fn marking_as_formed_confirms_volumes_that_look_up_to_date() {
+    let (mut platform, heard) = running(1).await;
+    let cluster_id = "c-1";
+    // Write the volume once, and cache it with the digest that the writer adds.
+    let written = platform.write_volume(cluster_id, &member(), true).await;
+    written.expect("written");
+    let sent = heard.take().pop().expect("a request");
+    let mut volume: PersistentVolumeClaim = serde_json::from_value(sent.body).expect("a volume");
+    volume.metadata.resource_version = Some("7".into());
+    platform.observer.caches.volumes = Cache::of([volume]);
+    let fresh = identity::make(&platform.observer.desired, cluster_id, None).expect("an identity");
+    let fresh = IdentitySecret::read(fresh).expect("readable");
+    platform.observer.note_identity(Some(fresh));
+
+    let founders = [NodeId(1)].into();
+    platform.mark_formed(&founders).await.expect("marked");
+    let first = heard.take().remove(0);
+    assert!(first.uri.contains("/persistentvolumeclaims/"), "{first:?}");
+    assert_eq!(first.body["metadata"]["resourceVersion"], "7");
 }
 
 #[tokio::test]

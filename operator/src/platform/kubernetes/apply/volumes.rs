@@ -121,7 +121,13 @@ impl KubernetesPlatform {
         let Some(there) = there.as_deref() else {
             return self.writer.apply(&volume, None).await.map(|_| ());
         };
-        let applied = self.writer.apply_unchanged(&volume, there).await;
+        // Just before the identity is marked as formed, the cache must not be trusted. It may still
+        // show a volume without an owner, although an interrupted attempt was since rolled back.
+        let applied = if is_formed && !self.observer.is_formed() {
+            self.writer.apply_confirmed(&volume, there).await
+        } else {
+            self.writer.apply_unchanged(&volume, there).await
+        };
         let is_refused = applied
             .as_ref()
             .is_err_and(|error| error.class() == error::Class::Refused);
