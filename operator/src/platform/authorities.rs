@@ -1,4 +1,4 @@
-//! The CAs of a cluster, as both platforms keep them, and what is to be known of them for a rotation ([`crate::plan::rotation`]).
+//! The CAs of a cluster, as both platforms keep them, and what is to be known of them for a rotation (`plan::rotation`).
 //!
 //! ```text
 //! {A} ── next made ──► {A, B}, A issues ── all trust both ──► {A, B}, B issues ── all have one of B ──► {B}
