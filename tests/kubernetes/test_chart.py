@@ -20,7 +20,7 @@ TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
-    "ringkv_operator_": ["operator/src/metrics.rs"],
+    "ringkv_operator_": ["operator/src/metrics/registry.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
     "ringkv_kv_": ["node/src/dynamo/metrics.rs"],

@@ -1,4 +1,4 @@
-//! The CAs of a cluster, as both platforms keep them, and what is to be known of them for a rotation ([`crate::plan::rotation`]).
+//! The CAs of a cluster, as both platforms keep them, and what is to be known of them for a rotation (`plan::rotation`).
 //!
 //! ```text
 //! {A} ── next made ──► {A, B}, A issues ── all trust both ──► {A, B}, B issues ── all have one of B ──► {B}
@@ -7,53 +7,10 @@
 //! All of it is kept with the identity, so that whoever dies between two steps goes on from what is there. What was kept
 //! before there were rotations is `{A}`.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use super::pki::{self, Authority, Error, Pair, Subject};
-use crate::crd::{KvClusterSpec, duration};
-
-/// How long certificates of nodes and of the operator are good for where the spec says nothing.
-const CERTIFICATE_LIFE_DEFAULT: Duration = Duration::from_hours(8_760);
-/// The same of CAs.
-const CA_LIFE_DEFAULT: Duration = Duration::from_hours(87_600);
-
-/// What a spec says of certificates.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Policy {
-    /// How long those of nodes and of the operator are good for.
-    pub certificate_life: Duration,
-    /// How long a CA is.
-    pub ca_life: Duration,
-    /// The wish to have the CA turned; another one than that of the last time is a new wish.
-    pub rotated_at: Option<String>,
-    /// The Secret that offers a CA.
-    pub secret_name: Option<String>,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self::of(&KvClusterSpec::default())
-    }
-}
-
-impl Policy {
-    /// Reads a spec that was validated.
-    #[must_use]
-    pub fn of(spec: &KvClusterSpec) -> Self {
-        let tls = spec.tls.clone().unwrap_or_default();
-        let life = |text: Option<String>, default| {
-            text.and_then(|text| duration(&text)).unwrap_or(default)
-        };
-        Self {
-            certificate_life: life(tls.certificate_life, CERTIFICATE_LIFE_DEFAULT),
-            ca_life: life(tls.ca_life, CA_LIFE_DEFAULT),
-            rotated_at: tls.rotated_at,
-            secret_name: tls.secret_name,
-        }
-    }
-}
+use crate::model::tls::{Ca, Policy, Trust, is_due};
 
 /// The CAs with their keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,45 +25,8 @@ pub struct Authorities {
     #[serde(default)]
     pub is_issuing: bool,
     /// The wish ([`Policy::rotated_at`]) that was met last, or is being met.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub turned_for: Option<String>,
-}
-
-/// A CA without its key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ca {
-    /// SHA-256 of the certificate, as nodes report it.
-    pub fingerprint: String,
-    /// When it ends, Unix seconds.
-    pub expires: i64,
-}
-
-/// A CA that somebody offers, to be used instead of one that is made.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Offered {
-    /// Its fingerprint.
-    Fit(String),
-    /// Why it can't be used.
-    Refused(String),
-}
-
-/// What is to be known of the CAs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trust {
-    /// As [`Authorities::current`].
-    pub current: Ca,
-    /// As [`Authorities::next`].
-    pub next: Option<Ca>,
-    /// As [`Authorities::is_issuing`].
-    pub is_issuing: bool,
-    /// As [`Authorities::turned_for`].
-    pub turned_for: Option<String>,
-    /// Which CA has issued the operator's certificate; empty if none of these.
-    pub operator_issuer: String,
-    /// When the operator's certificate ends, Unix seconds.
-    pub operator_expires: i64,
-    /// The CA that a Secret offers, if one is named.
-    pub offered: Option<Offered>,
+    #[serde(rename = "turnedFor", default, skip_serializing_if = "Option::is_none")]
+    pub rotated_for: Option<String>,
 }
 
 impl Authorities {
@@ -117,10 +37,10 @@ impl Authorities {
     pub fn new(cluster_id: &str, policy: &Policy, offered: Option<&Pair>) -> Result<Self, Error> {
         let current = match offered {
             Some(pair) => pair.clone(),
-            None => Authority::generate(cluster_id, policy.ca_life)?.1,
+            None => Authority::generate(cluster_id, policy.ca_duration)?.1,
         };
         Ok(Self {
-            turned_for: policy.rotated_at.clone(),
+            rotated_for: policy.rotated_at.clone(),
             ..Self::of(current)
         })
     }
@@ -132,7 +52,7 @@ impl Authorities {
             current,
             next: None,
             is_issuing: false,
-            turned_for: None,
+            rotated_for: None,
         }
     }
 
@@ -160,13 +80,14 @@ impl Authorities {
         subject: Subject<'_>,
         policy: &Policy,
     ) -> Result<Pair, Error> {
-        Authority::load(self.issuing())?.issue(cluster_id, subject, policy.certificate_life)
+        Authority::load(self.issuing())?.issue(cluster_id, subject, policy.certificate_duration)
     }
 
     /// Whether a certificate is as one that would be issued now, and has its key.
     #[must_use]
     pub fn is_good(&self, pair: &Pair, policy: &Policy, now: i64) -> bool {
-        let is_young = |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_life, now);
+        let is_young =
+            |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_duration, now);
         pki::facts(&pair.cert).as_ref().is_ok_and(is_young)
             && pki::is_issued_by(&pair.cert, &self.issuing().cert)
             && pki::fits(pair)
@@ -188,13 +109,13 @@ impl Authorities {
         }
         let next = match offered {
             Some(pair) => pair.clone(),
-            None => Authority::generate(cluster_id, policy.ca_life)?.1,
+            None => Authority::generate(cluster_id, policy.ca_duration)?.1,
         };
         Ok(Self {
             current: self.current.clone(),
             next: Some(next),
             is_issuing: false,
-            turned_for: policy.rotated_at.clone(),
+            rotated_for: policy.rotated_at.clone(),
         })
     }
 
@@ -212,7 +133,7 @@ impl Authorities {
     pub fn without_old(&self) -> Self {
         match &self.next {
             Some(next) if self.is_issuing => Self {
-                turned_for: self.turned_for.clone(),
+                rotated_for: self.rotated_for.clone(),
                 ..Self::of(next.clone())
             },
             _ => self.clone(),
@@ -244,7 +165,7 @@ impl Authorities {
             current,
             next,
             is_issuing: self.is_issuing,
-            turned_for: self.turned_for.clone(),
+            rotated_for: self.rotated_for.clone(),
             operator_issuer,
             operator_expires,
             offered: None,
@@ -252,19 +173,10 @@ impl Authorities {
     }
 }
 
-/// Whether it is time for a certificate to be renewed: in the last third of its life, or if it would last much longer than is wanted
-/// now. Times in Unix seconds.
-#[must_use]
-pub fn is_due(expires: i64, life: Duration, now: i64) -> bool {
-    /// Clocks of two operators differ.
-    const SLACK: i64 = 60;
-    let life = i64::try_from(life.as_secs()).unwrap_or(i64::MAX / 4);
-    let left = expires.saturating_sub(now);
-    left <= life / 3 || left > life.saturating_add(life / 10).saturating_add(SLACK)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const POLICY: fn() -> Policy = Policy::default;
@@ -275,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_in_the_last_third_of_its_life() {
-        let life = Duration::from_secs(300);
-        let due = |left: i64| is_due(1_000 + left, life, 1_000);
+        let validity = Duration::from_secs(300);
+        let due = |left: i64| is_due(1_000 + left, validity, 1_000);
         assert_eq!(
             [300, 101, 100, 0, -5].map(due),
             [false, false, true, true, true]
@@ -318,7 +230,7 @@ mod tests {
 
         let last = turning.without_old();
         assert_eq!((&last.next, last.is_issuing), (&None, false));
-        assert_eq!(last.turned_for.as_deref(), Some("now"));
+        assert_eq!(last.rotated_for.as_deref(), Some("now"));
         assert!(last.is_good(&new, &policy, now()) && !last.is_good(&old, &policy, now()));
         let mixed = Pair {
             cert: new.cert,

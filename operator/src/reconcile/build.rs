@@ -1,4 +1,4 @@
-//! Fourth stage: steps become complete actions and requests. Pure.
+//! The fourth stage: turns planned steps into complete actions and requests. It is pure.
 
 use std::time::Duration;
 
@@ -11,69 +11,79 @@ use kv_ring::{NodeId, Token};
 
 use super::observe::Observed;
 use super::plan::Plan;
-use super::validate::Cluster;
-use crate::dataplane::Call;
+use crate::admin_client::Call;
+use crate::model::{Action, Cluster, DesiredMember, ResourceStep, WEIGHT_DEFAULT};
 use crate::plan::tokens::RingChange;
-use crate::plan::{Step, seats, tokens};
-use crate::platform::Action;
+use crate::plan::{Step, members, tokens};
 
-/// How long a permit is good for, beyond the time for which a node serves on.
+/// How long the restart lock is held, in addition to the node's drain time.
 const PERMIT: Duration = Duration::from_secs(120);
 
-/// One thing to do, with all that it takes.
+/// A step with all the data that is needed to apply it.
 #[derive(Clone, Debug)]
 pub enum Task {
-    /// By the platform.
+    /// An action of the platform.
     Platform(Action),
-    /// By a node.
+    /// The `Bootstrap` call to one node.
     Bootstrap {
-        /// Its admin service.
+        /// The address of the node's admin service.
         address: String,
-        /// The call.
+        /// The initial members and their tokens.
         request: BootstrapRequest,
     },
-    /// By the metadata leader.
+    /// A call that the metadata leader executes.
     Call(Call),
-    /// Ask for the permit; if it is given, end the process.
+    /// Requests the restart lock, and restarts the node if the lock is granted.
     Restart {
-        /// The node.
+        /// The node to restart.
         id: NodeId,
-        /// The call.
+        /// The request for the lock.
         request: AskPermitRequest,
-        /// As what it starts again.
+        /// The revision with which the node starts again.
         revision: String,
-        /// For how many seconds it serves on when it is told to stop.
+        /// How long the node keeps serving after it is told to stop.
         drain_seconds: u32,
-        /// What a person can do where the permit may never be given.
+        /// Advice for the administrator if the lock can never be granted.
         way_out: Option<&'static str>,
     },
 }
 
-/// Why a task could not be made.
+/// The reason why a task could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The planner of tokens refuses the nodes.
+    /// Token placement failed for the initial members.
     #[error("the nodes' tokens can't be planned")]
     Tokens(#[from] kv_ring::Error),
 }
 
-/// Tasks in order.
+/// The writes of one reconcile, in order.
 #[derive(Debug)]
 pub struct Built {
+    /// The resource steps that precede the tasks.
+    pub(super) before: Vec<ResourceStep>,
     pub(super) tasks: Vec<Task>,
-    /// Admin services of members that answered just now.
+    /// The resource step that follows the tasks, even if one of them fails.
+    pub(super) after: Option<ResourceStep>,
+    /// The admin addresses of the members that responded in this reconcile.
     pub(super) addresses: Vec<String>,
     pub(super) error: Option<Error>,
 }
 
-/// Turns steps into tasks; stops at the first that can't be made.
+/// Turns the steps into tasks, up to the first step that cannot be built.
 #[must_use]
 pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
     let objects = &observed.inventory().nodes;
     let members = observed.view().members();
     let addresses = members.filter_map(|(id, _)| Some(objects.get(&id)?.addresses.peer.clone()));
     let mut built = Built {
+        before: plan.resources().steps.clone(),
         tasks: Vec::new(),
+        after: plan
+            .resources()
+            .budget
+            .map(|budget| ResourceStep::ApplyBudget {
+                min_available: budget.min_available,
+            }),
         addresses: addresses.collect(),
         error: None,
     };
@@ -92,10 +102,16 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
 fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Error> {
     Ok(match step {
         Step::KeepIdentity { cluster_id } => Task::Platform(Action::KeepIdentity { cluster_id }),
-        Step::Renew { old_id, cluster_id } => Task::Platform(Action::Renew { old_id, cluster_id }),
-        Step::Prepare { cluster_id, seats } => {
-            Task::Platform(Action::Prepare { cluster_id, seats })
+        Step::Reinitialize { old_id, cluster_id } => {
+            Task::Platform(Action::Reinitialize { old_id, cluster_id })
         }
+        Step::Prepare {
+            cluster_id,
+            members,
+        } => Task::Platform(Action::Prepare {
+            cluster_id,
+            members,
+        }),
         Step::Start { id, revision } => {
             let drain_seconds = cluster.drain_seconds;
             Task::Platform(Action::Start {
@@ -164,7 +180,7 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         reason: "restart".to_owned(),
         allow_unavailable: cluster.allow_unavailable,
     };
-    // Two copies spare none either.
+    // With fewer than three replicas, a Raft group loses its quorum when any member stops.
     let is_never_spared = cluster.replication_factor() < 3 && !cluster.allow_unavailable;
     Task::Restart {
         id,
@@ -211,13 +227,13 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
     }
 }
 
-/// The same for the same cluster each time, so that a repeated call says the same.
+/// Builds the `Bootstrap` request. It is deterministic, so a repeated call is identical.
 fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest, Error> {
     let inventory = observed.inventory();
-    let seats = seats::founders(cluster, inventory);
+    let members = members::founders(cluster, inventory);
     let copies = cluster
         .replication_factor()
-        .min(u32::try_from(seats.len()).unwrap_or(u32::MAX));
+        .min(u32::try_from(members.len()).unwrap_or(u32::MAX));
     let host = |id| {
         inventory
             .nodes
@@ -225,25 +241,25 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             .map(|node| node.host.clone())
             .unwrap_or_default()
     };
-    let weight = |seat: &seats::Seat| {
+    let weight = |member: &DesiredMember| {
         cluster
-            .group(&seat.group)
-            .map_or(seats::WEIGHT_DEFAULT, |group| group.weight)
+            .group(&member.group)
+            .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
-    let mut tokens = tokens::initial(&seats, host, weight, copies)?;
-    let nodes = seats.iter().filter_map(|seat| {
-        let object = inventory.nodes.get(&seat.id)?;
+    let mut tokens = tokens::initial(&members, host, weight, copies)?;
+    let nodes = members.iter().filter_map(|member| {
+        let object = inventory.nodes.get(&member.id)?;
         Some(Node {
-            id: seat.id.0,
-            name: seat.name.clone(),
+            id: member.id.0,
+            name: member.name.clone(),
             zone: object.zone.clone(),
             host: object.host.clone(),
-            weight: weight(seat),
+            weight: weight(member),
             state: "Joining".to_owned(),
             peer_address: object.addresses.peer.clone(),
             dynamo_address: object.addresses.dynamo.clone(),
             kv_address: object.addresses.kv.clone(),
-            tokens: tokens.remove(&seat.id).unwrap_or_default(),
+            tokens: tokens.remove(&member.id).unwrap_or_default(),
             ..Node::default()
         })
     });

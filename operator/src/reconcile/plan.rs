@@ -1,23 +1,33 @@
-//! Third stage: the pure planner on what was observed.
+//! The third stage: runs the pure planners of [`crate::plan`] on the observed state.
 
 use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::observe::Observed;
-use super::validate::Cluster;
 use crate::crd::KvClusterStatus;
+use crate::model::Cluster;
+use crate::model::operations::OperationRequests;
 use crate::plan as pure;
-use crate::plan::orders::Orders;
+use crate::plan::resources::ResourcePlan;
 
-/// A plan for what was observed.
+/// The plan of one reconcile.
 #[derive(Clone, Debug)]
-pub struct Plan(pure::Plan);
+pub struct Plan {
+    nodes: pure::Plan,
+    resources: ResourcePlan,
+}
 
 impl Plan {
-    /// The steps and what stands in their way.
+    /// Returns the plan for the nodes, the identity and the certificates.
     #[must_use]
     pub const fn get(&self) -> &pure::Plan {
-        &self.0
+        &self.nodes
+    }
+
+    /// Returns the plan for the supporting resources.
+    #[must_use]
+    pub const fn resources(&self) -> &ResourcePlan {
+        &self.resources
     }
 }
 
@@ -26,20 +36,24 @@ impl Plan {
 pub fn plan(
     cluster: &Cluster,
     observed: &Observed,
-    orders: &Orders,
+    operations: &OperationRequests,
     before: Option<&KvClusterStatus>,
     now: Timestamp,
 ) -> Plan {
     let fresh_id = Uuid::new_v4().to_string();
     let ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     let upgrade = before.and_then(|status| status.upgrade.as_ref());
-    Plan(pure::plan(&pure::World {
+    let world = pure::World {
         cluster,
         inventory: observed.inventory(),
         view: observed.view(),
-        orders,
+        operations,
         now_ms: ms(now),
         fresh_id: &fresh_id,
         soaking: upgrade.map(|upgrade| (upgrade.version, ms(upgrade.since.0))),
-    }))
+    };
+    Plan {
+        nodes: pure::plan(&world),
+        resources: pure::resources::plan(&world),
+    }
 }

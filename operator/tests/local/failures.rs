@@ -4,8 +4,8 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
+use kv_operator::cli::local::shutdown::{self, Progress};
 use kv_operator::crd::condition::{self, ConditionType};
-use kv_operator::local::shutdown::{self, Progress};
 use kv_operator::platform::local::dir::Dir;
 use kv_operator::platform::local::node_config;
 use rustix::process::Signal;
@@ -44,9 +44,9 @@ fn a_node_that_dies_is_started_again_with_back_off_and_its_last_words_are_told()
         "{message}"
     );
     cluster.waits_for(ConditionType::Ready, "False", "NodesNotUp");
-    let looked = cluster.looked();
+    let dry_run_status = cluster.dry_run_status();
     let degraded =
-        condition::find(&looked.conditions, ConditionType::Degraded).expect("a condition");
+        condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
     assert!(
         degraded.status == "True" && degraded.message.contains("rides-2 ended: exit status: 76"),
         "{degraded:?}"

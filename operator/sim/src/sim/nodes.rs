@@ -3,7 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use kv_operator::dataplane::{Call, ClusterView, DataPlane, Error, NodeView, Targets};
+use kv_operator::admin_client::{Call, DataPlane, Error, ObserveNodes, Targets};
+use kv_operator::model::{ClusterView, NodeView};
 use kv_proto::admin::{
     AskPermitReply, AskPermitRequest, BootstrapRequest, GetIdentityReply, GetNodeStatusReply,
 };
@@ -107,7 +108,7 @@ fn lost() -> Error {
     }
 }
 
-impl DataPlane for Nodes {
+impl ObserveNodes for Nodes {
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
         self.on_its_way().await;
         let mut state = self.shared.get();
@@ -153,7 +154,9 @@ impl DataPlane for Nodes {
         }
         view
     }
+}
 
+impl DataPlane for Nodes {
     async fn bootstrap(&mut self, _address: &str, request: BootstrapRequest) -> Result<(), Error> {
         let bootstrap = |model: &mut Model, _: &Around| {
             model.bootstrap(&request);
@@ -171,7 +174,7 @@ impl DataPlane for Nodes {
             let mut state = self.shared.get();
             match counted {
                 "remove" => state.counts.nodes_removed += 1,
-                "lost" => state.counts.nodes_given_up += 1,
+                "lost" => state.counts.nodes_marked_failed += 1,
                 "reserve" => state.counts.nodes_made += 1,
                 _ => {}
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::platform::Addresses;
+use crate::model::Addresses;
 
 /// The cluster that an object belongs to.
 pub const CLUSTER: &str = "ringkv.dev/cluster";
@@ -29,7 +29,7 @@ pub const STATUS_MANAGER: &str = "ringkv-operator-status";
 pub const CLUSTER_ID: &str = "ringkv.dev/cluster-id";
 /// Annotation of the identity: UID of the `KvCluster` that it belongs to.
 pub const CLUSTER_UID: &str = "ringkv.dev/cluster-uid";
-/// Annotation of a pod: as what it was started ([`crate::platform::NodeObject::started_revision`]).
+/// Annotation of a pod: as what it was started ([`crate::model::NodeObject::started_revision`]).
 pub const REVISION: &str = "ringkv.dev/revision";
 /// Annotation of a pod: digest of the template that it was made from ([`super::objects::template_digest`]).
 pub const TEMPLATE: &str = "ringkv.dev/template";
@@ -44,7 +44,7 @@ pub const APPLIED: &str = "ringkv.dev/applied";
 /// Annotation of a `StatefulSet` that makes no pod: when its controller was asked last to try again.
 pub const ASKED: &str = "ringkv.dev/asked";
 /// Annotation of a `KvCluster`: what a person ordered beside the spec.
-pub const ORDERS: &str = "ringkv.dev/orders";
+pub const OPERATIONS: &str = "ringkv.dev/orders";
 /// Annotation of a pod: which certificates were put before its node last, so that the kubelet looks at them soon.
 pub const CERTIFICATES: &str = "ringkv.dev/certificates";
 /// Finalizer of a `KvTable` whose table goes with it.
@@ -147,10 +147,10 @@ pub fn label<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
 
 /// Whether an object bears the labels of one of ours: of the same cluster and node. Objects of all releases do.
 #[must_use]
-pub fn is_alike(wanted: &ObjectMeta, there: &ObjectMeta) -> bool {
+pub fn is_alike(desired: &ObjectMeta, there: &ObjectMeta) -> bool {
     [MANAGED_BY, CLUSTER, NODE_ID]
         .iter()
-        .all(|name| label(wanted, name) == label(there, name))
+        .all(|name| label(desired, name) == label(there, name))
 }
 
 /// An annotation of an object.

@@ -1,0 +1,14 @@
+//! The client of the nodes' admin service.
+//!
+//! - `traits`: [`ObserveNodes`] and [`DataPlane`], which the simulator also implements.
+//! - `client`: [`AdminClients`], the implementation over gRPC with mutual TLS.
+//! - [`dial`]: direct and port-forwarded connections.
+//! - [`tables`]: DynamoDB table operations through the admin service.
+
+mod client;
+pub mod dial;
+pub mod tables;
+mod traits;
+
+pub use client::{AdminClients, Error, TlsPaths, TlsSource};
+pub use traits::{Call, DataPlane, ObserveNodes, Targets};

@@ -1,0 +1,115 @@
+//! `plan -f new.yaml`: what a changed `KvCluster` would do. Changes nothing.
+
+use std::fmt::Write as _;
+
+use super::show::{Format, size};
+use super::{Error, Seen};
+use crate::crd::KvCluster;
+use crate::model::operations::OperationRequests;
+use crate::model::{Defaults, validate};
+use crate::plan::preview::{Preview, preview};
+
+/// The text to print.
+///
+/// # Errors
+/// The object is not valid, or nobody answers.
+pub fn plan(
+    cluster: &Seen,
+    object: &KvCluster,
+    defaults: Defaults,
+    operations: &OperationRequests,
+    format: Format,
+) -> Result<String, Error> {
+    cluster.addresses()?;
+    let known = cluster.view.cluster.as_ref();
+    let known = known.ok_or_else(|| cluster.nobody())?;
+    let wanted = validate::validate(object, defaults)?;
+    let progress = cluster.view.progress.as_ref();
+    let preview = preview(&cluster.world(&wanted, operations), known, progress);
+    match format {
+        Format::Json => Ok(serde_json::to_string_pretty(&preview).map_err(Error::Json)? + "\n"),
+        Format::Yaml => serde_yaml::to_string(&preview).map_err(Error::Yaml),
+        Format::Table => Ok(table(&preview)),
+    }
+}
+
+fn table(preview: &Preview) -> String {
+    let Preview {
+        join,
+        leave,
+        restart,
+        waiting,
+        tokens,
+        copies,
+        partitions,
+        bytes,
+        eta_seconds,
+        forbidden,
+    } = preview;
+    let mut text = String::new();
+    // Writing to a String does not fail.
+    for come in join {
+        let _ = writeln!(
+            text,
+            "+ {} in zone {}, group {}",
+            come.name, come.zone, come.group
+        );
+    }
+    for name in leave {
+        let _ = writeln!(text, "- {name}");
+    }
+    for name in restart {
+        let waiting = waiting.as_ref();
+        let until = waiting
+            .filter(|waiting| waiting.restart.contains(name))
+            .map_or_else(String::new, |waiting| {
+                format!(", not before {} (spec.maintenance)", waiting.until)
+            });
+        let _ = writeln!(text, "~ {name} restarts{until}");
+    }
+    if copies.0 != copies.1 {
+        let _ = writeln!(text, "copies: {} -> {}", copies.0, copies.1);
+    }
+    let _ = writeln!(text, "tokens that change: {tokens}");
+    let eta = eta_seconds.map_or_else(String::new, |eta| format!(", about {eta} s"));
+    let _ = writeln!(
+        text,
+        "to move: {partitions} replicas of partitions, {}{eta}",
+        size(*bytes)
+    );
+    for why in forbidden {
+        let _ = writeln!(text, "forbidden: {why}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::preview::Waiting;
+
+    #[test]
+    fn a_restart_that_waits_for_a_window_says_until_when() {
+        let mut preview = Preview {
+            restart: vec!["rides-1".into(), "rides-2".into()],
+            waiting: Some(Waiting {
+                restart: vec!["rides-2".into()],
+                until: "2026-11-28T02:00:00Z".into(),
+            }),
+            ..Preview::default()
+        };
+        let text = table(&preview);
+        assert!(
+            text.starts_with(
+                "~ rides-1 restarts\n~ rides-2 restarts, not before 2026-11-28T02:00:00Z (spec.maintenance)\n"
+            ),
+            "{text}"
+        );
+        preview.waiting = None;
+        let text = table(&preview);
+        assert!(
+            text.starts_with("~ rides-1 restarts\n~ rides-2 restarts\n"),
+            "{text}"
+        );
+    }
+}

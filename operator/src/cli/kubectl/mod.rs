@@ -1,0 +1,30 @@
+//! The `kubectl ringkv` plugin: the administrative commands for a `KvCluster` on Kubernetes.
+//!
+//! - `status` reads the status that the operator wrote, and compares it with the pods.
+//! - The other commands read the client certificate from the identity Secret, list the cluster's
+//!   objects, and call the nodes through port-forwards, ready pods first.
+//! - `restart`, `drain`, `replace` and `give-up` also patch the annotation `ringkv.dev/orders`,
+//!   which the operator reads.
+//!
+//! The API server only relays bytes. Nodes are authenticated by mutual TLS, as within the cluster.
+//!
+//! # Modules
+//! - `args`: the command line. [`ask`]: the commands.
+//! - `reach`, `proxy`: the connection to the API server. `choose`: selects the cluster.
+//! - `observe`, `forward`: observe the cluster through port-forwards.
+//! - `operations`: writes the annotation.
+
+pub(super) mod args;
+pub mod ask;
+mod choose;
+mod error;
+mod forward;
+mod observe;
+mod operations;
+mod proxy;
+mod reach;
+#[cfg(test)]
+mod tests;
+
+pub use error::Error;
+pub use reach::Reach;

@@ -1,0 +1,285 @@
+//! The plugin against an API server that answers as one does, as far as it is asked.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::{Request, Response, StatusCode};
+use kube::Client;
+use kube::client::Body;
+use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
+use kv_ring::NodeId;
+use serde_json::{Value, json};
+
+use super::ask::unnoted;
+use super::choose::find;
+use super::observe::{ANY, observe};
+use super::reach::Server;
+use super::{Error, operations};
+use crate::admin_client::{AdminClients, TlsSource};
+use crate::cli::commands::Seen;
+use crate::cli::commands::operation::{self, Operation, PreparedOperation};
+use crate::crd::KvCluster;
+use crate::exit::Exit;
+use crate::model::operations::OperationRequests;
+use crate::model::{ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Phase};
+use crate::platform::kubernetes::{DEFAULTS, names};
+
+/// A server whose answers `answer` makes, of method, path and body.
+fn server(
+    answer: impl Fn(&str, &str, Value) -> (StatusCode, Value) + Clone + Send + 'static,
+) -> Server {
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let answer = answer.clone();
+        async move {
+            let (head, body) = request.into_parts();
+            let body = body.collect().await?.to_bytes();
+            let body = serde_json::from_slice(&body).unwrap_or_default();
+            let (status, told) = answer(head.method.as_str(), head.uri.path(), body);
+            let mut response = Response::new(Full::new(Bytes::from(told.to_string())));
+            *response.status_mut() = status;
+            Ok::<_, tower::BoxError>(response)
+        }
+    });
+    Server {
+        client: Client::new(service, "there"),
+        namespace: "there".to_owned(),
+    }
+}
+
+fn refusal(code: StatusCode, reason: &str) -> (StatusCode, Value) {
+    let status = json!({
+        "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(),
+        "reason": reason, "message": format!("the server says {reason}"), "metadata": {}
+    });
+    (code, status)
+}
+
+fn object(version: u64, operations: Option<&str>) -> Value {
+    let annotations: BTreeMap<&str, &str> = operations
+        .map(|text| (names::OPERATIONS, text))
+        .into_iter()
+        .collect();
+    json!({
+        "apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "spec": {"nodes": 3},
+        "metadata": {
+            "name": "rides", "namespace": "there", "uid": "uid-1",
+            "resourceVersion": version.to_string(), "annotations": annotations
+        }
+    })
+}
+
+fn cluster(value: Value) -> KvCluster {
+    serde_json::from_value(value).expect("a KvCluster")
+}
+
+fn prepared(seen: &Seen, wanted: Operation) -> PreparedOperation {
+    let object = cluster(object(1, None));
+    let defaults = DEFAULTS;
+    let prepared = operation::operation(
+        seen,
+        &object,
+        defaults,
+        &OperationRequests::default(),
+        wanted,
+    );
+    prepared
+        .map_err(|error| error.to_string())
+        .expect("it can be")
+}
+
+fn reinitialized() -> PreparedOperation {
+    let identity = ClusterIdentity {
+        cluster_id: "c-1".into(),
+        is_formed: true,
+        founders: [].into(),
+    };
+    let seen = Seen {
+        place: "there".into(),
+        advice: "wait".into(),
+        inventory: Inventory {
+            identity: Some(identity),
+            ..Inventory::default()
+        },
+        view: ClusterView::default(),
+        clients: AdminClients::with(TlsSource::Nothing),
+    };
+    prepared(&seen, Operation::Reinitialize("c-1".into()))
+}
+
+/// The order to drain one of two nodes.
+fn drained() -> PreparedOperation {
+    let name = |id: u64| format!("rides-{id}");
+    let node = |id| Node {
+        id,
+        name: name(id),
+        ..Node::default()
+    };
+    let known = GetClusterReply {
+        nodes: vec![node(1), node(9)],
+        ..GetClusterReply::default()
+    };
+    let answer = NodeView {
+        identity: GetIdentityReply {
+            joined: true,
+            ..GetIdentityReply::default()
+        },
+        ..NodeView::default()
+    };
+    let object = NodeObject {
+        id: NodeId(1),
+        name: name(1),
+        zone: "a".into(),
+        group: "default".into(),
+        started_revision: None,
+        host: String::new(),
+        addresses: names::addresses("there", "rides", &name(1)),
+        phase: Phase::Running,
+        disk: Disk::Used,
+        pid: None,
+        runs_for: None,
+        trouble: None,
+        is_retired: false,
+    };
+    let seen = Seen {
+        place: "there".into(),
+        advice: "wait".into(),
+        inventory: Inventory {
+            nodes: [(object.id, object)].into(),
+            ..Inventory::default()
+        },
+        view: ClusterView {
+            nodes: [(NodeId(1), answer)].into(),
+            cluster: Some(known),
+            progress: None,
+        },
+        clients: AdminClients::with(TlsSource::Nothing),
+    };
+    prepared(&seen, Operation::Drain(name(1)))
+}
+
+#[tokio::test]
+async fn orders_that_somebody_else_gives_at_the_same_time_are_kept() {
+    let read = cluster(object(1, None));
+    // Since it was read somebody has drained a node.
+    let kept = Arc::new(Mutex::new((2, Some(r#"{"drain": [9]}"#.to_owned()))));
+    let at_work = Arc::clone(&kept);
+    let server = server(move |method, path, body| {
+        assert!(
+            path.ends_with("/namespaces/there/kvclusters/rides"),
+            "{path}"
+        );
+        let mut kept = at_work.lock().expect("no panic");
+        let meta = &body["metadata"];
+        if method == "PATCH" {
+            let version = kept.0.to_string();
+            if meta["resourceVersion"].as_str() != Some(version.as_str()) {
+                return refusal(StatusCode::CONFLICT, "Conflict");
+            }
+            let text = meta["annotations"][names::OPERATIONS].as_str();
+            *kept = (kept.0 + 1, text.map(str::to_owned));
+        }
+        (StatusCode::OK, object(kept.0, kept.1.as_deref()))
+    });
+    let prepared = drained();
+    operations::write(&server, read, &prepared)
+        .await
+        .expect("written");
+    let (version, text) = kept.lock().expect("no panic").clone();
+    let after = operations::of(&cluster(object(version, text.as_deref()))).expect("readable");
+    assert_eq!((version, after.drain), (3, [1, 9].into()));
+}
+
+#[tokio::test]
+async fn a_cluster_that_always_changes_is_given_up_after_some_tries() {
+    let server = server(|method, _, _| match method {
+        "PATCH" => refusal(StatusCode::CONFLICT, "Conflict"),
+        _ => (StatusCode::OK, object(7, None)),
+    });
+    let read = cluster(object(1, None));
+    let error = operations::write(&server, read, &reinitialized()).await;
+    let error = error.expect_err("always another version");
+    assert_eq!(error.exit(), Exit::TemporaryFailure, "{error}");
+}
+
+#[tokio::test]
+async fn who_may_not_read_the_secret_is_told_which_permission_is_missing() {
+    let server = server(|_, path, _| {
+        assert!(path.ends_with("/secrets/rides-identity"), "{path}");
+        refusal(StatusCode::FORBIDDEN, "Forbidden")
+    });
+    let error = observe(&server, &cluster(object(1, None)), ANY).await;
+    let error = error.expect_err("forbidden");
+    assert_eq!(error.exit(), Exit::NoPermission);
+    let text = error.to_string();
+    assert!(
+        text.contains("must allow get on secrets/rides-identity"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_not_made_yet_and_a_missing_definition_are_told() {
+    let nothing = server(|_, _, _| refusal(StatusCode::NOT_FOUND, "NotFound"));
+    let error = observe(&nothing, &cluster(object(1, None)), ANY).await;
+    assert!(matches!(error, Err(Error::NotMade { .. })), "{error:?}");
+    let error = find(&nothing, Some("rides")).await;
+    assert!(matches!(error, Err(Error::NotInstalled)), "{error:?}");
+    let error = find(&nothing, None).await;
+    assert!(matches!(error, Err(Error::NotInstalled)), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_name_that_is_wrong_is_answered_with_those_there_are() {
+    let server = server(|_, path, _| {
+        if path.ends_with("/kvclusters") {
+            let list = json!({
+                "apiVersion": "ringkv.dev/v1alpha1", "kind": "KvClusterList", "metadata": {},
+                "items": [object(1, None)]
+            });
+            return (StatusCode::OK, list);
+        }
+        refusal(StatusCode::NOT_FOUND, "NotFound")
+    });
+    let error = find(&server, Some("ride")).await.expect_err("a typo");
+    assert_eq!(
+        error.to_string(),
+        "there is no KvCluster ride in namespace there: there is rides"
+    );
+    let found = find(&server, None).await.expect("the only one");
+    assert_eq!(found.metadata.name.as_deref(), Some("rides"));
+}
+
+#[tokio::test]
+async fn pods_that_are_away_tell_that_the_status_is_old() {
+    let pod = |id: u64, ready: &str, since: &str| {
+        let condition = json!({"type": "Ready", "status": ready, "lastTransitionTime": since});
+        json!({"metadata": {"name": format!("rides-{id}-0")}, "status": {"conditions": [condition]}})
+    };
+    let long_ago = "2026-01-01T00:00:00Z";
+    // The second has just gone, which an operator may note any moment. Of the fourth there is no pod.
+    let just_now = jiff::Timestamp::now().to_string();
+    let pods = json!({"apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": [
+        pod(1, "False", long_ago), pod(2, "False", &just_now), pod(3, "True", long_ago), pod(5, "Unknown", long_ago)
+    ]});
+    let node = |id: u64| {
+        let state = if id == 5 { "Down" } else { "Up" };
+        json!({"name": format!("rides-{id}"), "id": id, "zone": "a", "state": state, "share": 0.2, "leaders": 1, "partitions": 1})
+    };
+    let mut value = object(1, None);
+    let nodes = [1, 2, 3, 4, 5].map(node);
+    value["status"] = json!({"nodes": nodes});
+    let rides = cluster(value);
+    let shown = server(move |_, path, _| {
+        assert!(path.ends_with("/namespaces/there/pods"), "{path}");
+        (StatusCode::OK, pods.clone())
+    });
+    let told = unnoted(&shown, &rides).await;
+    assert_eq!(
+        told.as_deref(),
+        Some("the operator has not noted that rides-1, rides-4 are not Ready: does it run?")
+    );
+    let forbidden = server(|_, _, _| refusal(StatusCode::FORBIDDEN, "Forbidden"));
+    assert_eq!(unnoted(&forbidden, &rides).await, None);
+}

@@ -1,0 +1,55 @@
+//! `orders.json`: what a person ordered beside the spec. Commands write it, the operator only reads it; orders that are carried out are
+//! dropped by the next command that writes.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt;
+
+use rustix::fs::FlockOperation;
+
+use crate::model::operations::OperationRequests;
+use crate::platform::local::Error;
+use crate::platform::local::dir::{Dir, read_file, write_file};
+
+/// The orders of a directory.
+///
+/// # Errors
+/// The file is damaged.
+pub fn read(dir: &Dir) -> Result<OperationRequests, Error> {
+    let path = dir.operations();
+    match read_file(&path)? {
+        Some(text) => serde_json::from_str(&text).map_err(|source| Error::Damaged { path, source }),
+        None => Ok(OperationRequests::default()),
+    }
+}
+
+/// Changes the orders; one command at a time.
+///
+/// # Errors
+/// The file is damaged, or what the system says.
+pub fn change(dir: &Dir, change: impl FnOnce(&mut OperationRequests)) -> Result<(), Error> {
+    let path = dir.operations();
+    let lock_path = dir.operations_lock();
+    let opened = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&lock_path);
+    let lock = opened.map_err(Error::io("open", &lock_path))?;
+    rustix::fs::flock(&lock, FlockOperation::LockExclusive)
+        .map_err(|errno| Error::io("lock", &lock_path)(errno.into()))?;
+    let before = read(dir)?;
+    let mut operations = before.clone();
+    change(&mut operations);
+    if operations == before {
+        return Ok(());
+    }
+    let damaged = |source| Error::Damaged {
+        path: path.clone(),
+        source,
+    };
+    write_file(
+        &path,
+        &serde_json::to_vec_pretty(&operations).map_err(damaged)?,
+    )
+}

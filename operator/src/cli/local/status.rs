@@ -1,0 +1,113 @@
+//! `kv-operator local status`: looks for itself, whether an operator works there or not, and changes nothing.
+
+use std::path::Path;
+
+use jiff::Timestamp;
+
+use super::object::{Store, seconds};
+use super::{Error, operations, program};
+use crate::admin_client::AdminClients;
+use crate::cli::commands::operation;
+use crate::cli::commands::show::{self, Format};
+use crate::crd::{KvCluster, KvClusterStatus};
+use crate::model::validate::validate;
+use crate::platform::local::dir::{Dir, NodeDir};
+use crate::platform::local::{self, LocalPlatform, identity, node_config, tls};
+use crate::reconcile;
+use crate::reconcile::apply::DryRun;
+
+/// The text to print.
+///
+/// # Errors
+/// There is no cluster in the directory.
+pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
+    let (dir, mut object) = open(dir)?;
+    let mode = if dir.operator().is_some() {
+        DryRun::WithOperator
+    } else {
+        DryRun::WithoutOperator
+    };
+    object.status = Some(dry_run(&dir, &object, mode).await?);
+    let text = show::status(&object, format)?;
+    if format != Format::Table {
+        return Ok(text);
+    }
+    let (program, root) = (program(), dir.root().display());
+    let command = |words: &str| format!("{program} local {words} --dir {root}");
+    Ok(text + &operation::in_force(&operations::read(&dir)?, &object, command))
+}
+
+/// The object of a directory.
+pub(super) fn open(root: &Path) -> Result<(Dir, KvCluster), Error> {
+    let dir = open_dir(root)?;
+    let object = Store::open(dir.clone())?.get().cloned();
+    let object = object.ok_or_else(|| no_cluster(root))?;
+    Ok((dir, object))
+}
+
+/// A directory that has something of a cluster, and the cluster's name. Who stops or deletes it needs no file in particular, and none that is damaged.
+pub(super) fn find(root: &Path) -> Result<(Dir, String), Error> {
+    let dir = open_dir(root)?;
+    let nodes = dir.node_dirs()?;
+    let of_object = || Store::open(dir.clone()).ok()?.get()?.metadata.name.clone();
+    let of_identity = || Some(identity::read(&dir.identity()).ok()??.name);
+    let of_node = |node: &NodeDir| {
+        node_config::read(&node.config()).ok()??;
+        Some(node.name().rsplit_once('-')?.0.to_owned())
+    };
+    let name = of_object().or_else(of_identity);
+    let name = name.or_else(|| nodes.iter().find_map(of_node));
+    let name = name.ok_or_else(|| no_cluster(root))?;
+    Ok((dir, name))
+}
+
+fn no_cluster(root: &Path) -> local::Error {
+    local::Error::NoCluster {
+        dir: root.to_owned(),
+    }
+}
+
+fn open_dir(root: &Path) -> Result<Dir, local::Error> {
+    Dir::open(root).map_err(|error| match error {
+        local::Error::Io { ref source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
+            no_cluster(root)
+        }
+        error => error,
+    })
+}
+
+/// Notes in the status that no node runs. They are stopped, too, where that can't be written.
+pub(super) async fn note_stopped(dir: &Dir) {
+    let note = async {
+        let mut store = Store::open(dir.clone())?;
+        if let Some(object) = store.get().cloned() {
+            let after = dry_run(dir, &object, DryRun::WithoutOperator).await?;
+            store.set_status(after)?;
+        }
+        Ok::<_, Error>(())
+    };
+    if let Err(error) = note.await {
+        tracing::warn!(
+            error = &error as &dyn std::error::Error,
+            "all nodes are stopped, but the status can't say so"
+        );
+    }
+}
+
+/// What is the case now.
+pub(super) async fn dry_run(
+    dir: &Dir,
+    object: &KvCluster,
+    dry_run: DryRun,
+) -> Result<KvClusterStatus, Error> {
+    let mut platform = LocalPlatform::reader(dir.clone());
+    let mut dataplane = AdminClients::patient(tls::operator_paths(dir));
+    let request = reconcile::Request {
+        cluster: &validate(object, local::DEFAULTS)?,
+        object,
+        operations: &operations::read(dir)?,
+        refused: None,
+        now: seconds(Timestamp::now()),
+    };
+    Ok(reconcile::dry_run(&mut platform, &mut dataplane, &request, dry_run).await?)
+}

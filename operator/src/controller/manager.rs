@@ -1,0 +1,203 @@
+//! The operator process: signals, leader election, readiness, and the start of the controllers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kube::Client;
+use kube::runtime::events::{Recorder, Reporter};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::http::{self, Readiness};
+use super::lease::Elector;
+use super::scope::Scope;
+use crate::admin_client::{AdminClients, DataPlane, TlsSource};
+use crate::exit::Exit;
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::api::connect;
+use crate::platform::kubernetes::names;
+
+/// The options of `kv-operator run`.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The namespaces to manage. An empty list means all namespaces.
+    pub namespaces: Vec<String>,
+    /// The node image for specs that name none.
+    pub node_image: String,
+    /// The image pull Secrets for specs that name none.
+    pub node_pull_secrets: Vec<String>,
+    /// The address of the metrics and health endpoints.
+    pub listen: SocketAddr,
+    /// The namespace of the lease.
+    pub lease_namespace: String,
+    /// The name of the lease. Operators that manage the same clusters must share it.
+    pub lease_name: String,
+    /// The unique name of this process, used as the holder of the lease.
+    pub identity: String,
+}
+
+/// The reason why the operator exited.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// No client for the API server could be configured.
+    #[error("the API server can't be reached")]
+    Client(#[source] Box<kube::Error>),
+    /// The metrics and health endpoints could not be started.
+    #[error("can't listen on {address}")]
+    Listen {
+        /// The address that could not be bound.
+        address: SocketAddr,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+    /// The signal handlers could not be installed.
+    #[error("signals can't be caught")]
+    Signals(#[source] std::io::Error),
+    /// The lease was lost, so another operator may be the leader now.
+    #[error("the lease was lost")]
+    LeaseLost,
+}
+
+impl Error {
+    /// Returns the exit status for this error.
+    #[must_use]
+    pub const fn exit(&self) -> Exit {
+        match self {
+            Self::Client(_) | Self::Listen { .. } => Exit::Unavailable,
+            Self::Signals(_) => Exit::System,
+            Self::LeaseLost => Exit::TemporaryFailure,
+        }
+    }
+}
+
+/// Runs the operator until it receives SIGINT or SIGTERM, or loses the lease. After a restart it
+/// waits for the lease again.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn run(options: Options) -> Result<(), Error> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
+    let client = connect()
+        .await
+        .map_err(|source| Error::Client(Box::new(source)))?;
+    let (metrics, readiness) = (Metrics::default(), Readiness::default());
+    let address = options.listen;
+    http::serve(address, metrics.clone(), readiness.clone())
+        .await
+        .map_err(|source| Error::Listen { address, source })?;
+    let environment = Environment {
+        dataplane: Arc::new(|| AdminClients::with(TlsSource::Nothing)),
+        now: Timestamp::now,
+    };
+    let work = lead(&options, &client, &metrics, &readiness, &environment);
+    let result = tokio::select! {
+        biased;
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        result = work => result,
+    };
+    if result.is_ok() {
+        tracing::info!("stopping");
+        let mut elector = elector(&options, client);
+        let _ = tokio::time::timeout(Duration::from_secs(5), elector.release()).await;
+    }
+    result
+}
+
+fn elector(options: &Options, client: Client) -> Elector {
+    let Options {
+        lease_namespace,
+        lease_name,
+        identity,
+        ..
+    } = options;
+    Elector::new(client, lease_namespace, lease_name, identity)
+}
+
+/// The dependencies other than the API server, which the simulator replaces.
+pub struct Environment<D> {
+    /// Creates the admin client of a cluster.
+    pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
+    /// The wall clock.
+    pub now: fn() -> Timestamp,
+}
+
+/// Waits for the lease, and then runs the controllers for as long as it holds the lease.
+///
+/// # Errors
+/// [`Error::LeaseLost`].
+pub async fn lead<D: DataPlane + 'static>(
+    options: &Options,
+    client: &Client,
+    metrics: &Metrics,
+    readiness: &Readiness,
+    environment: &Environment<D>,
+) -> Result<(), Error> {
+    let mut elector = elector(options, client.clone());
+    // A standby is ready, because it needs nothing but access to the lease.
+    elector.acquire(|| readiness.set(true)).await;
+    tracing::info!(identity = options.identity, "leading");
+    metrics.set_leader(true);
+    tokio::select! {
+        biased;
+        () = elector.hold() => Err(Error::LeaseLost),
+        () = run_controllers(options, client, metrics, readiness, environment) => Ok(()),
+    }
+}
+
+/// Runs the controllers without leader election. The operator is ready once its caches have synced.
+pub async fn run_controllers<D: DataPlane + 'static>(
+    options: &Options,
+    client: &Client,
+    metrics: &Metrics,
+    readiness: &Readiness,
+    environment: &Environment<D>,
+) {
+    let namespaces: Vec<Option<&str>> = if options.namespaces.is_empty() {
+        vec![None]
+    } else {
+        options
+            .namespaces
+            .iter()
+            .map(|name| Some(name.as_str()))
+            .collect()
+    };
+    let reporter = Reporter {
+        controller: names::OPERATOR.to_owned(),
+        instance: Some(options.identity.clone()),
+    };
+    let recorder = Recorder::new(client.clone(), reporter);
+    let scopes =
+        { namespaces.into_iter() }.map(|namespace| Scope::watch(client, namespace, metrics));
+    let scopes: Vec<Scope> = scopes.collect();
+    let synced: Vec<_> = scopes.iter().map(Scope::synced).collect();
+    let controllers = { scopes.into_iter() }
+        .map(|scope| scope.run(options, client, metrics, recorder.clone(), environment));
+    tokio::join!(
+        futures::future::join_all(controllers),
+        report_readiness(futures::future::join_all(synced), readiness)
+    );
+}
+
+/// How long the caches may take to sync before a warning is logged.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Sets readiness once the caches have synced. A former standby becomes unready if that takes
+/// longer than [`SYNC_TIMEOUT`].
+async fn report_readiness(synced: impl Future, readiness: &Readiness) {
+    let mut synced = std::pin::pin!(synced);
+    while tokio::time::timeout(SYNC_TIMEOUT, &mut synced)
+        .await
+        .is_err()
+    {
+        readiness.set(false);
+        tracing::warn!(
+            seconds = SYNC_TIMEOUT.as_secs(),
+            "what there is was not listed yet, and nothing is done before: does the API server answer, does it know KvClusters and KvTables, and may \
+             this operator list them, StatefulSets, Pods, PersistentVolumeClaims, Services and PodDisruptionBudgets?"
+        );
+    }
+    readiness.set(true);
+}

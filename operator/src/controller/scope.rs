@@ -1,0 +1,217 @@
+//! The watches and controllers of one namespace, or of all namespaces.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::core::DeserializeGuard;
+use kube::runtime::controller::Controller;
+use kube::runtime::events::Recorder;
+use kube::runtime::reflector::{self, ObjectRef};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::connections::ConnectionPool;
+use super::{Environment, Options, cluster, table};
+use crate::admin_client::DataPlane;
+use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::api::Kind;
+use crate::platform::kubernetes::desired::NodeDefaults;
+use crate::platform::kubernetes::error::{Class, class};
+use crate::platform::kubernetes::watches::Listed;
+use crate::platform::kubernetes::{Cache, Caches, caches, names, watches};
+
+/// The controllers of a scope, and the caches that they read.
+pub struct Scope {
+    clusters: Controller<KvCluster>,
+    caches: Caches,
+    tables: Controller<KvTable>,
+    /// Signals that the `KvCluster`s and the `KvTable`s have been listed.
+    listed: [Listed; 2],
+}
+
+impl Scope {
+    pub fn watch(client: &Client, namespace: Option<&str>, metrics: &Metrics) -> Self {
+        let queue = metrics.queue().clone();
+        let (mut clusters, clusters_listed) = watch_custom_resource::<KvCluster>(
+            api(client, namespace),
+            |metadata| KvCluster {
+                metadata,
+                spec: KvClusterSpec::default(),
+                status: None,
+            },
+            move |cluster| queue.ask(ObjectRef::from_obj(cluster), Instant::now()),
+            count_rejections(metrics, "KvCluster"),
+        );
+        let (stateful_sets, pods, volumes, services, budgets);
+        (clusters, stateful_sets) =
+            watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, pods) =
+            watch_dependents(clusters, api(client, namespace), caches::prune_pod, metrics);
+        (clusters, volumes) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, services) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        (clusters, budgets) = watch_dependents(clusters, api(client, namespace), |_| (), metrics);
+        let (tables, tables_listed) = watch_custom_resource::<KvTable>(
+            api(client, namespace),
+            |metadata| KvTable {
+                metadata,
+                spec: KvTableSpec::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvTable"),
+        );
+        Self {
+            clusters,
+            caches: Caches {
+                stateful_sets,
+                pods,
+                volumes,
+                services,
+                budgets,
+            },
+            tables,
+            listed: [clusters_listed, tables_listed],
+        }
+    }
+
+    /// Completes once every watch has received its initial list.
+    pub fn synced(&self) -> impl Future<Output = ()> + use<> {
+        let (listed, caches) = (self.listed.clone(), self.caches.clone());
+        async move {
+            for kind in listed {
+                kind.wait().await;
+            }
+            caches.wait_until_synced().await;
+        }
+    }
+
+    pub async fn run<D: DataPlane + 'static>(
+        self,
+        options: &Options,
+        client: &Client,
+        metrics: &Metrics,
+        recorder: Recorder,
+        environment: &Environment<D>,
+    ) {
+        let Self {
+            clusters,
+            caches,
+            tables,
+            listed: [clusters_listed, _],
+        } = self;
+        let connections = ConnectionPool::default();
+        let context = table::Context {
+            client: client.clone(),
+            metrics: metrics.clone(),
+            recorder: recorder.clone(),
+            connections: connections.clone(),
+            clusters: clusters.store(),
+            clusters_listed,
+            tables: tables.store(),
+            reconcilers: tokio::sync::Mutex::default(),
+        };
+        let tables = table::run(tables, context);
+        let context = cluster::Context {
+            client: client.clone(),
+            caches,
+            metrics: metrics.clone(),
+            recorder,
+            node_defaults: NodeDefaults {
+                image: options.node_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
+            },
+            now: environment.now,
+            dataplane: Arc::clone(&environment.dataplane),
+            connections,
+            reconcilers: std::sync::Mutex::default(),
+        };
+        let clusters = cluster::run(clusters, context);
+        tokio::join!(clusters, tables);
+    }
+}
+
+fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+{
+    match namespace {
+        Some(namespace) => Api::namespaced(client.clone(), namespace),
+        None => Api::all(client.clone()),
+    }
+}
+
+/// Creates the controller of a custom resource. Deletions are queued too, so that the controller
+/// can drop its state.
+fn watch_custom_resource<K>(
+    api: Api<DeserializeGuard<K>>,
+    blank: fn(ObjectMeta) -> K,
+    on_change: impl FnMut(&K) + Send + 'static,
+    on_error: impl FnMut(&watcher::Error) + Send + 'static,
+) -> (Controller<K>, Listed)
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+{
+    let (store, writer) = reflector::store::<K>();
+    let listed = Listed::default();
+    let synced = listed.clone();
+    let events = watches::readable(api, blank)
+        .modify(|object: &mut K| object.managed_fields_mut().clear())
+        .reflect(writer)
+        .inspect_ok(move |event| {
+            if matches!(event, watcher::Event::InitDone) {
+                synced.notify();
+            }
+        });
+    let changes = watches::changes(events, store.clone())
+        .inspect_ok(on_change)
+        .inspect_err(on_error);
+    let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoPause);
+    (queue, listed)
+}
+
+/// Caches the objects of one kind, and queues the cluster whose label a changed object carries.
+fn watch_dependents<K: Kind>(
+    clusters: Controller<KvCluster>,
+    api: Api<K>,
+    prune: fn(&mut K),
+    metrics: &Metrics,
+) -> (Controller<KvCluster>, Cache<K>) {
+    let (synced, changes) = Cache::watch(api, prune);
+    let changes = changes.inspect_err(count_rejections(
+        metrics,
+        <K as k8s_openapi::Resource>::KIND,
+    ));
+    let queue = metrics.queue().clone();
+    let clusters = clusters.watches_stream(changes, move |object: K| {
+        let cluster = names::label(object.meta(), names::CLUSTER)?;
+        let cluster = ObjectRef::new(cluster).within(object.meta().namespace.as_deref()?);
+        queue.ask(cluster.clone(), Instant::now());
+        Some(cluster)
+    });
+    (clusters, synced)
+}
+
+/// Counts list and watch requests that are forbidden or lack a CRD. No reconcile reports these
+/// errors, because none starts before the caches have synced.
+fn count_rejections(
+    metrics: &Metrics,
+    kind: &'static str,
+) -> impl FnMut(&watcher::Error) + Send + use<> + 'static {
+    let metrics = metrics.clone();
+    move |error| {
+        let (verb, source) = match error {
+            watcher::Error::InitialListFailed(source) => ("list", source),
+            watcher::Error::WatchStartFailed(source) => ("watch", source),
+            _ => return,
+        };
+        if matches!(class(source), Class::Refused | Class::NotFound) {
+            metrics.api_call(verb, kind, Class::Refused.label());
+        }
+    }
+}

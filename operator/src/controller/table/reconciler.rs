@@ -1,0 +1,493 @@
+//! Reconciles one `KvTable`: observes its table, changes it, and stores the status.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::runtime::events::{Event, EventType};
+use kube::runtime::reflector::ObjectRef;
+use kube::{Api, Resource, ResourceExt};
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::Context;
+use super::status::{self, Difference, Seen};
+use crate::admin_client::tables::{self, Tables};
+use crate::controller::connections::ClusterConnection;
+use crate::controller::status::StatusWriter;
+use crate::crd::condition::{self, ConditionType, Reason};
+use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
+use crate::plan::table::{Change, Declared, End, Found, Step};
+use crate::platform::kubernetes::api::{TIMEOUT, call};
+use crate::platform::kubernetes::error::{Class, class};
+use crate::platform::kubernetes::{self, ACCOUNT, names};
+
+/// The requeue interval while the table is changing.
+const BUSY: Duration = Duration::from_millis(500);
+/// The requeue interval while the cluster is not ready or its connections are in use.
+const WAITING: Duration = Duration::from_secs(2);
+/// The requeue interval of an up-to-date table, which bounds how long drift goes unnoticed.
+const STEADY: Duration = Duration::from_secs(30);
+/// How often the progress of an index build is copied from the status of the cluster.
+const BUILDING: Duration = Duration::from_secs(10);
+/// The requeue interval while an administrator must intervene or the nodes keep failing.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How long to wait for another table to release the cluster's connections.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
+/// The maximum number of changes in one reconcile. A table has few settings, so more is a loop.
+const CHANGES_MAX: usize = 8;
+/// The number of failures that leave the status unchanged, so that node restarts do not affect it.
+const FAILURES_TOLERATED: u32 = 5;
+
+/// The reason why a reconcile failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A request to the nodes failed.
+    #[error(transparent)]
+    Table(#[from] tables::Error),
+    /// A request to the API server failed.
+    #[error(transparent)]
+    Kubernetes(#[from] kubernetes::Error),
+}
+
+/// The state that the operator keeps for one table between reconciles.
+#[derive(Debug, Default)]
+pub struct TableReconciler {
+    uid: Option<String>,
+    written: StatusWriter<KvTableStatus>,
+    failures: u32,
+}
+
+/// The nodes to which a reconcile sends its requests.
+struct Target {
+    connection: ClusterConnection,
+    addresses: Vec<String>,
+}
+
+/// The reason why no request can be sent to the nodes.
+struct Unreachable {
+    reason: Reason,
+    why: String,
+    /// Whether the cause is transient, in which case a ready table stays ready.
+    is_brief: bool,
+}
+
+impl TableReconciler {
+    /// Counts a failure and returns the backoff.
+    pub fn failed(&mut self, error: &Error) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        let is_lasting = match error {
+            Error::Table(error) => error.is_refusal(),
+            Error::Kubernetes(error) => error.class() == Class::Refused,
+        };
+        if is_lasting {
+            return BACKOFF_MAX;
+        }
+        let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1).min(10));
+        (BUSY * factor).min(BACKOFF_MAX)
+    }
+
+    /// Reconciles the table once. Returns the requeue interval, or `None` to wait for a change.
+    ///
+    /// # Errors
+    /// A request to the API server or to the nodes failed.
+    pub async fn reconcile(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+        older_duplicate: Option<&KvTable>,
+    ) -> Result<Option<Duration>, Error> {
+        if self.uid != object.uid() {
+            *self = Self {
+                uid: object.uid(),
+                ..Self::default()
+            };
+        }
+        if object.metadata.deletion_timestamp.is_some() {
+            return self.end(context, object).await;
+        }
+        // The finalizer is set first, so that a table that is to be deleted cannot outlive its
+        // object.
+        set_finalizer(context, object, object.is_deleting_table()).await?;
+        if let Some((reason, why)) = rejection(object, older_duplicate) {
+            self.write(context, object, Seen::Nothing(reason, why), &[])
+                .await?;
+            return Ok(Some(BACKOFF_MAX));
+        }
+        let cluster = context.clusters.get(&cluster_of(object));
+        let target = match target(context, object, cluster.as_deref()).await {
+            Ok(target) => target,
+            Err(Unreachable { is_brief: true, .. }) if self.is_settled(object) => {
+                return Ok(Some(WAITING));
+            }
+            Err(Unreachable { reason, why, .. }) => {
+                self.write(context, object, Seen::Nothing(reason, why), &[])
+                    .await?;
+                return Ok(Some(WAITING));
+            }
+        };
+        let mut changes = Vec::new();
+        let result = converge(object, &target, &mut changes).await;
+        match result {
+            Ok(None) => Ok(Some(WAITING)),
+            Ok(Some((seen, interval))) => {
+                self.write(context, object, seen, &changes).await?;
+                self.failures = 0;
+                let is_building = !status::index_builds(object, cluster.as_deref()).is_empty();
+                Ok(Some(interval.min(if is_building {
+                    BUILDING
+                } else {
+                    interval
+                })))
+            }
+            Err(error) => {
+                self.report_failure(context, object, &error, &changes)
+                    .await?;
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Whether the status of the current generation reports the table as ready or as having other
+    /// keys.
+    fn is_settled(&self, object: &KvTable) -> bool {
+        let before = self.written.get().or(object.status.as_ref());
+        let Some(before) = before else {
+            return false;
+        };
+        let ready = condition::find(&before.conditions, ConditionType::Ready);
+        before.observed_generation == object.metadata.generation
+            && ready.is_some_and(|ready| {
+                ready.status == "True" || ready.reason == Reason::KeysDiffer.to_string()
+            })
+    }
+
+    async fn report_failure(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+        error: &tables::Error,
+        changes: &[Change],
+    ) -> Result<(), Error> {
+        let reason = if error.is_refusal() {
+            Reason::Refused
+        } else if self.failures < FAILURES_TOLERATED && self.is_settled(object) {
+            return Ok(());
+        } else {
+            Reason::NodesNotAnswering
+        };
+        let seen = Seen::Nothing(reason, error.to_string());
+        self.write(context, object, seen, changes).await
+    }
+
+    /// Finalizes a deleted `KvTable`. Its table is deleted if the policy says so and the object
+    /// owns it.
+    async fn end(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+    ) -> Result<Option<Duration>, Error> {
+        if !has_finalizer(object) {
+            return Ok(None);
+        }
+        // Deleting a table cannot be undone, so the object is read from the API server, not the
+        // cache.
+        let api = api::<KvTable>(context, object);
+        let name = object.name_any();
+        let request = api.get_opt(&name);
+        let Some(object) = call(&context.metrics, "get", "KvTable", &name, request).await? else {
+            return Ok(None);
+        };
+        if object.uid() != self.uid || object.metadata.deletion_timestamp.is_none() {
+            return Ok(Some(BUSY));
+        }
+        let object = &object;
+        let clusters = api_of_clusters(context, object);
+        let name = object.spec.cluster_name.clone();
+        let request = clusters.get_opt(&name);
+        let cluster = call(&context.metrics, "get", "KvCluster", &name, request).await?;
+        let is_gone = cluster
+            .as_ref()
+            .is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some());
+        if is_gone || !object.is_deleting_table() {
+            set_finalizer(context, object, false).await?;
+            return Ok(None);
+        }
+        let target = match target(context, object, cluster.as_ref()).await {
+            Ok(target) => target,
+            Err(Unreachable { reason, why, .. }) => {
+                self.write(context, object, Seen::Nothing(reason, why), &[])
+                    .await?;
+                return Ok(Some(WAITING));
+            }
+        };
+        match delete(object, &target).await {
+            Ok(None) => Ok(Some(WAITING)),
+            Ok(Some(End::Release)) => {
+                set_finalizer(context, object, false).await?;
+                Ok(None)
+            }
+            Ok(Some(step)) => {
+                let table = object.table_name();
+                if step == End::Delete {
+                    let note = format!("deleted table {table}, as spec.deletionPolicy says");
+                    let event = status::event(EventType::Normal, "TableDeleted", note);
+                    publish(context, object, vec![event]).await;
+                }
+                let why = format!("table {table} is being deleted");
+                let seen = Seen::Nothing(Reason::TableDeleting, why);
+                self.write(context, object, seen, &[]).await?;
+                self.failures = 0;
+                Ok(Some(BUSY))
+            }
+            Err(error) => {
+                self.report_failure(context, object, &error, &[]).await?;
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Writes the status if it has changed, and publishes events.
+    async fn write(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+        seen: Seen,
+        changes: &[Change],
+    ) -> Result<(), Error> {
+        let before = self.written.get().cloned();
+        let before = before.or_else(|| object.status.clone());
+        let before = before.unwrap_or_default();
+        let now = Timestamp::now();
+        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+        let mut after = status::status(object, &before, seen, now);
+        let cluster = context.clusters.get(&cluster_of(object));
+        after.index_builds = status::index_builds(object, cluster.as_deref());
+        self.written
+            .write(&context.client, &context.metrics, object, &after)
+            .await?;
+        publish(context, object, status::events(&before, &after, changes)).await;
+        Ok(())
+    }
+}
+
+/// Returns the reason for rejecting an invalid or duplicate `KvTable`.
+fn rejection(object: &KvTable, older_duplicate: Option<&KvTable>) -> Option<(Reason, String)> {
+    // The API server rejects these specs, unless it has an older CRD.
+    let broken = table_rules::violations(&object.spec, None);
+    let name = table_rules::name_violation(&object.name_any(), &object.spec);
+    if let Some(broken) = broken.into_iter().chain(name).next() {
+        let why = format!("{} {}", broken.path, broken.message);
+        return Some((Reason::InvalidSpec, why));
+    }
+    let older_duplicate = older_duplicate?;
+    let why = format!(
+        "KvTable {} declares table {} too and is older: delete one of them",
+        older_duplicate.name_any(),
+        object.table_name()
+    );
+    Some((Reason::DeclaredTwice, why))
+}
+
+fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {
+    ObjectRef::new(&object.spec.cluster_name).within(&object.namespace().unwrap_or_default())
+}
+
+/// Selects the serving nodes of the table's cluster.
+async fn target(
+    context: &Context,
+    object: &KvTable,
+    cluster: Option<&KvCluster>,
+) -> Result<Target, Unreachable> {
+    let name = &object.spec.cluster_name;
+    let cluster = cluster.ok_or_else(|| Unreachable {
+        reason: Reason::ClusterMissing,
+        why: format!("there is no KvCluster {name} in this namespace"),
+        is_brief: false,
+    })?;
+    if cluster.metadata.deletion_timestamp.is_some() {
+        return Err(Unreachable {
+            reason: Reason::ClusterMissing,
+            why: format!("KvCluster {name} is being deleted"),
+            is_brief: false,
+        });
+    }
+    let not_ready = |why: &str, is_brief| Unreachable {
+        reason: Reason::ClusterNotReady,
+        why: format!("KvCluster {name} is not Ready: {why}"),
+        is_brief,
+    };
+    let status = cluster
+        .status
+        .as_ref()
+        .ok_or_else(|| not_ready("it was not looked at yet", false))?;
+    match condition::find(&status.conditions, ConditionType::Ready) {
+        Some(ready) if ready.status == "True" => {}
+        Some(ready) => {
+            let is_brief = ready.reason == Reason::NodesNotUp.to_string();
+            return Err(not_ready(&ready.message, is_brief));
+        }
+        None => return Err(not_ready("it was not looked at yet", false)),
+    }
+    let namespace = object.namespace().unwrap_or_default();
+    let up = status
+        .nodes
+        .iter()
+        .filter(|node| matches!(node.state, NodeState::Up | NodeState::Draining));
+    let addresses: Vec<String> = up
+        .map(|node| names::addresses(&namespace, name, &node.name).peer)
+        .collect();
+    if addresses.is_empty() {
+        return Err(not_ready("no node is up", true));
+    }
+    let connection = context.connections.to(&cluster_of(object));
+    // After the operator starts, the cluster's first reconcile supplies the certificate.
+    let connection =
+        connection.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
+    Ok(Target {
+        connection,
+        addresses,
+    })
+}
+
+/// Changes the table until it is up to date or busy. Returns the last observation and the requeue
+/// interval, or `None` if the connections are in use.
+async fn converge(
+    object: &KvTable,
+    target: &Target,
+    changes: &mut Vec<Change>,
+) -> Result<Option<(Seen, Duration)>, tables::Error> {
+    let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
+        return Ok(None);
+    };
+    clients.set_certificates(target.connection.certificates.clone());
+    clients.keep_only(&target.addresses);
+    let mut tables = Tables {
+        clients: &mut clients,
+        addresses: &target.addresses,
+        account: ACCOUNT,
+    };
+    let declared = Declared::of(object);
+    loop {
+        let found = tables.observe(&declared).await?;
+        match (declared.step(found.as_ref()), found) {
+            (Step::Create, _) => {
+                tables.create(&declared).await?;
+                return Ok(Some((Seen::Absent, BUSY)));
+            }
+            (Step::Change(change), Some(found)) if changes.len() < CHANGES_MAX => {
+                match tables.change(&declared.name, &change).await {
+                    Ok(()) => changes.push(change),
+                    Err(error) if error.is_refusal() => {
+                        let why = format!("can't set {change}: {error}");
+                        let seen = Seen::Table(found, Some(Difference::Setting(why)));
+                        return Ok(Some((seen, BACKOFF_MAX)));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            (step, Some(found)) => return Ok(Some(settled(step, found))),
+            (_, None) => return Ok(Some((Seen::Absent, BUSY))),
+        }
+    }
+}
+
+fn settled(step: Step, found: Found) -> (Seen, Duration) {
+    match step {
+        Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
+        Step::Done => (Seen::Table(found, None), STEADY),
+        Step::Create | Step::Change(_) | Step::Wait => {
+            (Seen::Table(found, Some(Difference::Pending)), BUSY)
+        }
+    }
+}
+
+/// Takes the next step of deleting an owned table. Returns `None` if the connections are in use.
+async fn delete(object: &KvTable, target: &Target) -> Result<Option<End>, tables::Error> {
+    let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
+        return Ok(None);
+    };
+    clients.set_certificates(target.connection.certificates.clone());
+    clients.keep_only(&target.addresses);
+    let mut tables = Tables {
+        clients: &mut clients,
+        addresses: &target.addresses,
+        account: ACCOUNT,
+    };
+    let declared = Declared::of(object);
+    let found = tables.observe(&declared).await?;
+    let end = declared.end(found.as_ref());
+    match end {
+        End::Delete => tables.delete(&declared.name).await?,
+        End::Unprotect => {
+            let change = Change::Protection(false);
+            tables.change(&declared.name, &change).await?;
+        }
+        End::Wait | End::Release => {}
+    }
+    Ok(Some(end))
+}
+
+fn has_finalizer(object: &KvTable) -> bool {
+    let mut all = object.finalizers().iter();
+    all.any(|one| one == names::TABLE_FINALIZER)
+}
+
+/// Adds or removes the finalizer, provided that the object has not changed since it was read.
+async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
+    if has_finalizer(object) == is_wanted {
+        return Ok(());
+    }
+    let mut finalizers = object.finalizers().to_vec();
+    finalizers.retain(|one| one != names::TABLE_FINALIZER);
+    if is_wanted {
+        finalizers.push(names::TABLE_FINALIZER.to_owned());
+    }
+    let patch = json!({"metadata": {
+        "finalizers": finalizers,
+        "uid": object.uid(),
+        "resourceVersion": object.resource_version(),
+    }});
+    let params = PatchParams {
+        field_manager: Some(names::OPERATOR.to_owned()),
+        ..PatchParams::default()
+    };
+    let (name, patch) = (object.name_any(), Patch::Merge(&patch));
+    let api = api::<KvTable>(context, object);
+    let request = api.patch_metadata(&name, &params, &patch);
+    match call(&context.metrics, "patch", "KvTable", &name, request).await {
+        Err(error) if error.class() == Class::NotFound => Ok(()),
+        result => Ok(result.map(|_| ())?),
+    }
+}
+
+fn api<K>(context: &Context, object: &KvTable) -> Api<K>
+where
+    K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
+{
+    Api::namespaced(
+        context.client.clone(),
+        &object.namespace().unwrap_or_default(),
+    )
+}
+
+fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
+    api(context, object)
+}
+
+/// Publishes events. A failure is only logged.
+async fn publish(context: &Context, object: &KvTable, events: Vec<Event>) {
+    let reference = object.object_ref(&());
+    for event in events {
+        let published = context.recorder.publish(&event, &reference);
+        match timeout(TIMEOUT, published).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                class = class(&error).label(),
+                "an event can't be written"
+            ),
+            Err(_) => tracing::warn!("an event took more than 10 s to write"),
+        }
+    }
+}

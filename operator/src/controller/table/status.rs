@@ -1,0 +1,350 @@
+//! Computes the status and the events of a `KvTable`. It is pure.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::runtime::events::{Event, EventType};
+
+use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
+use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
+use crate::plan::table::{Change, Declared, Found, State};
+use crate::platform::kubernetes::ACCOUNT;
+
+/// The result of observing a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// The table was not observed, for the given reason.
+    Nothing(Reason, String),
+    /// The table exists, and may differ from its declaration.
+    Table(Found, Option<Difference>),
+    /// The table does not exist, or its creation has only just been requested.
+    Absent,
+}
+
+/// A difference from the declaration that the reconcile did not remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// The key schema differs, as described.
+    Keys(String),
+    /// The API rejected the change of a setting with this error message.
+    Setting(String),
+    /// The table is still changing, so it cannot be compared yet.
+    Pending,
+}
+
+/// Computes the new status.
+#[must_use]
+pub fn status(
+    object: &KvTable,
+    before: &KvTableStatus,
+    seen: Seen,
+    now: Timestamp,
+) -> KvTableStatus {
+    let declared = Declared::of(object);
+    let mut status = KvTableStatus {
+        observed_generation: object.metadata.generation,
+        table_name: Some(declared.name.clone()),
+        ..before.clone()
+    };
+    let ready =
+        |reason, message: String| ConditionUpdate::no(ConditionType::Ready, reason, message);
+    let updates = match seen {
+        // The fields that describe the table keep their last known values.
+        Seen::Nothing(reason, why) => vec![ready(reason, why)],
+        Seen::Absent => {
+            (status.table_status, status.table_id) = (None, None);
+            (status.table_arn, status.origin) = (None, None);
+            let why = format!("table {} is being made", declared.name);
+            vec![ready(Reason::TableCreating, why)]
+        }
+        Seen::Table(found, difference) => {
+            let is_ours = !matches!(difference, Some(Difference::Keys(_)));
+            let is_new = status.table_id.as_ref() != Some(&found.id);
+            if matches!(found.state, State::Active | State::Updating) || is_new {
+                let is_known = is_ours && matches!(found.state, State::Active | State::Updating);
+                status.origin = is_known.then(|| declared.origin(&found));
+            }
+            status.table_status = Some(found.state.name().to_owned());
+            let updates = of_table(&declared, &found, difference);
+            (status.table_id, status.table_arn) = (Some(found.id), Some(found.arn));
+            updates
+        }
+    };
+    for update in updates {
+        replace(&mut status.conditions, update, object, now);
+    }
+    status
+}
+
+/// The index builds of a table, taken from the status of its cluster.
+#[must_use]
+pub fn index_builds(object: &KvTable, cluster: Option<&KvCluster>) -> Vec<IndexBuildStatus> {
+    let name = object.table_name();
+    let status = cluster.and_then(|cluster| cluster.status.as_ref());
+    let builds = status.into_iter().flat_map(|status| &status.index_builds);
+    let own = builds.filter(|build| build.account == ACCOUNT && build.table == name);
+    own.cloned().collect()
+}
+
+fn of_table(
+    declared: &Declared,
+    found: &Found,
+    difference: Option<Difference>,
+) -> Vec<ConditionUpdate> {
+    let name = &declared.name;
+    let (drifted, ready) = (ConditionType::Drifted, ConditionType::Ready);
+    let as_declared = ConditionUpdate::no(drifted, Reason::AsDeclared, "");
+    match (found.state, difference) {
+        (_, Some(Difference::Keys(why))) => vec![
+            ConditionUpdate::no(ready, Reason::KeysDiffer, why.clone()),
+            ConditionUpdate::yes(drifted, Reason::KeysDiffer, why),
+        ],
+        (State::Deleting, _) => vec![ConditionUpdate::no(
+            ready,
+            Reason::TableDeleting,
+            format!("table {name} is being deleted"),
+        )],
+        (State::Creating, _) => vec![ConditionUpdate::no(
+            ready,
+            Reason::TableCreating,
+            format!("table {name} is being made"),
+        )],
+        // The table serves requests although a setting differs.
+        (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
+            ConditionUpdate::yes(ready, Reason::TableActive, ""),
+            ConditionUpdate::yes(drifted, Reason::SettingsDiffer, why),
+        ],
+        (State::Active | State::Updating, None) => {
+            vec![
+                ConditionUpdate::yes(ready, Reason::TableActive, ""),
+                as_declared,
+            ]
+        }
+        (State::Active | State::Updating, Some(Difference::Pending)) => {
+            vec![ConditionUpdate::yes(ready, Reason::TableActive, "")]
+        }
+    }
+}
+
+/// Replaces the condition of the same type, or adds it.
+fn replace(
+    conditions: &mut Vec<Condition>,
+    update: ConditionUpdate,
+    object: &KvTable,
+    now: Timestamp,
+) {
+    let generation = object.metadata.generation.unwrap_or(1);
+    let condition = update.into_condition(conditions, generation, now);
+    match conditions
+        .iter_mut()
+        .find(|other| other.type_ == condition.type_)
+    {
+        Some(there) => *there = condition,
+        None => conditions.push(condition),
+    }
+}
+
+/// Returns events for a created or adopted table, changed settings and changed conditions.
+#[must_use]
+pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change]) -> Vec<Event> {
+    let name = after.table_name.as_deref().unwrap_or_default();
+    let mut events = Vec::new();
+    let is_known = before.table_id == after.table_id && before.origin == after.origin;
+    match after.origin.filter(|_| !is_known) {
+        Some(TableOrigin::Created) => {
+            events.push(event(
+                EventType::Normal,
+                "TableCreated",
+                format!("made table {name}"),
+            ));
+        }
+        Some(TableOrigin::Adopted) => events.push(event(
+            EventType::Normal,
+            "TableAdopted",
+            format!("table {name} was there, with the same keys: adopted"),
+        )),
+        None => {}
+    }
+    for change in changes {
+        let note = format!("set {change} on table {name}");
+        events.push(event(EventType::Normal, "TableChanged", note));
+    }
+    for type_ in [ConditionType::Drifted, ConditionType::Ready] {
+        events.extend(transition(before, after, type_));
+    }
+    events
+}
+
+fn transition(
+    before: &KvTableStatus,
+    after: &KvTableStatus,
+    type_: ConditionType,
+) -> Option<Event> {
+    let now = find(&after.conditions, type_)?;
+    let was = find(&before.conditions, type_);
+    if was.is_some_and(|was| (&was.status, &was.reason) == (&now.status, &now.reason)) {
+        return None;
+    }
+    let holds = now.status == "True";
+    let (kind, is_published) = match type_ {
+        // The absence of drift is reported only after drift was.
+        ConditionType::Drifted if holds => (EventType::Warning, true),
+        ConditionType::Drifted => (EventType::Normal, was.is_some()),
+        // `events` reports creation and adoption, and `Drifted` reports different keys.
+        _ if holds || now.reason == Reason::KeysDiffer.to_string() => (EventType::Normal, false),
+        _ if is_trouble(&now.reason) => (EventType::Warning, true),
+        _ => (
+            EventType::Normal,
+            now.reason == Reason::ClusterNotReady.to_string(),
+        ),
+    };
+    let note = if now.message.is_empty() {
+        format!("{} is {}", now.type_, now.status)
+    } else {
+        now.message.clone()
+    };
+    is_published.then(|| event(kind, &now.reason, note))
+}
+
+fn is_trouble(reason: &str) -> bool {
+    [
+        Reason::ClusterMissing,
+        Reason::DeclaredTwice,
+        Reason::InvalidSpec,
+        Reason::NodesNotAnswering,
+        Reason::Refused,
+    ]
+    .iter()
+    .any(|trouble| trouble.to_string() == reason)
+}
+
+/// Creates an event for a `KvTable`.
+#[must_use]
+pub fn event(type_: EventType, reason: &str, note: String) -> Event {
+    Event {
+        type_,
+        reason: reason.to_owned(),
+        note: Some(note),
+        action: "Reconcile".to_owned(),
+        secondary: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crd::{KvTableSpec, TableBilling, TableKeys};
+
+    fn object() -> KvTable {
+        let mut object = KvTable::new("orders", KvTableSpec::default());
+        object.metadata.uid = Some("uid-1".into());
+        object.metadata.generation = Some(3);
+        object
+    }
+
+    fn found(state: State, owner: Option<&str>) -> Found {
+        Found {
+            id: "id-1".into(),
+            arn: "arn".into(),
+            state,
+            keys: TableKeys::default(),
+            billing: TableBilling::default(),
+            deletion_protection: false,
+            owner: owner.map(String::from),
+            time_to_live: None,
+        }
+    }
+
+    fn after(before: &KvTableStatus, seen: Seen) -> (KvTableStatus, Vec<String>) {
+        let after = status(&object(), before, seen, Timestamp::UNIX_EPOCH);
+        let events = events(before, &after, &[]);
+        (
+            after,
+            events.into_iter().map(|event| event.reason).collect(),
+        )
+    }
+
+    fn reasons(status: &KvTableStatus) -> Vec<(String, String)> {
+        let of = |one: &Condition| (one.status.clone(), one.reason.clone());
+        status.conditions.iter().map(of).collect()
+    }
+
+    #[test]
+    fn reports_creation_once() {
+        let waiting = Seen::Nothing(Reason::ClusterNotReady, "why".into());
+        let (first, events) = after(&KvTableStatus::default(), waiting);
+        assert_eq!(events, ["ClusterNotReady"]);
+        let creating = found(State::Creating, None);
+        let (second, events) = after(&first, Seen::Table(creating, None));
+        assert_eq!((events, second.origin), (vec![], None));
+        let active = found(State::Active, Some("uid-1"));
+        let (third, events) = after(&second, Seen::Table(active.clone(), None));
+        assert_eq!(events, ["TableCreated"]);
+        assert_eq!(third.origin, Some(TableOrigin::Created));
+        assert_eq!(
+            (third.observed_generation, third.table_status.as_deref()),
+            (Some(3), Some("ACTIVE"))
+        );
+        let (fourth, events) = after(&third, Seen::Table(active, None));
+        assert_eq!((events, &fourth), (vec![], &third), "nothing new");
+    }
+
+    #[test]
+    fn reports_drift_and_its_end() {
+        let other = found(State::Active, None);
+        let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
+        let (first, events) = after(&KvTableStatus::default(), drifted);
+        assert_eq!(events, ["KeysDiffer"]);
+        assert_eq!(first.origin, None, "it is not ours");
+        assert_eq!(
+            reasons(&first),
+            [
+                ("False".into(), "KeysDiffer".into()),
+                ("True".into(), "KeysDiffer".into())
+            ]
+        );
+        let (second, events) = after(&first, Seen::Table(other.clone(), None));
+        assert_eq!(events, ["TableAdopted", "AsDeclared"]);
+        let refused = Seen::Table(other, Some(Difference::Setting("why".into())));
+        let (third, events) = after(&second, refused);
+        assert_eq!(events, ["SettingsDiffer"]);
+        assert_eq!(
+            reasons(&third)[0],
+            ("True".into(), "TableActive".into()),
+            "it serves"
+        );
+    }
+
+    #[test]
+    fn clears_an_absent_table_but_keeps_an_unreachable_one() {
+        let active = found(State::Active, Some("uid-1"));
+        let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
+        let silent = Seen::Nothing(Reason::NodesNotAnswering, "why".into());
+        let (unseen, events) = after(&there, silent);
+        assert_eq!(
+            (events, &unseen.table_id),
+            (vec!["NodesNotAnswering".to_owned()], &there.table_id)
+        );
+        let (gone, _) = after(&unseen, Seen::Absent);
+        assert_eq!((gone.table_id, gone.origin), (None, None));
+    }
+
+    #[test]
+    fn a_table_shows_only_its_own_index_builds() {
+        let table = KvTable::new("rides", crate::crd::KvTableSpec::default());
+        let build = |account: &str, table: &str| IndexBuildStatus {
+            account: account.to_owned(),
+            table: table.to_owned(),
+            percent_done: 40,
+            ..IndexBuildStatus::default()
+        };
+        let own = build(ACCOUNT, "rides");
+        let mut cluster = KvCluster::new("cluster", crate::crd::KvClusterSpec::default());
+        cluster.status.get_or_insert_default().index_builds = vec![
+            build(ACCOUNT, "other"),
+            own.clone(),
+            build("other", "rides"),
+        ];
+        assert_eq!(index_builds(&table, Some(&cluster)), [own]);
+        assert_eq!(index_builds(&table, None), []);
+    }
+}

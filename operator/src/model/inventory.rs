@@ -1,0 +1,138 @@
+//! The state of a cluster as its platform observes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kv_ring::NodeId;
+
+use super::tls::Trust;
+use crate::crd::condition::Reason;
+use crate::model::Resources;
+
+/// The exit status of a `kv-node` with a damaged disk. Its node ID is never used again (see
+/// `node/DESIGN.md`).
+pub const RETIRED_STATUS: i32 = 65;
+
+/// The state of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The process is certainly not running.
+    Absent,
+    /// The platform is starting the process.
+    Starting,
+    /// The process is alive. Only the node itself can report whether it serves.
+    Running,
+    /// The process was told to stop.
+    Terminating,
+    /// The platform cannot tell. This never counts as absent.
+    Unknown,
+}
+
+/// The contents of a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disk {
+    /// The disk is certainly empty.
+    Empty,
+    /// The disk may hold data.
+    Used,
+    /// The platform cannot tell.
+    Unknown,
+}
+
+/// The `host:port` of each of a node's services.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Addresses {
+    /// The DynamoDB API.
+    pub dynamo: String,
+    /// The native gRPC API.
+    pub kv: String,
+    /// The peer and admin services.
+    pub peer: String,
+}
+
+/// The reason why a node is not running.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    /// [`Reason::NodesDown`] or [`Reason::CannotStart`].
+    pub reason: Reason,
+    /// A description of the problem and its remedy, for the `Degraded` condition.
+    pub message: String,
+}
+
+/// A node as the platform observes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeObject {
+    /// The node ID.
+    pub id: NodeId,
+    /// The name, `<cluster>-<id>`.
+    pub name: String,
+    /// The zone in which the node runs.
+    pub zone: String,
+    /// The name of its node group.
+    pub group: String,
+    /// The revision with which the process last started, if that was recorded.
+    pub started_revision: Option<String>,
+    /// The machine on which the node runs.
+    pub host: String,
+    /// The addresses that the node advertises.
+    pub addresses: Addresses,
+    /// The state of the process.
+    pub phase: Phase,
+    /// The contents of the disk.
+    pub disk: Disk,
+    /// The process ID, on the local platform.
+    pub pid: Option<u32>,
+    /// The uptime of the process, if known.
+    pub runs_for: Option<Duration>,
+    /// The reason why the node is not running, if known.
+    pub trouble: Option<Trouble>,
+    /// Whether the process last exited with [`RETIRED_STATUS`].
+    pub is_retired: bool,
+}
+
+/// The identity of a cluster, stored outside its nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterIdentity {
+    /// The cluster ID, which never changes.
+    pub cluster_id: String,
+    /// Set before the `Bootstrap` call. From then on, nodes may hold data.
+    pub is_formed: bool,
+    /// The initial members, stored together with `is_formed`. A node that was prepared earlier but
+    /// is not listed holds no data.
+    pub founders: BTreeSet<NodeId>,
+}
+
+/// Everything that the platform observes of one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inventory {
+    /// The identity, once it has been stored.
+    pub identity: Option<ClusterIdentity>,
+    /// The nodes that have objects on the platform.
+    pub nodes: BTreeMap<NodeId, NodeObject>,
+    /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
+    pub orphaned: Option<String>,
+    /// The public state of the CAs, once there are any.
+    pub trust: Option<Trust>,
+    /// Nodes that cannot run until an administrator intervenes: their last creation or start was
+    /// rejected, or they were never scheduled.
+    pub refused: BTreeSet<NodeId>,
+    /// Nodes whose volumes were deleted. Such a volume is gone, or disappears with its pod.
+    pub doomed: BTreeSet<NodeId>,
+    /// Nodes whose image differs from the one that they would start with now.
+    pub other_image: BTreeSet<NodeId>,
+    /// The supporting resources, on a platform that has them.
+    pub resources: Option<Resources>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retired_status_matches_the_node_design() {
+        let design = include_str!("../../../node/DESIGN.md");
+        let row = format!("| {RETIRED_STATUS} | ");
+        let row = design.lines().find(|line| line.starts_with(&row));
+        assert!(row.expect("a row").contains("this identity is retired"));
+    }
+}

@@ -1,0 +1,29 @@
+//! The values that the planner, the reconcile stages and the platforms share. This module performs
+//! no I/O and depends only on [`crate::crd`].
+//!
+//! - Desired state: [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy,
+//!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests.
+//! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
+//!   the nodes.
+//! - Writes: [`Action`] and [`ResourceStep`], which a platform applies.
+
+mod action;
+mod cluster;
+mod inventory;
+pub mod operations;
+mod resources;
+pub mod tls;
+pub mod validate;
+mod view;
+pub mod volume;
+pub mod windows;
+mod workload;
+
+pub use action::{Action, Certify};
+pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, Group, WEIGHT_DEFAULT};
+pub use inventory::{
+    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Phase, RETIRED_STATUS, Trouble,
+};
+pub use resources::{ResourceStep, Resources, Stale};
+pub use view::{ClusterView, NodeView};
+pub use workload::{Auth, Workload};

@@ -1,0 +1,38 @@
+//! The state of a cluster as its nodes report it.
+
+use std::collections::BTreeMap;
+
+use kv_proto::admin::{GetClusterReply, GetIdentityReply, GetNodeStatusReply, GetProgressReply};
+use kv_ring::NodeId;
+
+/// The response of one node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeView {
+    /// The node's ID, its cluster and whether it has joined.
+    pub identity: GetIdentityReply,
+    /// The node's load and health.
+    pub status: Option<GetNodeStatusReply>,
+    /// Whether this is an earlier response, kept because the current one is late. It may be
+    /// displayed, but must not cause a step.
+    pub is_late: bool,
+}
+
+/// The responses of all nodes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterView {
+    /// The nodes that responded with the expected node ID and cluster ID.
+    pub nodes: BTreeMap<NodeId, NodeView>,
+    /// The cluster metadata, at the highest revision that any node reported.
+    pub cluster: Option<GetClusterReply>,
+    /// The pending replica moves, if a node reported them.
+    pub progress: Option<GetProgressReply>,
+}
+
+impl ClusterView {
+    /// Returns the joined nodes that responded in time. Plans rely only on them, and calls go to
+    /// them.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
+        let nodes = self.nodes.iter().map(|(&id, node)| (id, node));
+        nodes.filter(|(_, node)| !node.is_late && node.identity.joined)
+    }
+}

@@ -1,0 +1,108 @@
+//! Plans without cluster metadata: creates a new cluster, or starts the nodes of an existing one.
+
+use super::members;
+use super::{Plan, Step, World};
+use crate::model::{DesiredMember, Disk, Phase};
+
+/// Plans the remaining steps to create a cluster.
+pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
+    let members = members::initial(world.cluster);
+    let nodes = &world.inventory.nodes;
+    // A node that has not started yet is prepared again if its zone or group has changed, for
+    // example because the zone has no Kubernetes nodes.
+    let is_due = |member: &&DesiredMember| {
+        nodes.get(&member.id).is_none_or(|node| {
+            let is_as_wanted = (&node.zone, &node.group) == (&member.zone, &member.group);
+            !is_formed && node.phase == Phase::Absent && !is_as_wanted
+        })
+    };
+    let due: Vec<DesiredMember> = members.iter().filter(is_due).cloned().collect();
+    if !due.is_empty() {
+        plan.steps.push(Step::Prepare {
+            cluster_id: cluster_id.to_owned(),
+            members: due.clone(),
+        });
+    }
+    for member in &members {
+        let node = nodes.get(&member.id);
+        // A node that is prepared again starts once the change has been observed.
+        if node.is_some_and(|node| node.phase != Phase::Absent || due.contains(member)) {
+            continue;
+        }
+        if is_formed && node.is_none_or(|node| node.disk == Disk::Empty) {
+            plan.identity_lost.push(member.id);
+        } else if node.is_none_or(|node| node.disk != Disk::Unknown) {
+            plan.steps.push(Step::Start {
+                id: member.id,
+                revision: revision(world, member),
+            });
+        }
+    }
+    bootstrap(world, is_formed, plan);
+}
+
+fn revision(world: &World<'_>, member: &DesiredMember) -> String {
+    world
+        .cluster
+        .group(&member.group)
+        .map(|group| group.revision.clone())
+        .unwrap_or_default()
+}
+
+/// Starts the stopped nodes of an existing cluster. This must work without a metadata quorum.
+pub fn start_all(world: &World<'_>, plan: &mut Plan) {
+    for node in world
+        .inventory
+        .nodes
+        .values()
+        .filter(|node| node.phase == Phase::Absent)
+    {
+        match node.disk {
+            Disk::Used => {
+                let group = world
+                    .cluster
+                    .group(&node.group)
+                    .or(world.cluster.groups.first());
+                let revision = group
+                    .map(|group| group.revision.clone())
+                    .unwrap_or_default();
+                plan.steps.push(Step::Start {
+                    id: node.id,
+                    revision,
+                });
+            }
+            Disk::Empty if members::may_be_founder(world.inventory, node.id) => {
+                plan.identity_lost.push(node.id);
+            }
+            Disk::Empty | Disk::Unknown => {}
+        }
+    }
+}
+
+/// Plans the `Bootstrap` call once all initial members run and none belongs to a cluster.
+pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
+    let members = members::founders(world.cluster, world.inventory);
+    let is_fresh = |member: &DesiredMember| {
+        let node = world.view.nodes.get(&member.id);
+        node.is_some_and(|node| {
+            !node.is_late && !node.identity.joined && !node.identity.bootstrapped
+        })
+    };
+    let lowest = members.iter().map(|member| member.id).min();
+    // A surplus node, prepared for an earlier spec, may already belong to a cluster.
+    let is_whole = world
+        .view
+        .nodes
+        .values()
+        .all(|node| !node.identity.joined && !node.identity.bootstrapped);
+    if let Some(on) = lowest
+        && is_whole
+        && members.iter().all(is_fresh)
+    {
+        let mark = (!is_formed).then(|| Step::MarkFormed {
+            founders: members.iter().map(|member| member.id).collect(),
+        });
+        plan.steps
+            .extend(mark.into_iter().chain([Step::Bootstrap { on }]));
+    }
+}

@@ -1,0 +1,204 @@
+//! The `PodDisruptionBudget`: how many pods evictions must leave running.
+
+use kv_proto::admin::{GetClusterReply, Node};
+
+use super::World;
+use crate::model::{NodeObject, Phase};
+
+/// Whether the restart lock is held for the current incarnation of a node.
+fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
+    known.permit.as_ref().is_some_and(|permit| {
+        let mut nodes = known.nodes.iter();
+        permit.expires_ms > now_ms
+            && nodes.any(|node| (node.id, node.incarnation) == (permit.node_id, permit.incarnation))
+    })
+}
+
+/// Whether a node's pod counts towards the budget.
+fn counts(object: &NodeObject, member: Option<&Node>) -> bool {
+    member.is_none_or(|member| {
+        let is_empty = member.tokens.is_empty() && member.replicas == 0;
+        match member.state.as_str() {
+            "Removed" => false,
+            "Up" => true,
+            // A drained node that is kept still has a pod. Omitting it would allow two evictions at
+            // once.
+            "Draining" if is_empty => object.phase == Phase::Running && member.down_since_ms == 0,
+            // A joining node counts once it holds data. A budget above the number of pods would
+            // block every eviction.
+            _ => !is_empty,
+        }
+    })
+}
+
+/// The desired `PodDisruptionBudget`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// All pods but one if every Raft group can spare a member or the spec allows unavailability,
+    /// and otherwise all pods.
+    pub min_available: i32,
+    /// Whether the budget is expected to change soon.
+    pub is_tight: bool,
+}
+
+impl Budget {
+    /// Computes the budget from the observed state.
+    #[must_use]
+    pub fn of(world: &World<'_>) -> Self {
+        let known = world.view.cluster.as_ref();
+        let members = known.map_or(&[][..], |known| &known.nodes);
+        let member = |id| members.iter().find(|member| member.id == id);
+        let nodes = world.inventory.nodes.values();
+        let there = nodes.filter(|object| counts(object, member(object.id.0)));
+        let there = match there.count() {
+            0 => i32::try_from(world.cluster.nodes),
+            count => i32::try_from(count),
+        };
+        let may_stop = world.cluster.allow_unavailable.then_some(world.now_ms);
+        Self::of_nodes(there.unwrap_or(i32::MAX), known, may_stop)
+    }
+
+    /// Computes the budget for `there` pods from the metadata leader's report, if there is one.
+    ///
+    /// `may_stop` is the current Unix time in milliseconds if the spec allows unavailability. The
+    /// budget then allows an eviction while the restart lock is held, and always with fewer than
+    /// three replicas.
+    fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
+        let can_spare = known.is_some_and(|known| {
+            known.is_informed
+                && known.weakened == 0
+                && known.without_quorum == 0
+                && known.replication_factor >= 3
+        });
+        let copies = known.map_or(0, |known| known.replication_factor);
+        let is_let_go = may_stop
+            .zip(known)
+            .is_some_and(|(now_ms, known)| is_to_end(known, now_ms));
+        let is_never_spared = (1..3).contains(&copies);
+        Self {
+            min_available: if can_spare || is_let_go || (is_never_spared && may_stop.is_some()) {
+                there - 1
+            } else {
+                there
+            },
+            is_tight: is_let_go || (!can_spare && copies >= 3),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_proto::admin::Permit;
+    use kv_ring::NodeId;
+
+    use super::*;
+    use crate::model::{Addresses, Disk};
+
+    #[test]
+    fn empty_node_counts_while_its_pod_runs() {
+        use Phase::{Absent, Running, Terminating};
+        let object = |phase| NodeObject {
+            id: NodeId(4),
+            name: "rides-4".into(),
+            zone: "a".into(),
+            group: "default".into(),
+            started_revision: None,
+            host: "worker-4".into(),
+            addresses: Addresses::default(),
+            phase,
+            disk: Disk::Used,
+            pid: None,
+            runs_for: None,
+            trouble: None,
+            is_retired: false,
+        };
+        let member = |state: &str, replicas, down_since_ms| Node {
+            id: 4,
+            state: state.into(),
+            replicas,
+            down_since_ms,
+            ..Node::default()
+        };
+        for (phase, member, expected) in [
+            (Running, member("Draining", 0, 0), true),
+            // Counting this node would block every eviction while it is down.
+            (Running, member("Draining", 0, 7), false),
+            (Terminating, member("Draining", 0, 0), false),
+            (Absent, member("Draining", 0, 0), false),
+            (Absent, member("Draining", 1, 7), true),
+            (Running, member("Joining", 0, 0), false),
+            (Running, member("Up", 0, 0), true),
+            (Running, member("Removed", 0, 0), false),
+        ] {
+            assert_eq!(
+                counts(&object(phase), Some(&member)),
+                expected,
+                "{phase:?} {member:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn allows_an_eviction_only_if_every_group_can_spare_a_member() {
+        let fine = GetClusterReply {
+            is_informed: true,
+            replication_factor: 3,
+            ..GetClusterReply::default()
+        };
+        let with = |change: fn(&mut GetClusterReply)| {
+            let mut known = fine.clone();
+            change(&mut known);
+            Budget::of_nodes(5, Some(&known), None)
+        };
+        let budget = |min_available, is_tight| Budget {
+            min_available,
+            is_tight,
+        };
+        for (change, expected) in [
+            ((|_| ()) as fn(&mut GetClusterReply), budget(4, false)),
+            (|known| known.is_informed = false, budget(5, true)),
+            (|known| known.weakened = 1, budget(5, true)),
+            (|known| known.without_quorum = 1, budget(5, true)),
+            // With one or two replicas, a group can never spare a member.
+            (|known| known.replication_factor = 2, budget(5, false)),
+            (|known| known.replication_factor = 1, budget(5, false)),
+            (|known| known.replication_factor = 5, budget(4, false)),
+        ] {
+            assert_eq!(with(change), expected);
+        }
+        assert_eq!(
+            Budget::of_nodes(3, None, Some(0)),
+            budget(3, false),
+            "nobody says so"
+        );
+        let mut known = fine;
+        for copies in [1, 2] {
+            known.replication_factor = copies;
+            let allowed = Budget::of_nodes(3, Some(&known), Some(0));
+            assert_eq!(allowed, budget(2, false), "a worker can be drained");
+        }
+        (known.replication_factor, known.weakened) = (3, 1);
+        known.nodes = vec![Node {
+            id: 1,
+            incarnation: 3,
+            ..Node::default()
+        }];
+        let weak = |known: &GetClusterReply| Budget::of_nodes(3, Some(known), Some(0));
+        assert_eq!(weak(&known), budget(3, true), "nobody is restarted");
+        let permit = |incarnation, expires_ms| Permit {
+            node_id: 1,
+            incarnation,
+            expires_ms,
+            ..Permit::default()
+        };
+        for (permit, expected) in [
+            (permit(3, 1), budget(2, true)),
+            // The node has already restarted, or the lock has expired.
+            (permit(2, 1), budget(3, true)),
+            (permit(3, 0), budget(3, true)),
+        ] {
+            known.permit = Some(permit);
+            assert_eq!(weak(&known), expected);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The result of the planner: the steps to take, and the reasons why others must wait.
+
+use std::collections::BTreeSet;
+
+use kv_proto::admin::Settings;
+use kv_ring::NodeId;
+
+use super::tokens::RingChange;
+use crate::model::{Certify, DesiredMember};
+
+/// One step of a plan.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// Stores the cluster's identity permanently, outside the nodes.
+    KeepIdentity {
+        /// The ID of the new cluster.
+        cluster_id: String,
+    },
+    /// Retires the remains of a lost cluster and stores a new identity.
+    Reinitialize {
+        /// The ID of the lost cluster.
+        old_id: String,
+        /// The ID of the new cluster.
+        cluster_id: String,
+    },
+    /// Creates the addresses, certificates, configuration and disks that nodes need to start.
+    Prepare {
+        /// The ID of the cluster.
+        cluster_id: String,
+        /// The nodes to prepare.
+        members: Vec<DesiredMember>,
+    },
+    /// Starts a node's process and records its revision.
+    Start {
+        /// The node to start.
+        id: NodeId,
+        /// The revision of its node group.
+        revision: String,
+    },
+    /// Records that nodes may hold data from now on.
+    MarkFormed {
+        /// The initial members.
+        founders: BTreeSet<NodeId>,
+    },
+    /// Creates the cluster with a single call to one node.
+    Bootstrap {
+        /// The node with the lowest id.
+        on: NodeId,
+    },
+    /// Updates the cluster-wide settings.
+    Configure(Settings),
+    /// Reserves a node ID.
+    Reserve {
+        /// The name of the future node. A repeated call with the same name reserves the same ID.
+        name: String,
+    },
+    /// Records a node's addresses, zone and host in the metadata.
+    Describe {
+        /// The node to describe.
+        id: NodeId,
+        /// The node's relative share of the data.
+        weight: u32,
+    },
+    /// Changes the placement tokens.
+    ChangeRing(RingChange),
+    /// Drains a node, or cancels its drain.
+    Drain {
+        /// The node to drain.
+        id: NodeId,
+        /// Whether to cancel the drain.
+        undo: bool,
+        /// Whether to mark the node as failed.
+        lost: bool,
+    },
+    /// Marks an empty node as removed.
+    Remove(NodeId),
+    /// Stops the process of an empty or removed node.
+    Stop(NodeId),
+    /// Deletes the objects of a removed node.
+    Forget {
+        /// The removed node.
+        id: NodeId,
+        /// Whether its disk is deleted too. Otherwise the disk is retired and kept.
+        deletes_disk: bool,
+    },
+    /// Requests the restart lock, and restarts the node if the lock is granted.
+    Restart {
+        /// The node to restart.
+        id: NodeId,
+        /// The incarnation of the running process.
+        incarnation: u64,
+        /// The revision with which the node starts again.
+        revision: String,
+    },
+    /// Releases the restart lock of a node that has left.
+    ReturnPermit {
+        /// The node that holds the lock.
+        id: NodeId,
+        /// The incarnation for which the lock was granted.
+        incarnation: u64,
+    },
+    /// Enables the formats of this cluster version.
+    RaiseVersion(u32),
+    /// Renews certificates or rotates the CA.
+    Certify(Certify),
+}
+
+/// The reason why no step may be taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// The cluster was bootstrapped, but all disks are empty.
+    DataLost {
+        /// The ID of the lost cluster.
+        cluster_id: String,
+    },
+    /// Disks hold data, but the cluster's identity is missing.
+    IdentityMissing,
+    /// The disks of an earlier cluster of the same name were retained and not adopted.
+    Orphaned {
+        /// The ID of the earlier cluster.
+        cluster_id: String,
+    },
+}
+
+/// The kind of change in progress. If several apply, the first one is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    /// Nodes are being replaced, after a failure or on request.
+    Replacing,
+    /// Nodes are joining or leaving.
+    Scaling,
+    /// Nodes are being restarted.
+    Restarting,
+    /// Settings or weights are being updated.
+    Configuring,
+    /// Certificates are being renewed, or the CA is being rotated.
+    Certificates,
+    /// A newer version is soaking.
+    Upgrading,
+    /// Replicas are moving.
+    Rebalancing,
+    /// A change is waiting for a maintenance window.
+    OutsideWindow,
+}
+
+/// The steps to take now, and the reasons why others must wait.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Plan {
+    /// The steps, in order.
+    pub steps: Vec<Step>,
+    /// If set, there are no steps.
+    pub blocked: Option<Blocked>,
+    /// Nodes that are not started because their disks are unexpectedly empty.
+    pub identity_lost: Vec<NodeId>,
+    /// Nodes that have failed permanently.
+    pub lost: Vec<NodeId>,
+    /// Failed nodes without which partitions have no quorum. Any that returns is accepted again.
+    pub missed: Vec<NodeId>,
+    /// Serving nodes that are being replaced because their volumes were deleted.
+    pub doomed: Vec<NodeId>,
+    /// The kind of change in progress.
+    pub activity: Option<Activity>,
+    /// The names of the joining nodes.
+    pub joining: Vec<String>,
+    /// The names of the leaving nodes.
+    pub leaving: Vec<String>,
+    /// A message for each step that must wait.
+    pub waiting: Vec<String>,
+    /// Whether a drain waits because other nodes lack space or have not reported it. `waiting`
+    /// names them.
+    pub lacks_room: bool,
+    /// Whether a change waits for a maintenance window. `waiting` names the change and the time.
+    pub is_outside_window: bool,
+    /// A version that all nodes support but that is not enabled yet.
+    pub newer_version: Option<u32>,
+    /// The stage of the certificate rotation, if one is in progress.
+    pub certificates: Option<&'static str>,
+    /// The reason why the supplied CA is unusable.
+    pub ca_refused: Option<String>,
+}
+
+impl Plan {
+    /// Whether all steps are mere retries while the plan waits for something else. Retries are
+    /// starts of stopped nodes, and deliveries of certificates unless the rotation is the reported
+    /// activity.
+    #[must_use]
+    pub fn only_tries_again(&self) -> bool {
+        self.steps.iter().all(|step| match step {
+            Step::Start { .. } => true,
+            Step::Certify(Certify::Give(_)) => self.activity != Some(Activity::Certificates),
+            _ => false,
+        })
+    }
+}

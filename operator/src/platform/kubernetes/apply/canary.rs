@@ -1,0 +1,85 @@
+//! Limits an unproven pod template to one node, the canary.
+//!
+//! A stopped node normally starts with the desired template, so that a corrected spec takes effect
+//! at once. While a canary is not running, however, giving the same template to a second node could
+//! cost a quorum. A node that Kubernetes will restart by itself then keeps its old template.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kv_ring::NodeId;
+
+use super::KubernetesPlatform;
+use crate::crd::condition::Reason;
+use crate::model::Phase;
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{api, names, pod_state};
+
+impl KubernetesPlatform {
+    /// Whether a stopped node keeps its old template instead of starting with this revision.
+    pub(super) fn is_left_alone(&self, id: NodeId, revision: &str) -> bool {
+        let mut members = self.observer.members();
+        let Some(own) = members.remove(&id) else {
+            return false;
+        };
+        let group = own.group.clone();
+        self.comes_back(id, own)
+            && members.iter().any(|(&id, member)| {
+                let revision = (member.group == group).then_some(revision);
+                self.is_canary(id, member, revision)
+            })
+    }
+
+    /// Whether Kubernetes is expected to restart a node successfully: its pod was deleted, or its
+    /// process exited after running for a while. A node that exits soon after starting, is in a
+    /// crash loop or cannot start does not qualify.
+    fn comes_back(&self, id: NodeId, member: NodeRef) -> bool {
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let pod = self
+            .observer
+            .cached(&self.observer.caches.pods, &member.name_of_pod());
+        let trouble = self.observer.object(id, member).0.trouble;
+        running_as(set.as_deref()).0 > 0
+            && pod.is_none_or(|pod| pod_state::comes_back(&pod))
+            && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
+    }
+
+    /// Whether a node has the desired template and should be running, but has not shown that it
+    /// can. `revision` is known, and compared, only within the group of the node that is about to
+    /// start.
+    fn is_canary(&self, id: NodeId, member: &NodeRef, revision: Option<&str>) -> bool {
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let object = self.observer.object(id, member.clone()).0;
+        if running_as(set.as_deref()).0 == 0 || self.observer.finds_no_room(&object) {
+            return false;
+        }
+        // The watches may not show a recent write yet.
+        let given = self.set_up.get(&id);
+        if given.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
+            return true;
+        }
+        if object.phase == Phase::Running {
+            return false;
+        }
+        let digest = objects::template_digest(
+            &self.observer.desired,
+            member,
+            self.observer.desired.drain_seconds,
+        );
+        let is_new = |meta: &ObjectMeta| {
+            let noted = names::annotation(meta, names::REVISION).unwrap_or_default();
+            names::annotation(meta, names::TEMPLATE) == Some(&digest)
+                && revision.is_none_or(|revision| self.observer.revision_of(noted) == revision)
+        };
+        let pod = self
+            .observer
+            .cached(&self.observer.caches.pods, &member.name_of_pod());
+        let of_pod = pod.as_ref().map(|pod| &pod.metadata);
+        let template = set.as_ref().map(|set| &set.spec.template);
+        let of_set = template.and_then(|template| template.metadata.as_ref());
+        of_pod.into_iter().chain(of_set).any(is_new)
+    }
+}

@@ -1,0 +1,135 @@
+//! The steps of a certificate rotation. The identity Secret holds the CAs, and each node's Secret
+//! holds the certificates that the node should load.
+//!
+//! The kubelet refreshes a mounted Secret about once a minute, or within seconds after any change
+//! to the pod. The operator therefore annotates the pod after it has written the Secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
+use crate::model::Certify;
+use crate::platform::kubernetes::certificates::{files, text};
+use crate::platform::kubernetes::identity::IdentitySecret;
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{Error, names};
+
+/// How long a node may take to load its certificates before they are delivered again.
+const GIVEN_KEPT: Duration = Duration::from_secs(10);
+
+/// The certificate state that was last delivered to each node, and when.
+pub(super) type Given = BTreeMap<NodeId, (String, Instant)>;
+
+impl KubernetesPlatform {
+    /// Applies one step of a rotation.
+    ///
+    /// # Errors
+    /// A request failed, or a certificate could not be issued.
+    pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
+        let after = match step {
+            Certify::Give(ids) => return self.give(ids).await,
+            step => {
+                let offered = self.observer.offered_pair();
+                // If the spec names a Secret, no CA is generated in its place.
+                let is_named = self.observer.desired.tls.secret_name.is_some();
+                if *step == Certify::TrustNext && is_named && offered.is_none() {
+                    return Ok(());
+                }
+                self.observer
+                    .own()?
+                    .certified(step, &self.observer.desired, offered)?
+            }
+        };
+        let Some(secret) = after else {
+            return Ok(());
+        };
+        // The write fails if another operator has advanced the rotation since the Secret was read.
+        match self.writer.replace(&secret).await {
+            Ok(replaced) => {
+                self.observer
+                    .note_identity(Some(IdentitySecret::read(replaced)?));
+                Ok(())
+            }
+            Err(error) => {
+                self.observer.identity = None;
+                Err(error)
+            }
+        }
+    }
+
+    async fn give(&mut self, ids: &BTreeSet<NodeId>) -> Result<(), Error> {
+        let mark = self.observer.own()?.issue_mark();
+        self.given.retain(|_, (_, at)| at.elapsed() < GIVEN_KEPT);
+        let is_new = |id: &NodeId| self.given.get(id).is_none_or(|(given, _)| *given != mark);
+        let due: Vec<NodeId> = ids.iter().copied().filter(is_new).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        // Nodes must not receive certificates from a state that another operator has left.
+        self.reload_identity().await?;
+        let mark = self.observer.own()?.issue_mark();
+        let mut members = self.observer.members();
+        for id in due {
+            if let Some(member) = members.remove(&id) {
+                self.give_one(&member, &mark).await?;
+            }
+            self.given.insert(id, (mark.clone(), Instant::now()));
+        }
+        Ok(())
+    }
+
+    async fn give_one(&mut self, member: &NodeRef, mark: &str) -> Result<(), Error> {
+        let there = self.observer.reader.secret(&member.name).await?;
+        let there = there.filter(|there| self.observer.is_of_node(there, member));
+        if let Some(config) = text(there.as_ref(), "node.json") {
+            let files = files(
+                self.observer.own()?,
+                there.as_ref(),
+                member,
+                &self.observer.desired,
+                config,
+            )?;
+            let secret = objects::node_secret(&self.observer.desired, member, files);
+            self.writer.apply(&secret, there.as_ref()).await?;
+        } else {
+            let set = self
+                .observer
+                .cached(&self.observer.caches.stateful_sets, &member.name);
+            let (replicas, noted, drain) = running_as(set.as_deref());
+            if replicas == 0 {
+                // The node was never started. It gets its Secret when it starts.
+                return Ok(());
+            }
+            // The node's Secret was deleted.
+            let revision = self.observer.revision_of(&noted);
+            let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+            self.apply_secret(member, &revision, drain).await?;
+        }
+        let pod = names::pod(&member.name);
+        let annotated = self
+            .observer
+            .cached(&self.observer.caches.pods, &pod)
+            .is_none_or(|pod| names::annotation(&pod.metadata, names::CERTIFICATES) == Some(mark));
+        if annotated {
+            return Ok(());
+        }
+        let annotations = [(names::CERTIFICATES, mark)];
+        match self.writer.annotate::<Pod>(&pod, &annotations).await {
+            // The kubelet still refreshes the Secret, only later.
+            Err(error) => {
+                tracing::debug!(
+                    pod,
+                    error = &error as &dyn std::error::Error,
+                    "not annotated"
+                );
+                Ok(())
+            }
+            done => done,
+        }
+    }
+}

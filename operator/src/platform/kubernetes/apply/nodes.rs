@@ -1,0 +1,373 @@
+//! Prepares, starts, restarts, stops and deletes nodes.
+
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
+use crate::model::{DesiredMember, Phase};
+use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::names::{self, port};
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
+use crate::platform::node_config::{
+    AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
+};
+
+/// How long a disruption budget may block an eviction before that is reported. A relaxed budget
+/// takes effect only after the disruption controller has seen it.
+const HELD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An eviction that the disruption budget blocks, with the times of the first and the last attempt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Held {
+    id: NodeId,
+    first: Instant,
+    last: Instant,
+}
+
+impl KubernetesPlatform {
+    /// Prepares each node. A failure, such as an exhausted quota, does not affect the other nodes.
+    pub(super) async fn prepare(
+        &mut self,
+        cluster_id: &str,
+        members: &[DesiredMember],
+    ) -> Result<(), Error> {
+        let mut all = Ok(());
+        for member in members {
+            let member = NodeRef {
+                id: member.id.0,
+                name: member.name.clone(),
+                zone: member.zone.clone(),
+                group: member.group.clone(),
+            };
+            let done = self.prepare_one(cluster_id, &member).await;
+            self.note_refusal(NodeId(member.id), &done);
+            all = all.and(done);
+        }
+        all
+    }
+
+    async fn prepare_one(&mut self, cluster_id: &str, member: &NodeRef) -> Result<(), Error> {
+        let peer = names::addresses(
+            &self.observer.desired.namespace,
+            &self.observer.desired.name,
+            &member.name,
+        )
+        .peer;
+        self.observer.seeds.insert(member.id, peer);
+        self.set_up.remove(&NodeId(member.id));
+        let is_formed = self.observer.is_formed();
+        self.apply_volume(cluster_id, member, is_formed).await?;
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        // An existing node keeps its replica count and its revision.
+        let (replicas, revision, drain) = running_as(there.as_deref());
+        let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
+        self.writer.apply(&set, there.as_deref()).await?;
+        Ok(())
+    }
+
+    pub(super) async fn apply_secret(
+        &mut self,
+        member: &NodeRef,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        let there = self.observer.reader.secret(&member.name).await?;
+        // A node must not start with an identity that another operator has replaced, or on an empty
+        // disk after the cluster was bootstrapped.
+        self.reload_identity().await?;
+        let file = &self.observer.own()?.file;
+        let seen = self.observer.seen.as_ref();
+        if seen.is_some_and(|seen| seen.cluster_id != file.cluster_id)
+            || seen.is_some_and(|seen| seen.is_formed) != file.is_formed
+        {
+            return Err(Error::Changed {
+                name: names::identity(&self.observer.desired.name),
+            });
+        }
+        let cluster_id = file.cluster_id.clone();
+        let now = self.access_keys().await?;
+        let access_keys = self
+            .observer
+            .accepted(member, revision, there.as_ref(), now);
+        let config = self.node_config(&cluster_id, member, access_keys, drain_seconds);
+        let config = serde_json::to_string_pretty(&config).map_err(|source| Error::Json {
+            kind: "Secret",
+            source,
+        })?;
+        let files = certificates::files(
+            self.observer.own()?,
+            there.as_ref(),
+            member,
+            &self.observer.desired,
+            config,
+        )?;
+        let secret = objects::node_secret(&self.observer.desired, member, files);
+        self.writer.apply(&secret, there.as_ref()).await?;
+        Ok(())
+    }
+
+    pub(super) fn node_config(
+        &self,
+        cluster_id: &str,
+        member: &NodeRef,
+        access_keys: Vec<AccessKey>,
+        drain_seconds: u32,
+    ) -> NodeConfig {
+        let (namespace, name) = (
+            &self.observer.desired.namespace,
+            &self.observer.desired.name,
+        );
+        let own = names::addresses(namespace, name, &member.name);
+        let mut seeds = self.observer.seeds.clone();
+        seeds.insert(member.id, own.peer.clone());
+        let listen = |port: i32| format!("0.0.0.0:{port}");
+        let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
+        NodeConfig {
+            cluster_id: cluster_id.to_owned(),
+            node_id: member.id,
+            name: member.name.clone(),
+            zone: member.zone.clone(),
+            host: names::pod(&member.name),
+            data_dir: format!("{}/node", objects::DATA_DIR).into(),
+            listen: Listen {
+                dynamo: listen(port::DYNAMO),
+                kv: listen(port::KV),
+                peer: listen(port::PEER),
+                metrics: listen(port::METRICS),
+            },
+            advertise: Advertise {
+                dynamo: own.dynamo,
+                kv: own.kv,
+                peer: own.peer,
+            },
+            tls: Tls {
+                ca: file("ca.crt"),
+                cert: file("tls.crt"),
+                key: file("tls.key"),
+            },
+            seeds: seeds
+                .into_iter()
+                .map(|(id, address)| Seed { id, address })
+                .collect(),
+            auth: AuthConfig { access_keys },
+            drain_seconds: u64::from(drain_seconds),
+        }
+    }
+
+    /// Writes everything that a node needs to run, but does not touch its pod. It skips a node that
+    /// was recently set up in the same way.
+    pub(super) async fn set_up(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<Option<NodeRef>, Error> {
+        let Some(member) = self.observer.members().remove(&id) else {
+            return Ok(None);
+        };
+        self.set_up
+            .retain(|_, (_, at)| at.elapsed() < api::SENT_KEPT);
+        let as_what = |noted: &str| format!("{noted}/{drain_seconds}");
+        let before = self.set_up.get(&id).map(|(as_what, _)| as_what);
+        if before == Some(&as_what(&self.observer.noted(revision))) {
+            return Ok(Some(member));
+        }
+        let cluster_id = self.observer.own()?.file.cluster_id.clone();
+        self.apply_secret(&member, revision, drain_seconds).await?;
+        let noted = self.observer.noted(revision);
+        // The volume is marked before the pod exists, because a started node may hold data even if
+        // the operator crashes next.
+        let is_formed = self.observer.is_formed();
+        self.apply_volume(&cluster_id, &member, is_formed).await?;
+        self.mark_used(&member).await?;
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let set = objects::stateful_set(&self.observer.desired, &member, &noted, drain_seconds, 1);
+        self.writer.apply(&set, there.as_deref()).await?;
+        self.set_up.insert(id, (as_what(&noted), Instant::now()));
+        Ok(Some(member))
+    }
+
+    pub(super) async fn start(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        if self.is_left_alone(id, revision) {
+            return Ok(());
+        }
+        let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
+            return Ok(());
+        };
+        let Some(pod) = self
+            .observer
+            .cached(&self.observer.caches.pods, &member.name_of_pod())
+        else {
+            return Ok(());
+        };
+        let is_running = pod_state::phase(Some(&pod), self.observer.now).0 == Phase::Running;
+        let is_outdated = pod_state::revision(&pod) != Some(self.observer.noted(revision))
+            || self
+                .observer
+                .cached(&self.observer.caches.stateful_sets, &member.name)
+                .is_some_and(|set| pod_state::is_of_an_older_template(&pod, &set));
+        // A deleted volume would disappear with the pod, so the pod stays until the node is
+        // replaced.
+        if !is_running && is_outdated && !self.observer.is_doomed(id, &member) {
+            self.writer.delete(&*pod).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restart(
+        &mut self,
+        id: NodeId,
+        revision: &str,
+        drain_seconds: u32,
+    ) -> Result<(), Error> {
+        let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
+            return Ok(());
+        };
+        let Some(pod) = self
+            .observer
+            .cached(&self.observer.caches.pods, &member.name_of_pod())
+        else {
+            return Ok(());
+        };
+        match self.writer.evict(&pod).await {
+            // The budget is relaxed only after the restart lock has been observed.
+            Err(Error::Held { .. }) if self.is_held_for_now(id) => {
+                self.overtaken += 1;
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Records a blocked eviction, and returns whether it has been blocked for less than
+    /// [`HELD_TIMEOUT`].
+    fn is_held_for_now(&mut self, id: NodeId) -> bool {
+        let before = self
+            .held
+            .filter(|held| held.id == id && held.last.elapsed() < HELD_TIMEOUT);
+        let now = Instant::now();
+        let first = before.map_or(now, |held| held.first);
+        self.held = Some(Held {
+            id,
+            first,
+            last: now,
+        });
+        first.elapsed() < HELD_TIMEOUT
+    }
+
+    pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Error> {
+        self.set_up.remove(&id);
+        let Some(member) = self.observer.members().remove(&id) else {
+            return Ok(());
+        };
+        // If the `StatefulSet` was deleted without its pod, a new one adopts the pod and stops it.
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        self.scale(&member, there.as_deref(), 0).await
+    }
+
+    /// Scales a node's `StatefulSet` back to one pod. A second pod cannot join the cluster.
+    pub(super) async fn scale_to_one(&mut self, id: NodeId) -> Result<(), Error> {
+        let Some(member) = self.observer.members().remove(&id) else {
+            return Ok(());
+        };
+        let there = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        match there.filter(|there| running_as(Some(there)).0 > 1) {
+            Some(there) => self.scale(&member, Some(&there), 1).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Annotates a node's `StatefulSet`, which makes its controller retry the pod at once.
+    pub(super) async fn retry_pod(&mut self, id: NodeId) {
+        let Some(node) = self.observer.failed_create.get_mut(&id) else {
+            return;
+        };
+        node.asked = self.observer.now;
+        let time = node.asked.to_string();
+        let annotations = [(names::ASKED, time.as_str())];
+        let asked = self
+            .writer
+            .annotate::<StatefulSet>(&node.name, &annotations);
+        if let Err(error) = asked.await {
+            tracing::debug!(
+                node = node.name,
+                error = &error as &dyn std::error::Error,
+                "no pod is asked for again"
+            );
+        }
+    }
+
+    /// Records whether the creation or the start of a node was permanently rejected.
+    pub(super) fn note_refusal(&mut self, id: NodeId, result: &Result<(), Error>) {
+        let class = result.as_ref().err().map(Error::class);
+        if class == Some(error::Class::Refused) {
+            self.observer.refused_nodes.insert(id);
+        } else {
+            self.observer.refused_nodes.remove(&id);
+        }
+    }
+
+    async fn scale(
+        &mut self,
+        member: &NodeRef,
+        there: Option<&StatefulSet>,
+        replicas: i32,
+    ) -> Result<(), Error> {
+        let (_, revision, drain) = running_as(there);
+        let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
+        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
+        self.writer.apply(&set, there).await?;
+        Ok(())
+    }
+
+    /// Deletes a node's objects. The volume goes first, so that the rest is not mistaken for a node
+    /// with data.
+    pub(super) async fn forget(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
+        let Some(member) = self.observer.members().remove(&id) else {
+            return Ok(());
+        };
+        if let Some(volume) = self
+            .observer
+            .cached(&self.observer.caches.volumes, &names::volume(&member.name))
+        {
+            if deletes_disk {
+                self.writer.delete(&*volume).await?;
+            } else {
+                self.retire(&volume).await?;
+            }
+        }
+        // A Secret of the same name that lacks this node's labels belongs to someone else.
+        let secret = self.observer.reader.secret(&member.name).await?;
+        if let Some(secret) = secret.filter(|secret| self.observer.is_of_node(secret, &member)) {
+            self.writer.delete(&secret).await?;
+        }
+        if let Some(set) = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name)
+        {
+            self.writer.delete(&*set).await?;
+        }
+        self.observer.hosts.remove(&id);
+        self.observer.refused_nodes.remove(&id);
+        self.observer.seeds.remove(&id.0);
+        Ok(())
+    }
+}

@@ -1,0 +1,713 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::ResourceExt;
+use kv_ring::NodeId;
+use tokio::time::Instant;
+
+use super::KubernetesPlatform;
+use crate::crd::{KvCluster, KvClusterSpec};
+use crate::model::{Action, DesiredMember, Phase, ResourceStep};
+use crate::platform::kubernetes::desired::Desired;
+use crate::platform::kubernetes::identity::{self, IdentitySecret};
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{ACCOUNT, Cache, Caches, certificates, names, recorder};
+use crate::platform::node_config::{AccessKey, AuthConfig, NodeConfig};
+use crate::platform::{Observe, Platform};
+
+fn desired(size: &str) -> Desired {
+    let spec = format!("{{nodes: 3, storage: {{size: {size}}}}}");
+    of_spec(serde_yaml::from_str(&spec).expect("a spec"))
+}
+
+fn of_spec(spec: KvClusterSpec) -> Desired {
+    let mut object = KvCluster::new("rides", spec);
+    object.metadata.namespace = Some("there".into());
+    object.metadata.uid = Some("uid-1".into());
+    Desired::of(&object, "ringkv/kv-node:1")
+}
+
+fn member() -> NodeRef {
+    NodeRef {
+        id: 1,
+        name: "rides-1".into(),
+        zone: "default".into(),
+        group: "default".into(),
+    }
+}
+
+const GROW: ResourceStep = ResourceStep::ApplyVolume {
+    id: NodeId(1),
+    bytes: 2 << 30,
+};
+
+#[tokio::test]
+async fn growing_a_volume_writes_only_its_claim() {
+    let (before, now) = (desired("1Gi"), desired("2Gi"));
+    let member = member();
+    let mut volume = objects::volume(&before, &member, "c-1", true, None, "1Gi".into());
+    volume.metadata.resource_version = Some("7".into());
+    let caches = Caches {
+        stateful_sets: Cache::of([objects::stateful_set(&before, &member, "r1", 10, 1)]),
+        pods: Cache::of([]),
+        volumes: Cache::of([volume]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
+    };
+    let identity = identity::make(&before, "c-1", None).expect("made");
+    let path = "/api/v1/namespaces/there/secrets/rides-identity".to_owned();
+    let identity = serde_json::to_value(identity).expect("JSON");
+    let (writer, heard) = recorder::writer([(path, identity)].into());
+    let mut platform = KubernetesPlatform::new(caches, writer, before);
+    platform.set_desired(now, Timestamp::UNIX_EPOCH);
+    let inventory = platform.observe().await.expect("observed");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    let claims = inventory.resources.expect("resources").claims;
+    assert_eq!(claims[&NodeId(1)].request, 1 << 30);
+    platform.apply_resource(GROW).await.expect("done");
+    let sent = heard.take();
+    let writes = sent.iter().filter(|sent| sent.method != "GET");
+    let (volumes, others): (Vec<_>, Vec<_>) =
+        writes.partition(|sent| sent.uri.contains("/persistentvolumeclaims/data-rides-1?"));
+    let [grown] = &volumes[..] else {
+        panic!("{sent:?}");
+    };
+    assert_eq!(grown.method, "PATCH");
+    assert_eq!(
+        grown.body["spec"]["resources"]["requests"]["storage"],
+        "2Gi"
+    );
+    assert_eq!(
+        grown.body["metadata"]["resourceVersion"], "7",
+        "as it was seen"
+    );
+    assert!(others.is_empty(), "{others:?}");
+}
+
+/// The result of starting or restarting a node.
+struct Begun {
+    /// The IDs of the access keys that the node accepts.
+    accepts: Vec<String>,
+    /// The recorded revision and key digest.
+    noted: String,
+    /// The node's Secret.
+    secret: serde_json::Value,
+}
+
+/// Restarts the only node of a cluster with this access key. Also returns the revision that was
+/// observed for the node's previous run, `before`.
+async fn begin(
+    identity: &serde_json::Value,
+    key: &str,
+    before: Option<&Begun>,
+    revision: &str,
+) -> (Option<String>, Begun) {
+    let spec = "{nodes: 1, auth: {mode: Secret, secretName: keys}}";
+    let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
+    let desired = of_spec(spec);
+    let member = member();
+    let noted = before.map_or("", |before| before.noted.as_str());
+    let set = objects::stateful_set(&desired, &member, noted, 10, 1);
+    let pod = before.map(|_| Pod {
+        metadata: ObjectMeta {
+            name: Some(names::pod(&member.name)),
+            namespace: Some("there".into()),
+            ..set.spec.template.metadata.clone().expect("metadata")
+        },
+        ..Pod::default()
+    });
+    let mut volume = objects::volume(&desired, &member, "c-1", true, None, "1Gi".into());
+    let used = (names::USED.to_owned(), "true".to_owned());
+    volume.annotations_mut().extend([used]);
+    let caches = Caches {
+        stateful_sets: Cache::of([set]),
+        pods: Cache::of(pod),
+        volumes: Cache::of([volume]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
+    };
+    let base64 = |text: &str| serde_json::to_value(ByteString(text.into())).expect("JSON");
+    let keys = serde_json::json!({
+        "metadata": {"name": "keys"},
+        "data": {"AWS_ACCESS_KEY_ID": base64(key), "AWS_SECRET_ACCESS_KEY": base64("secret")},
+    });
+    let path = |name: &str| format!("/api/v1/namespaces/there/secrets/{name}");
+    let mut stored = BTreeMap::from([
+        (path("rides-identity"), identity.clone()),
+        (path("keys"), keys),
+    ]);
+    stored.extend(before.map(|before| (path("rides-1"), before.secret.clone())));
+    let (writer, heard) = recorder::writer(stored);
+    let mut platform = KubernetesPlatform::new(caches, writer, desired);
+    let seen = platform.observe().await.expect("looked");
+    let start = Action::Restart {
+        id: NodeId(1),
+        revision: revision.to_owned(),
+        drain_seconds: 10,
+    };
+    platform.apply(&start).await.expect("done");
+    let sent = heard.take();
+    let last = |what: &str| {
+        let of_it = |sent: &&recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
+        sent.iter().rfind(of_it).map(|sent| sent.body.clone())
+    };
+    let secret = last("/secrets/rides-1?").or(before.map(|before| before.secret.clone()));
+    let secret = secret.expect("made");
+    let files: Secret = serde_json::from_value(secret.clone()).expect("a Secret");
+    let config = certificates::text(Some(&files), "node.json").expect("a configuration");
+    let config: NodeConfig = serde_json::from_str(&config).expect("read");
+    let ids = config.auth.access_keys.into_iter().map(|key| key.id);
+    let noted = last("/statefulsets/rides-1?").map(|set| {
+        let noted = &set["spec"]["template"]["metadata"]["annotations"][names::REVISION];
+        noted.as_str().expect("noted").to_owned()
+    });
+    let begun = Begun {
+        accepts: ids.collect(),
+        noted: noted.unwrap_or_else(|| before.expect("as before").noted.clone()),
+        secret,
+    };
+    (seen.nodes[&NodeId(1)].started_revision.clone(), begun)
+}
+
+#[tokio::test]
+async fn old_keys_are_accepted_until_the_next_spec_change() {
+    let identity = identity::make(&desired("1Gi"), "c-1", None).expect("made");
+    let kept = IdentitySecret::read(identity).expect("read");
+    let formed = kept.formed(&desired("1Gi"), [1].into()).expect("made");
+    let identity = serde_json::to_value(formed).expect("JSON");
+    let runs_as = |revision: &str| Some(revision.to_owned());
+    let (_, first) = begin(&identity, "A", None, "r1").await;
+    assert_eq!(first.accepts, ["A"]);
+    let (seen, again) = begin(&identity, "A", Some(&first), "r1").await;
+    assert_eq!(
+        (seen, again.accepts.as_slice()),
+        (runs_as("r1"), &["A".to_owned()][..])
+    );
+    let (seen, changed) = begin(&identity, "B", Some(&again), "r1").await;
+    assert_ne!(seen, runs_as("r1"), "it is outdated");
+    assert_eq!(changed.accepts, ["B", "A"]);
+    let (seen, again) = begin(&identity, "B", Some(&changed), "r1").await;
+    assert_eq!(seen, runs_as("r1"));
+    assert_eq!(
+        again.accepts,
+        ["B", "A"],
+        "whoever restarts it by chance changes nothing"
+    );
+    let (_, next) = begin(&identity, "B", Some(&again), "r2").await;
+    assert_eq!(next.accepts, ["B"]);
+}
+
+/// Returns a bootstrapped cluster with one node. The identity and credentials Secrets are missing.
+async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
+    let desired = desired("1Gi");
+    let kept =
+        IdentitySecret::read(identity::make(&desired, "c-1", None).expect("made")).expect("read");
+    let formed = kept.formed(&desired, [1].into()).expect("made");
+    let caches = Caches {
+        stateful_sets: Cache::of([objects::stateful_set(
+            &desired,
+            &member(),
+            "r1",
+            10,
+            replicas,
+        )]),
+        pods: Cache::of([]),
+        volumes: Cache::of([]),
+        services: Cache::of([]),
+        budgets: Cache::of([]),
+    };
+    let auth = AuthConfig {
+        access_keys: vec![AccessKey {
+            id: "RKVA".into(),
+            secret: "s".into(),
+            account: ACCOUNT.into(),
+        }],
+    };
+    let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, desired);
+    let kept = IdentitySecret::read(formed).expect("read");
+    platform.observer.identity = Some((Instant::now(), Some(kept.clone())));
+    platform.observer.remembered = Some(kept);
+    let mut config = platform.node_config("c-1", &member(), Vec::new(), 10);
+    config.auth = auth;
+    let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
+    let secret = objects::node_secret(
+        &platform.observer.desired,
+        &member(),
+        [("node.json".to_owned(), config)].into(),
+    );
+    let path = "/api/v1/namespaces/there/secrets/rides-1".to_owned();
+    let (writer, heard) =
+        recorder::writer([(path, serde_json::to_value(secret).expect("JSON"))].into());
+    platform.observer.reader = writer.reader();
+    platform.writer = writer;
+    (platform, heard)
+}
+
+#[tokio::test]
+async fn restores_a_deleted_identity() {
+    let (mut platform, heard) = running(1).await;
+    let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
+    platform
+        .observer
+        .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
+    let founders = [NodeId(1)].into();
+    platform.mark_formed(&founders).await.expect("marked");
+    heard.take();
+    platform.reload_identity().await.expect("made");
+    let kept = platform.observer.own().expect("kept");
+    assert!(kept.file.is_formed, "as it was last");
+    let sent = heard.take();
+    let made = sent
+        .iter()
+        .find(|sent| sent.method == "POST")
+        .expect("made");
+    assert_eq!(made.body["metadata"]["name"], "rides-identity");
+    // Another `KvCluster` of the same name does not inherit the identity.
+    let (mut platform, heard) = running(1).await;
+    platform.observer.desired.uid = "uid-2".into();
+    platform.reload_identity().await.expect("looked");
+    assert!(platform.observer.kept().is_none());
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+}
+
+#[tokio::test]
+async fn restores_deleted_credentials_from_a_node() {
+    let (mut platform, heard) = running(1).await;
+    let keys = platform.access_keys().await.expect("made");
+    let [key] = &keys[..] else {
+        panic!("{} keys", keys.len());
+    };
+    assert_eq!((key.id.as_str(), key.secret.as_str()), ("RKVA", "s"));
+    let sent = heard.take();
+    let made = sent
+        .iter()
+        .find(|sent| sent.method == "POST")
+        .expect("made");
+    assert_eq!(made.body["metadata"]["name"], "rides-credentials");
+}
+
+#[tokio::test]
+async fn scales_a_stateful_set_back_to_one_pod() {
+    for (replicas, expected) in [(0, None), (1, None), (2, Some(1))] {
+        let (mut platform, heard) = running(replicas).await;
+        platform.scale_to_one(NodeId(1)).await.expect("done");
+        let sent = heard.take();
+        let set = sent.iter().find(|sent| sent.method == "PATCH");
+        let found = set.map(|set| set.body["spec"]["replicas"].clone());
+        assert_eq!(found, expected.map(serde_json::Value::from), "{replicas}");
+    }
+}
+
+#[tokio::test]
+async fn reports_a_rejected_node_until_it_is_prepared() {
+    let (mut platform, _) = running(1).await;
+    let left = NodeRef {
+        id: 2,
+        name: "rides-2".into(),
+        ..member()
+    };
+    let mut volume = objects::volume(
+        &platform.observer.desired,
+        &left,
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
+    let retired = (names::RETIRED.to_owned(), "c-1".to_owned());
+    volume.labels_mut().extend([retired]);
+    let used = (names::USED.to_owned(), "true".to_owned());
+    volume.annotations_mut().extend([used]);
+    platform.observer.caches.volumes = Cache::of([volume]);
+    let members = [2, 3].map(|id| DesiredMember {
+        id: NodeId(id),
+        name: format!("rides-{id}"),
+        zone: "default".into(),
+        group: "default".into(),
+    });
+    let prepare = Action::Prepare {
+        cluster_id: "c-1".into(),
+        members: members.into(),
+    };
+    assert!(platform.apply(&prepare).await.is_err());
+    let seen = platform.observe().await.expect("looked");
+    assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
+    platform.observer.caches.volumes = Cache::of([]);
+    platform.apply(&prepare).await.expect("made");
+    let seen = platform.observe().await.expect("looked");
+    assert_eq!(seen.refused, BTreeSet::new());
+}
+
+#[tokio::test]
+async fn a_terminating_volume_alone_is_not_a_node() {
+    let (mut platform, _) = running(1).await;
+    let mut volume = objects::volume(
+        &platform.observer.desired,
+        &member(),
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
+    let sets = platform.observer.caches.stateful_sets.clone();
+    let pod = Pod {
+        metadata: ObjectMeta {
+            name: Some(names::pod("rides-1")),
+            namespace: Some("there".into()),
+            ..ObjectMeta::default()
+        },
+        ..Pod::default()
+    };
+    let none = || (Cache::of([]), Cache::of([]));
+    for (is_going, (sets, pods), expected) in [
+        (false, none(), 1),
+        (true, (sets, Cache::of([])), 1),
+        (true, (Cache::of([]), Cache::of([pod])), 1),
+        (true, none(), 0),
+    ] {
+        volume.metadata.deletion_timestamp = is_going.then_some(Time(Timestamp::UNIX_EPOCH));
+        platform.observer.caches.volumes = Cache::of([volume.clone()]);
+        (
+            platform.observer.caches.stateful_sets,
+            platform.observer.caches.pods,
+        ) = (sets, pods);
+        let seen = platform.observe().await.expect("looked");
+        assert_eq!(seen.nodes.len(), expected, "{is_going}");
+    }
+}
+
+/// `kubectl delete statefulset --cascade=orphan` leaves such a pod.
+#[tokio::test]
+async fn stops_an_orphaned_pod_through_a_new_stateful_set() {
+    let (mut platform, heard) = running(1).await;
+    let volume = objects::volume(
+        &platform.observer.desired,
+        &member(),
+        "c-1",
+        true,
+        None,
+        "1Gi".into(),
+    );
+    platform.observer.caches.volumes = Cache::of([volume]);
+    platform.observer.caches.stateful_sets = Cache::of([]);
+    platform
+        .apply(&Action::Stop(NodeId(1)))
+        .await
+        .expect("done");
+    let sent = heard.take();
+    let set = sent.iter().find(|sent| sent.method == "PATCH");
+    let set = set.expect("made");
+    assert!(set.uri.contains("/statefulsets/rides-1?"), "{}", set.uri);
+    assert_eq!(set.body["spec"]["replicas"], 0);
+}
+
+/// Returns the pod of a `StatefulSet`, with its container in the given state.
+fn pod_of(set: &StatefulSet, state: &serde_json::Value) -> Pod {
+    let node = serde_json::json!({
+        "name": names::CONTAINER, "image": "i", "imageID": "", "ready": false, "restartCount": 1, "state": state,
+    });
+    let status = serde_json::json!({"phase": "Running", "containerStatuses": [node]});
+    Pod {
+        metadata: ObjectMeta {
+            name: Some(names::pod(&set.name_any())),
+            namespace: Some("there".into()),
+            ..set.spec.template.metadata.clone().expect("metadata")
+        },
+        status: serde_json::from_value(status).expect("a status"),
+        ..Pod::default()
+    }
+}
+
+/// Returns the desired `StatefulSet` of a node.
+fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet {
+    let member = NodeRef {
+        id,
+        name: format!("rides-{id}"),
+        ..member()
+    };
+    objects::stateful_set(&platform.observer.desired, &member, revision, 10, 1)
+}
+
+/// Whether a node's `StatefulSet` was written since the last call.
+fn is_changed_in(heard: &recorder::Heard, id: u64) -> bool {
+    let set = format!("/statefulsets/rides-{id}?");
+    let mut sent = heard.take().into_iter();
+    sent.any(|sent| sent.method == "PATCH" && sent.uri.contains(&set))
+}
+
+/// Starts a node with a new revision.
+fn start(id: u64) -> Action {
+    Action::Start {
+        id: NodeId(id),
+        revision: "r2".into(),
+        drain_seconds: 10,
+    }
+}
+
+#[tokio::test]
+async fn a_failing_template_does_not_reach_a_recovering_node() {
+    let ended = |at: &str| serde_json::json!({"terminated": {"exitCode": 137, "startedAt": "2026-11-23T12:00:00Z", "finishedAt": at}});
+    let (late, soon) = (ended("2026-11-24T12:00:00Z"), ended("2026-11-23T12:00:01Z"));
+    let runs = serde_json::json!({"running": {}});
+    let waits = |reason: &str| serde_json::json!({"waiting": {"reason": reason}});
+    let (no_image, again) = (waits("ImagePullBackOff"), waits("CrashLoopBackOff"));
+    // The first node has the new template. The second has the old one and is not running.
+    for (first, second, is_changed) in [
+        (&no_image, Some(&late), false),
+        (&no_image, None, false),
+        (&soon, Some(&late), false),
+        // A node that cannot run with its old template gets the new one.
+        (&no_image, Some(&soon), true),
+        (&no_image, Some(&no_image), true),
+        (&no_image, Some(&again), true),
+        (&runs, Some(&late), true),
+    ] {
+        let (mut platform, heard) = running(1).await;
+        let before = set_of(&platform, 2, "r1");
+        platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
+        let now = set_of(&platform, 1, "r2");
+        let pods = [
+            Some(pod_of(&now, first)),
+            second.map(|state| pod_of(&before, state)),
+        ];
+        platform.observer.caches.pods = Cache::of(pods.into_iter().flatten());
+        platform.observer.caches.stateful_sets = Cache::of([now, before]);
+        platform.observe().await.expect("looked");
+        platform.apply(&start(2)).await.expect("done");
+        assert_eq!(is_changed_in(&heard, 2), is_changed, "{first} {second:?}");
+    }
+}
+
+#[tokio::test]
+async fn detects_another_image_despite_admission_rewrites() {
+    let (mut platform, _) = running(1).await;
+    let set = set_of(&platform, 1, "r1");
+    let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
+    let mut node = set.spec.template.spec.clone().expect("a pod");
+    node.containers[0].image = Some("mirror/ringkv/kv-node:1".into());
+    pod.spec = Some(node);
+    let mut of_before = pod.clone();
+    of_before.annotations_mut().remove(names::IMAGE);
+    for (pod, image, drain_seconds, expected) in [
+        (&pod, "ringkv/kv-node:1", 10, vec![]),
+        (&pod, "ringkv/kv-node:1", 20, vec![]),
+        (&pod, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
+        (&of_before, "ringkv/kv-node:1", 10, vec![]),
+        (&of_before, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
+    ] {
+        platform.observer.caches.pods = Cache::of([pod.clone()]);
+        platform.observer.desired.image = image.into();
+        platform.observer.desired.drain_seconds = drain_seconds;
+        platform.observer.digests.clear();
+        let seen = platform.observe().await.expect("looked");
+        let expected = BTreeSet::from_iter(expected);
+        assert_eq!(seen.other_image, expected, "{image}, {drain_seconds} s");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
+    let (mut platform, heard) = running(1).await;
+    let desired = platform.observer.desired.clone();
+    let at_version = |version: &str| {
+        let mut volume = objects::volume(&desired, &member(), "c-1", true, None, "1Gi".into());
+        volume.metadata.resource_version = Some(version.into());
+        Cache::of([volume])
+    };
+    platform.observer.caches.volumes = at_version("7");
+    platform.observe().await.expect("observed");
+    platform.observer.caches.volumes = at_version("8");
+    platform.apply_resource(GROW).await.expect("skipped");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+}
+
+#[tokio::test]
+async fn marking_as_formed_confirms_volumes_that_look_up_to_date() {
+    let (mut platform, heard) = running(1).await;
+    let cluster_id = "c-1";
+    // Write the volume once, and cache it with the digest that the writer adds.
+    let written = platform.write_volume(cluster_id, &member(), true).await;
+    written.expect("written");
+    let sent = heard.take().pop().expect("a request");
+    let mut volume: PersistentVolumeClaim = serde_json::from_value(sent.body).expect("a volume");
+    volume.metadata.resource_version = Some("7".into());
+    platform.observer.caches.volumes = Cache::of([volume]);
+    let fresh = identity::make(&platform.observer.desired, cluster_id, None).expect("an identity");
+    let fresh = IdentitySecret::read(fresh).expect("readable");
+    platform.observer.note_identity(Some(fresh));
+
+    let founders = [NodeId(1)].into();
+    platform.mark_formed(&founders).await.expect("marked");
+    let first = heard.take().remove(0);
+    assert!(first.uri.contains("/persistentvolumeclaims/"), "{first:?}");
+    assert_eq!(first.body["metadata"]["resourceVersion"], "7");
+}
+
+#[tokio::test]
+async fn observing_reports_what_needs_repair_and_writes_nothing() {
+    let (mut platform, heard) = running(2).await;
+    platform.observer.identity = None;
+    let inventory = platform.observe().await.expect("observed");
+    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    assert!(inventory.identity.is_some(), "the remembered copy counts");
+    let resources = inventory.resources.expect("resources");
+    assert!(resources.identity_needs_repair && resources.credentials_need_repair);
+    assert_eq!(resources.overscaled, [NodeId(1)].into());
+    let steps = [
+        ResourceStep::RepairIdentity,
+        ResourceStep::RepairCredentials,
+    ];
+    for step in steps {
+        platform.apply_resource(step).await.expect("repaired");
+    }
+    let created = heard
+        .take()
+        .into_iter()
+        .filter(|sent| sent.method == "POST");
+    let created: Vec<_> = created
+        .map(|sent| sent.body["metadata"]["name"].clone())
+        .collect();
+    assert_eq!(created, ["rides-identity", "rides-credentials"]);
+    let inventory = platform.observe().await.expect("observed");
+    let resources = inventory.resources.expect("resources");
+    assert!(!resources.identity_needs_repair && !resources.credentials_need_repair);
+}
+
+/// The watches show none of the writes in this test.
+#[tokio::test]
+async fn only_one_stopped_node_becomes_the_canary() {
+    let (mut platform, heard) = running(1).await;
+    let sets = [1, 2, 3].map(|id| set_of(&platform, id, "r1"));
+    let ended = serde_json::json!({"terminated": {"exitCode": 137}});
+    platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Cache::of(sets);
+    platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
+    platform.observe().await.expect("looked");
+    for (id, expected) in [(1, true), (2, false), (3, false)] {
+        platform.apply(&start(id)).await.expect("done");
+        assert_eq!(is_changed_in(&heard, id), expected, "{id}");
+    }
+}
+
+/// Settings of a node group affect only the revision, not the template digest.
+#[tokio::test]
+async fn a_node_of_an_earlier_revision_is_not_a_canary() {
+    let (mut platform, heard) = running(1).await;
+    let sets = [1, 2].map(|id| set_of(&platform, id, "r1"));
+    let ended = serde_json::json!({"terminated": {"exitCode": 137}});
+    platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
+    platform.observer.caches.stateful_sets = Cache::of(sets);
+    platform.observe().await.expect("looked");
+    platform.apply(&start(2)).await.expect("done");
+    assert!(is_changed_in(&heard, 2));
+}
+
+#[tokio::test]
+async fn an_unscheduled_new_node_is_not_a_canary() {
+    for (phase, finds_no_room) in [("Pending", true), ("Bound", false)] {
+        let (mut platform, heard) = running(1).await;
+        let (newcomer, other) = (set_of(&platform, 1, "r2"), set_of(&platform, 2, "r1"));
+        let ended = serde_json::json!({"terminated": {"exitCode": 137}});
+        let mut pod = pod_of(&newcomer, &ended);
+        let conditions = serde_json::json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
+        pod.status = serde_json::from_value(conditions).expect("a status");
+        let mut volume = objects::volume(
+            &platform.observer.desired,
+            &member(),
+            "c-1",
+            true,
+            None,
+            "1Gi".into(),
+        );
+        volume.status.get_or_insert_default().phase = Some(phase.into());
+        platform.observer.caches.volumes = Cache::of([volume]);
+        platform.observer.caches.pods = Cache::of([pod, pod_of(&other, &ended)]);
+        platform.observer.caches.stateful_sets = Cache::of([newcomer, other]);
+        let seen = platform.observe().await.expect("looked");
+        assert_eq!(seen.refused.contains(&NodeId(1)), finds_no_room, "{phase}");
+        platform.apply(&start(2)).await.expect("done");
+        assert_eq!(is_changed_in(&heard, 2), finds_no_room, "{phase}");
+    }
+}
+
+#[tokio::test]
+async fn keeps_a_pod_whose_volume_was_deleted() {
+    for is_deleted in [false, true] {
+        let (mut platform, heard) = running(1).await;
+        let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
+        let ended = serde_json::json!({"terminated": {"exitCode": 1}});
+        platform.observer.caches.pods = Cache::of([pod_of(&set, &ended)]);
+        let mut volume = objects::volume(
+            &platform.observer.desired,
+            &member(),
+            "c-1",
+            true,
+            None,
+            "1Gi".into(),
+        );
+        volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
+        platform.observer.caches.volumes = Cache::of([volume]);
+        let seen = platform.observe().await.expect("looked");
+        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+        platform.apply(&start(1)).await.expect("done");
+        let sent = heard.take();
+        let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
+        assert_eq!(is_taken, !is_deleted);
+        // The pod is deleted, and the volume disappears with it.
+        platform.observer.caches.volumes = Cache::of([]);
+        let seen = platform.observe().await.expect("looked");
+        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+    }
+}
+
+#[tokio::test]
+async fn restores_a_deleted_node_secret() {
+    let (mut platform, _) = running(1).await;
+    let (writer, heard) = recorder::writer([].into());
+    platform.observer.reader = writer.reader();
+    platform.writer = writer;
+    platform.observe().await.expect("looked");
+    let give = crate::model::Certify::Give([NodeId(1)].into());
+    let give = Action::Certify(give);
+    platform.apply(&give).await.expect("given");
+    let sent = heard.take();
+    let is_secret = |uri: &str| uri.contains("/secrets/rides-1?");
+    let made = sent
+        .iter()
+        .find(|sent| sent.method == "PATCH" && is_secret(&sent.uri));
+    let files = &made.expect("made").body["data"];
+    assert!(files["node.json"].is_string() && files["tls.key"].is_string());
+}
+
+/// A pod of an earlier cluster occupies the name that the new cluster needs.
+#[tokio::test]
+async fn reports_a_stuck_pod_that_blocks_bootstrap() {
+    for is_formed in [false, true] {
+        let (mut platform, _) = running(1).await;
+        if !is_formed {
+            let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
+            platform
+                .observer
+                .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
+        }
+        let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
+        let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
+        pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        pod.spec.get_or_insert_default().node_name = Some("worker-2".into());
+        platform.observer.caches.pods = Cache::of([pod]);
+        platform.observer.now = Timestamp::from_second(60).expect("in range");
+        let seen = platform.observe().await.expect("looked");
+        let node = &seen.nodes[&NodeId(1)];
+        assert_eq!(node.phase, Phase::Unknown);
+        let told = node
+            .trouble
+            .as_ref()
+            .map(|trouble| trouble.message.as_str());
+        let advice = "start that worker, or delete its Node (`kubectl delete node worker-2`)";
+        assert_eq!(told.is_some_and(|told| told.contains(advice)), !is_formed);
+    }
+}

@@ -1,0 +1,220 @@
+//! Creates, grows and retires the `PersistentVolumeClaim`s of nodes.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt;
+use kv_ring::NodeId;
+
+use super::KubernetesPlatform;
+use crate::model::volume;
+use crate::platform::kubernetes::objects::{self, NodeRef};
+use crate::platform::kubernetes::{Error, error, names, volumes};
+
+/// The annotation of a volume whose storage class came from the spec, not from admission.
+const CLASS_OURS: &str = "ringkv.dev/class-named";
+
+impl KubernetesPlatform {
+    /// Applies the planned size and the owner to a node's volume.
+    ///
+    /// The step is skipped if the volume changed after it was observed, because the plan is stale
+    /// then. The change has already triggered another reconcile.
+    pub(super) async fn update_volume(&mut self, id: NodeId, bytes: u64) -> Result<(), Error> {
+        let observer = &self.observer;
+        let Some((member, observed)) = observer
+            .members()
+            .remove(&id)
+            .zip(observer.volumes.get(&id))
+        else {
+            return Ok(());
+        };
+        let current = observer.cached(&observer.caches.volumes, &observed.name_any());
+        let Some(current) =
+            current.filter(|current| current.resource_version() == observed.resource_version())
+        else {
+            return Ok(());
+        };
+        let file = observer.own()?.file.clone();
+        self.notify_kubelet(&current, &member).await;
+        let there = Some((current, bytes));
+        let written = self.write_volume_at(&file.cluster_id, &member, file.is_formed, there);
+        ignore_conflict(written.await)
+    }
+
+    /// Like [`Self::write_volume`], but leaves a conflict to the next reconcile.
+    pub(super) async fn apply_volume(
+        &mut self,
+        cluster_id: &str,
+        member: &NodeRef,
+        is_formed: bool,
+    ) -> Result<(), Error> {
+        ignore_conflict(self.write_volume(cluster_id, member, is_formed).await)
+    }
+
+    /// Creates a node's volume, or updates it to at least the size in the spec.
+    pub(super) async fn write_volume(
+        &mut self,
+        cluster_id: &str,
+        member: &NodeRef,
+        is_formed: bool,
+    ) -> Result<(), Error> {
+        let observer = &self.observer;
+        let there = observer.cached(&observer.caches.volumes, &names::volume(&member.name));
+        let there = there.map(|there| {
+            let bytes = volume::bytes(&observer.desired.size).max(volumes::claim(&there).request);
+            (there, bytes)
+        });
+        self.write_volume_at(cluster_id, member, is_formed, there)
+            .await
+    }
+
+    /// Creates a volume, or updates the existing one in `there` to the size given with it.
+    ///
+    /// An existing volume keeps its storage class. It is updated only at the version that was read,
+    /// because a stale claim could request a size that the volume has outgrown. If growth is
+    /// rejected, that is reported but the step succeeds.
+    async fn write_volume_at(
+        &mut self,
+        cluster_id: &str,
+        member: &NodeRef,
+        is_formed: bool,
+        there: Option<(Arc<PersistentVolumeClaim>, u64)>,
+    ) -> Result<(), Error> {
+        let (there, aimed) = there.unzip();
+        if let Some(left) = &there
+            && names::label(&left.metadata, names::RETIRED).is_some()
+        {
+            return self.clear_name(left).await;
+        }
+        let spec = there.as_ref().and_then(|volume| volume.spec.as_ref());
+        let class_name = match &there {
+            // The operator does not manage a class that admission filled in.
+            Some(volume) => names::annotation(&volume.metadata, CLASS_OURS)
+                .is_some()
+                .then(|| spec.and_then(|spec| spec.storage_class_name.clone()))
+                .flatten(),
+            None => self.observer.desired.class_name.clone(),
+        };
+        let asked = spec
+            .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
+            .map(|size| size.0.clone());
+        let same = |size: &String| aimed.is_none_or(|aimed| volume::bytes(size) == aimed);
+        let size = asked
+            .clone()
+            .filter(same)
+            .or_else(|| Some(self.observer.desired.size.clone()).filter(same))
+            .unwrap_or_else(|| volume::quantity(aimed.unwrap_or_default()));
+        let mut volume = objects::volume(
+            &self.observer.desired,
+            member,
+            cluster_id,
+            is_formed,
+            class_name.clone(),
+            size,
+        );
+        if class_name.is_some() {
+            volume
+                .annotations_mut()
+                .insert(CLASS_OURS.to_owned(), "true".to_owned());
+        }
+        let Some(there) = there.as_deref() else {
+            return self.writer.apply(&volume, None).await.map(|_| ());
+        };
+        // Just before the identity is marked as formed, the cache must not be trusted. It may still
+        // show a volume without an owner, although an interrupted attempt was since rolled back.
+        let applied = if is_formed && !self.observer.is_formed() {
+            self.writer.apply_confirmed(&volume, there).await
+        } else {
+            self.writer.apply_unchanged(&volume, there).await
+        };
+        let is_refused = applied
+            .as_ref()
+            .is_err_and(|error| error.class() == error::Class::Refused);
+        self.tolerate_rejection(applied)?;
+        // Apply everything except the size.
+        if let Some(asked) = asked.filter(|_| is_refused) {
+            let requests = [("storage".to_owned(), Quantity(asked))].into();
+            let resources = volume
+                .spec
+                .get_or_insert_default()
+                .resources
+                .get_or_insert_default();
+            resources.requests = Some(requests);
+            let applied = self.writer.apply_unchanged(&volume, there).await;
+            self.tolerate_rejection(applied)?;
+        }
+        Ok(())
+    }
+
+    /// Frees the name of a retired volume for a new node, unless that volume may hold data.
+    async fn clear_name(&mut self, left: &PersistentVolumeClaim) -> Result<(), Error> {
+        let is_used = names::annotation(&left.metadata, names::USED).is_some();
+        let phase = left
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
+        if is_used || phase == Some("Bound") {
+            let name = left.name_any();
+            return Err(Error::Retired { name });
+        }
+        // The volume was never used.
+        self.writer.delete(left).await
+    }
+
+    /// Annotates the pod so that the kubelet grows the file system at once. A failure only delays
+    /// that.
+    async fn notify_kubelet(&self, volume: &PersistentVolumeClaim, member: &NodeRef) {
+        let name = member.name_of_pod();
+        let Some(pod) = self.observer.cached(&self.observer.caches.pods, &name) else {
+            return;
+        };
+        let Some(size) = volumes::pending_resize(volume, &pod) else {
+            return;
+        };
+        let annotations = [(names::VOLUME_BYTES, size.as_str())];
+        if let Err(error) = self.writer.annotate::<Pod>(&name, &annotations).await {
+            tracing::debug!(
+                node = member.name,
+                error = &error as &dyn std::error::Error,
+                "the kubelet is not told of a volume's new size"
+            );
+        }
+    }
+
+    /// Marks a volume as used. This is a separate patch, so that an apply from a stale cache cannot
+    /// remove the mark.
+    pub(super) async fn mark_used(&mut self, member: &NodeRef) -> Result<(), Error> {
+        let name = names::volume(&member.name);
+        let there = self.observer.cached(&self.observer.caches.volumes, &name);
+        let is_used =
+            there.is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
+        if is_used {
+            return Ok(());
+        }
+        let annotations = [(names::USED, "true")];
+        self.writer
+            .annotate::<PersistentVolumeClaim>(&name, &annotations)
+            .await
+    }
+
+    /// Labels a volume so that no node starts on it again.
+    pub(super) async fn retire(&mut self, volume: &PersistentVolumeClaim) -> Result<(), Error> {
+        let cluster_id = names::annotation(&volume.metadata, names::CLUSTER_ID);
+        let mut retired = volume.clone();
+        let label = cluster_id.unwrap_or("unknown").to_owned();
+        retired
+            .labels_mut()
+            .insert(names::RETIRED.to_owned(), label);
+        self.writer.replace(&retired).await?;
+        Ok(())
+    }
+}
+
+/// A conflict means that the cache was stale. The next reconcile sees the newer version.
+fn ignore_conflict(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(error) if error.class() == error::Class::Conflict => Ok(()),
+        result => result,
+    }
+}

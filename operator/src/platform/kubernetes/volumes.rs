@@ -1,0 +1,78 @@
+//! Reads the size and the resize state of a `PersistentVolumeClaim`.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use super::names;
+use crate::model::volume::{Claim, bytes};
+
+/// Returns the requested and the provisioned size of a volume.
+pub fn claim(volume: &PersistentVolumeClaim) -> Claim {
+    let (spec, status) = (volume.spec.as_ref(), volume.status.as_ref());
+    let request = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+    let capacity = status.and_then(|status| status.capacity.as_ref());
+    Claim {
+        request: storage(request),
+        capacity: storage(capacity),
+    }
+}
+
+fn storage(quantities: Option<&BTreeMap<String, Quantity>>) -> u64 {
+    let size = quantities.and_then(|all| all.get("storage"));
+    size.map_or(0, |size| bytes(&size.0))
+}
+
+/// Returns the size with which to annotate a pod whose file system is waiting to grow. The kubelet
+/// resizes it at once when the pod changes, and otherwise within a minute or two.
+#[must_use]
+pub fn pending_resize(volume: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
+    let conditions = volume.status.as_ref()?.conditions.as_ref()?;
+    let waits = |name: &str| {
+        conditions
+            .iter()
+            .any(|condition| condition.type_ == name && condition.status == "True")
+    };
+    if pod.metadata.deletion_timestamp.is_some() || !waits("FileSystemResizePending") {
+        return None;
+    }
+    let size = claim(volume).request.to_string();
+    let is_told = names::annotation(&pod.metadata, names::VOLUME_BYTES) == Some(&size);
+    (!is_told).then_some(size)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const GIBIBYTE: u64 = 1 << 30;
+
+    #[test]
+    fn annotates_a_pod_once_per_resize() {
+        let volume = |conditions| -> PersistentVolumeClaim {
+            serde_json::from_value(json!({
+                "metadata": {"name": "data-rides-1"}, "spec": {"resources": {"requests": {"storage": "2Gi"}}},
+                "status": {"capacity": {"storage": "1Gi"}, "conditions": conditions}
+            }))
+            .expect("a claim")
+        };
+        let pod = |told: Option<&str>| -> Pod {
+            let annotations = told.map(|told| json!({names::VOLUME_BYTES: told}));
+            serde_json::from_value(json!({"metadata": {"annotations": annotations}}))
+                .expect("a pod")
+        };
+        let pending = volume(json!([{"type": "FileSystemResizePending", "status": "True"}]));
+        let size = (2 * GIBIBYTE).to_string();
+        assert_eq!(claim(&pending).capacity, GIBIBYTE);
+        assert_eq!(pending_resize(&pending, &pod(None)), Some(size.clone()));
+        assert_eq!(
+            pending_resize(&pending, &pod(Some("1"))),
+            Some(size.clone())
+        );
+        assert_eq!(pending_resize(&pending, &pod(Some(&size))), None);
+        assert_eq!(pending_resize(&volume(json!([])), &pod(None)), None);
+    }
+}

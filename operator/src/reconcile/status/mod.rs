@@ -1,0 +1,21 @@
+//! The last stage: computes the status from what was observed, planned and applied. It is pure, and
+//! it is the only code that sets the conditions of a `KvCluster`.
+//!
+//! - `assemble`: the entry points, and the `DataLost` condition.
+//! - `inputs`: the inputs and shared helpers.
+//! - `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
+//! - `nodes`: `status.nodes`.
+//! - `progress`: `status.plan`, `status.upgrade`, index builds, replica health, hot keys and
+//!   blocked splits.
+
+mod assemble;
+mod degraded;
+mod inputs;
+mod nodes;
+mod progress;
+mod progressing;
+mod ready;
+mod restart_pending;
+
+pub use assemble::{failed, invalid_spec, status};
+pub use inputs::{Inputs, RejectedSpec};
