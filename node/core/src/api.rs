@@ -1,23 +1,25 @@
-//! What a client of the cluster asks, and what it is answered: the vocabulary between the API front ends (DynamoDB
-//! over HTTP, gRPC), the gateway that routes, and the partition that serves.
+//! Requests, responses and errors shared by the API front ends (DynamoDB over HTTP, gRPC), the
+//! gateway that routes a request, and the partition that serves it.
 //!
-//! Requests travel between nodes in the prost encodings given here, so fields are only ever added. Expressions travel as the
-//! text and placeholders that the client sent ([`Expression`]): the one form that every version understands.
+//! Requests are sent between nodes in the prost encodings defined here, so fields may only be
+//! added. An [`Expression`] is sent as the client's text and placeholders, because every version
+//! can parse that form.
 
 use bytes::Bytes;
 use kv_model::encoding::item;
 use kv_model::expression::{MAX_SUBSTITUTION_BYTES, TooExpensive};
 use prost::Message;
 
-/// Text of an expression with the placeholders that it uses.
+/// The text of an expression and the placeholders that it uses.
 #[derive(Clone, PartialEq, Message)]
 pub struct Expression {
     #[prost(string, tag = "1")]
     pub text: String,
-    /// `#name` → attribute name.
+    /// Maps each `#name` placeholder to an attribute name.
     #[prost(btree_map = "string, string", tag = "2")]
     pub names: std::collections::BTreeMap<String, String>,
-    /// Encoded item (`kv_model::encoding::item`) whose attributes are the `:values`.
+    /// The `:value` placeholders, as the attributes of an encoded item
+    /// (`kv_model::encoding::item`).
     #[prost(bytes = "bytes", tag = "3")]
     pub values: Bytes,
 }
@@ -44,17 +46,17 @@ impl Expression {
     }
 }
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Consistency {
-    /// A replica that heard its leader within 5 s.
+    /// Served by any replica that was up to date with its leader within the last 5 s.
     Eventual = 0,
     /// Linearizable.
     Strong = 1,
 }
 
-/// Why a request is made; background classes give way to foreground ones.
+/// The purpose of a request. Background classes have lower priority than foreground requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum RequestClass {
@@ -63,11 +65,11 @@ pub enum RequestClass {
     TimeToLive = 2,
     Geo = 3,
     Repair = 4,
-    /// Entries of items that were there before their index.
+    /// Index backfill: entries for items that existed before the index.
     Fill = 5,
 }
 
-/// Who asks; travels with every forwarded request.
+/// The identity of the client. It is sent with every forwarded request.
 #[derive(Clone, PartialEq, Message)]
 pub struct Caller {
     #[prost(string, tag = "1")]
@@ -76,12 +78,12 @@ pub struct Caller {
     pub account: String,
     #[prost(enumeration = "RequestClass", tag = "3")]
     pub class: i32,
-    /// Shown in the logs of every node that the request touches.
+    /// A trace id, logged by every node that handles the request.
     #[prost(string, tag = "4")]
     pub trace: String,
 }
 
-/// Which attributes a write answers with.
+/// The attributes that a write returns, as in DynamoDB's `ReturnValues`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Returns {
@@ -92,18 +94,18 @@ pub enum Returns {
     UpdatedNew = 4,
 }
 
-/// What a write does to its item.
+/// The change that a write makes to its item.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Action {
-    /// Replace by this encoded item.
+    /// Replaces the item with this encoded item.
     #[prost(bytes = "bytes", tag = "10")]
     Put(Bytes),
-    /// Apply an update expression; with none the item is made with its key alone.
+    /// Applies an update expression. Without one, the item is created with only its key.
     #[prost(message, tag = "11")]
     Update(Expression),
     #[prost(bool, tag = "12")]
     Delete(bool),
-    /// Leaves the item as it is: the condition alone counts. Part of a transaction.
+    /// Checks the condition and leaves the item unchanged. Used in transactions.
     #[prost(bool, tag = "13")]
     Check(bool),
 }
@@ -113,32 +115,34 @@ pub enum Action {
 pub struct Write {
     #[prost(uint64, tag = "1")]
     pub table: u64,
-    /// Row key (`kv_model::encoding::key`).
+    /// The row key (`kv_model::encoding::key`).
     #[prost(bytes = "bytes", tag = "2")]
     pub row: Bytes,
-    /// Encoded item with the key attributes alone.
+    /// An encoded item that contains only the key attributes.
     #[prost(bytes = "bytes", tag = "3")]
     pub key: Bytes,
     #[prost(message, optional, tag = "4")]
     pub condition: Option<Expression>,
     #[prost(enumeration = "Returns", tag = "5")]
     pub returns: i32,
-    /// Answer a failed condition with the item that failed it.
+    /// If the condition fails, returns the current item with the error.
     #[prost(bool, tag = "6")]
     pub return_on_failure: bool,
     #[prost(oneof = "Action", tags = "10, 11, 12, 13")]
     pub action: Option<Action>,
-    /// Answer with what the write costs in each index.
+    /// Returns the capacity that the write consumes in each index.
     #[prost(bool, tag = "20")]
     pub count_indexes: bool,
-    /// Only if the item is of this version; 0: any.
+    /// Applies the write only if the item has this version. 0 accepts any version.
     #[prost(uint64, tag = "21")]
     pub only_version: u64,
-    /// An update is refused by the size of its statement too (`kv_model::expression::Update::charge`). A leader of an older build looks
-    /// at the item's size alone, which harms nothing: no `Feature` of a version.
+    /// Also checks an update against the size of its statement
+    /// (`kv_model::expression::Update::charge`). A leader on an older build checks only the item
+    /// size. That is harmless, so this field needs no version `Feature`.
     #[prost(bool, tag = "22")]
     pub sized_by_statement: bool,
-    /// What is stored may be larger than a client's item: the record of a transaction names all of its items.
+    /// Skips the item size limit. A transaction record needs this, because it lists all items of
+    /// the transaction.
     #[prost(bool, tag = "23")]
     pub of_any_size: bool,
 }
@@ -169,39 +173,40 @@ impl Write {
     }
 }
 
-/// What a write costs in an index.
+/// The capacity that a write consumes in one index.
 #[derive(Clone, PartialEq, Message)]
 pub struct IndexUse {
     #[prost(string, tag = "1")]
     pub index: String,
     #[prost(bool, tag = "2")]
     pub local: bool,
-    /// Write units by the service's arithmetic; none in a vector index.
+    /// Write capacity units, by DynamoDB's rules. 0 for a vector index.
     #[prost(uint64, tag = "3")]
     pub units: u64,
-    /// Bytes that are written to a vector index, by the service's arithmetic; 0: it is none.
+    /// Bytes written to a vector index, by DynamoDB's rules. 0 for other indexes.
     #[prost(uint64, tag = "4")]
     pub vector_bytes: u64,
 }
 
-/// Answer to a [`Write`].
+/// The response to a [`Write`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Written {
-    /// Encoded item as [`Returns`] asked.
+    /// The attributes selected by [`Returns`], as an encoded item.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub attributes: Option<Bytes>,
-    /// Size of the item before and after by the service's rules, bytes; 0 if there was or is none.
+    /// The item's size before the write (and in `new_size`, after it), in bytes by DynamoDB's
+    /// rules. 0 if the item does not exist.
     #[prost(uint64, tag = "2")]
     pub old_size: u64,
     #[prost(uint64, tag = "3")]
     pub new_size: u64,
-    /// Hybrid clock of the version written.
+    /// The HLC timestamp of the version that was written.
     #[prost(uint64, tag = "4")]
     pub version: u64,
-    /// The indexes that the write touched, if asked for.
+    /// The indexes that the write changed, if [`Write::count_indexes`] was set.
     #[prost(message, repeated, tag = "20")]
     pub indexes: Vec<IndexUse>,
-    /// What its item collection has at least, if that is much.
+    /// A lower bound on the size of the item collection, in bytes. Set only for large collections.
     #[prost(uint64, tag = "21")]
     pub collection_bytes: u64,
 }
@@ -222,28 +227,32 @@ pub struct Get {
     pub row: Bytes,
     #[prost(enumeration = "Consistency", tag = "3")]
     pub consistency: i32,
-    /// Part of a transaction: a conflict if another one has prepared the item, and a version even where there is none.
+    /// Marks the read as part of a transaction. It fails with a conflict if another transaction has
+    /// prepared the item, and returns a version even if the item does not exist.
     #[prost(bool, tag = "20")]
     pub transactional: bool,
-    /// Of a transactional read: its version alone is asked for.
+    /// Returns only the version. Applies to transactional reads.
     #[prost(bool, tag = "21")]
     pub version_only: bool,
 }
 
-/// Answer to a [`Get`].
+/// The response to a [`Get`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Got {
-    /// Encoded item, if there is one.
+    /// The encoded item, if it exists.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub item: Option<Bytes>,
-    /// Hybrid clock of the item. Of a transactional read that found none: it differs whenever the item may have been there in between.
+    /// The item's HLC timestamp. If a transactional read finds no item, the value differs between
+    /// two reads whenever the item may have existed between them.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
 
-/// A page of a query or scan: items of the rows `[start, end)` in order, or backwards from `end`.
-/// A page ends at `limit` items looked at, after `max_bytes` of items looked at, or at the end of the range.
-/// It ends earlier if its expressions are expensive.
+/// A request for one page of a query or scan: the items in the row range `[start, end)`, in
+/// ascending order or backwards from `end`.
+///
+/// The page ends after `limit` scanned items, after `max_bytes` of scanned items, or at the end of
+/// the range. It ends earlier if its expressions are expensive.
 #[derive(Clone, PartialEq, Message)]
 pub struct Page {
     #[prost(uint64, tag = "1")]
@@ -254,7 +263,7 @@ pub struct Page {
     pub end: Bytes,
     #[prost(bool, tag = "4")]
     pub reverse: bool,
-    /// 0: no limit.
+    /// The maximum number of items to scan. 0 means no limit.
     #[prost(uint32, tag = "5")]
     pub limit: u32,
     #[prost(uint64, tag = "6")]
@@ -263,74 +272,78 @@ pub struct Page {
     pub filter: Option<Expression>,
     #[prost(message, optional, tag = "8")]
     pub projection: Option<Expression>,
-    /// Return no items, only count.
+    /// Returns only the count, without items.
     #[prost(bool, tag = "9")]
     pub count_only: bool,
     #[prost(enumeration = "Consistency", tag = "10")]
     pub consistency: i32,
-    /// Number of the local index whose entries are read; 0: the items themselves.
+    /// The number of the local index to read. 0 reads the table's items.
     #[prost(uint32, tag = "20")]
     pub index: u32,
-    /// Answer with the items that the entries of a local index were made of.
+    /// Returns the base table's items instead of the local index entries.
     #[prost(bool, tag = "21")]
     pub fetch: bool,
 }
 
-/// Answer to a [`Page`].
+/// The response to a [`Page`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Paged {
-    /// Encoded items that passed the filter, projected.
+    /// The encoded items that passed the filter, after projection.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub items: Vec<Bytes>,
-    /// Items that passed the filter.
+    /// The number of items that passed the filter.
     #[prost(uint64, tag = "2")]
     pub count: u64,
-    /// Items looked at.
+    /// The number of items scanned.
     #[prost(uint64, tag = "3")]
     pub scanned: u64,
-    /// Sizes of the items looked at, bytes, by the service's rules.
+    /// The total size of the scanned items, in bytes by DynamoDB's rules.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Row of the last item looked at, if the page ended before the range did.
+    /// The row key of the last scanned item, if the page ended before the end of the range.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub last: Option<Bytes>,
-    /// Steps of 4 KiB that fetched items take, each rounded up.
+    /// The size of the items fetched from the base table, in 4 KiB units, rounded up per item.
     #[prost(uint64, tag = "20")]
     pub fetched: u64,
-    /// The page ended at the border of a partition that was split since it was asked for: how far it got, forwards or backwards.
+    /// The partition boundary at which the page ended, in either scan direction. Set if the
+    /// partition was split after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
     pub reached: Option<Bytes>,
 }
 
-/// An entry of an index, made of an item of some version.
+/// An index entry derived from one version of an item.
 #[derive(Clone, PartialEq, Message)]
 pub struct Entry {
     #[prost(bytes = "bytes", tag = "1")]
     pub row: Bytes,
-    /// Whole record, whose clock is the item's version; a tombstone where the item has no entry here any more.
+    /// The complete record, with the item's version as its timestamp. It is a tombstone if the item
+    /// no longer has an entry at this row.
     #[prost(bytes = "bytes", tag = "2")]
     pub record: Bytes,
-    /// Forget the tombstone of this version: nothing older can come any more.
+    /// Removes the tombstone with this version, because no older entry can still arrive.
     #[prost(bool, tag = "3")]
     pub purge: bool,
-    /// If not 0 it is a transaction's record, which takes the place of this version and of no other; an empty `record` deletes that version.
-    /// It is left out while a write of its row is under way.
+    /// If nonzero, `record` is a transaction record that replaces exactly this version. An empty
+    /// `record` deletes that version. The entry is skipped while a write to its row is in progress.
     #[prost(uint64, tag = "4")]
     pub only_version: u64,
 }
 
-/// Entries of a global index, all in one partition. Each is applied only if it is newer than what is there, so that it may come
-/// late, twice, and in any order. Records of transactions are closed and forgotten in the same way, many with one command.
+/// A batch of global index entries for one partition.
+///
+/// An entry is applied only if it is newer than the stored one, so entries may arrive late, twice
+/// or out of order. The same request closes and deletes transaction records in batches.
 #[derive(Clone, PartialEq, Message)]
 pub struct Entries {
-    /// Keyspace of the index.
+    /// The keyspace of the index.
     #[prost(uint64, tag = "1")]
     pub table: u64,
     #[prost(message, repeated, tag = "2")]
     pub entries: Vec<Entry>,
 }
 
-/// Which rows of a partition are read raw.
+/// The column family that a [`Rows`] request reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum RowsOf {
@@ -338,7 +351,7 @@ pub enum RowsOf {
     ChangeLog = 1,
 }
 
-/// Raw rows `[start, end)` of one partition.
+/// A request for the raw rows `[start, end)` of one partition.
 #[derive(Clone, PartialEq, Message)]
 pub struct Rows {
     #[prost(uint64, tag = "1")]
@@ -349,20 +362,21 @@ pub struct Rows {
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub end: Bytes,
-    /// The answer ends once so many bytes were looked at.
+    /// The response ends after this many bytes have been scanned.
     #[prost(uint64, tag = "5")]
     pub max_bytes: u64,
-    /// 0: no limit.
+    /// The maximum number of rows to return. 0 means no limit.
     #[prost(uint32, tag = "6")]
     pub max_rows: u32,
-    /// Only items that have expired.
+    /// Returns only expired items.
     #[prost(message, optional, tag = "7")]
     pub expired: Option<Expired>,
     #[prost(enumeration = "Consistency", tag = "8")]
     pub consistency: i32,
 }
 
-/// Items whose attribute holds a time, in seconds since 1970, before `before_s` and after `after_s`.
+/// Selects items whose TTL attribute is greater than `after_s` and less than `before_s`. Times are
+/// in seconds since the Unix epoch.
 #[derive(Clone, PartialEq, Message)]
 pub struct Expired {
     #[prost(string, tag = "1")]
@@ -373,15 +387,15 @@ pub struct Expired {
     pub after_s: u64,
 }
 
-/// Answer to [`Rows`].
+/// The response to [`Rows`].
 #[derive(Clone, PartialEq, Message)]
 pub struct RowsRead {
     #[prost(message, repeated, tag = "1")]
     pub rows: Vec<Row>,
-    /// The last row looked at, if the answer ended before the range did.
+    /// The last row scanned, if the response ended before the end of the range.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub last: Option<Bytes>,
-    /// What the partition keeps for the readers of its change log, as of the read.
+    /// The state of the partition's change log consumers at the time of the read.
     #[prost(message, optional, tag = "3")]
     pub log: Option<LogState>,
 }
@@ -394,41 +408,44 @@ pub struct Row {
     pub value: Bytes,
 }
 
-/// A partition's change log.
+/// The state of a partition's change log.
 #[derive(Clone, PartialEq, Message)]
 pub struct LogState {
     #[prost(uint64, tag = "1")]
     pub range_version: u64,
     #[prost(message, repeated, tag = "2")]
     pub feeds: Vec<crate::partition::feeds::Feed>,
-    /// Position behind all changes that are applied.
+    /// The change log offset after the last applied change.
     #[prost(bytes = "bytes", tag = "3")]
     pub applied: Bytes,
-    /// Items and entries that the partition counts; only the sum over a table's partitions means something.
+    /// The partition's counts of items and index entries. Only their sum over all partitions of a
+    /// table is meaningful.
     #[prost(message, repeated, tag = "4")]
     pub counts: Vec<crate::partition::counts::Count>,
 }
 
-/// One attempt of a transaction, as its participants know it.
+/// One attempt of a transaction, as its participants see it.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Attempt {
-    /// Hybrid time of its start, then who runs it: orders the attempts that share a record.
+    /// The HLC timestamp of the attempt's start, followed by its coordinator. Orders the attempts
+    /// that share a transaction record.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
-    /// Keyspace and row of the record that decides.
+    /// The keyspace of the transaction record. `record` is its row key.
     #[prost(uint64, tag = "2")]
     pub table: u64,
     #[prost(bytes = "bytes", tag = "3")]
     pub record: Bytes,
-    /// Encoded item with the record's key alone.
+    /// An encoded item that contains only the transaction record's key.
     #[prost(bytes = "bytes", tag = "4")]
     pub key: Bytes,
-    /// Hybrid time up to which it may commit, and after which anybody may abort it.
+    /// The HLC timestamp until which the attempt may commit. After it, any node may abort it.
     #[prost(uint64, tag = "5")]
     pub expires: u64,
 }
 
-/// Evaluates a write and keeps its outcome beside the item, until [`Finish`] makes it the item or forgets it.
+/// Evaluates a write and stores the result as an intent beside the item, until [`Finish`] commits
+/// or discards it.
 #[derive(Clone, PartialEq, Message)]
 pub struct Prepare {
     #[prost(message, required, tag = "1")]
@@ -437,7 +454,8 @@ pub struct Prepare {
     pub attempt: Attempt,
 }
 
-/// The end of an attempt at one of its items. What is not prepared, or by another attempt, stays as it is.
+/// Commits or aborts an attempt at one item. Does nothing unless this attempt has prepared the
+/// item.
 #[derive(Clone, PartialEq, Message)]
 pub struct Finish {
     #[prost(uint64, tag = "1")]
@@ -451,7 +469,7 @@ pub struct Finish {
     pub commit: bool,
 }
 
-/// One request to one item or range.
+/// A request for one item or one range.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Operation {
     #[prost(message, tag = "10")]
@@ -471,7 +489,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether an outcome that is not known may be that something was changed.
+    /// Whether the operation may have changed data when its outcome is unknown.
     pub fn changes(&self) -> bool {
         matches!(
             self,
@@ -479,7 +497,7 @@ impl Operation {
         )
     }
 
-    /// The write that is to be evaluated.
+    /// Returns the write to evaluate, if the operation contains one.
     pub fn write(&self) -> Option<&Write> {
         match self {
             Operation::Write(write) => Some(write),
@@ -489,7 +507,7 @@ impl Operation {
     }
 }
 
-/// The answer to an [`Operation`]: `Written` to all that change something.
+/// The response to an [`Operation`]. All operations that change data return `Written`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Answer {
     #[prost(message, tag = "10")]
@@ -502,56 +520,59 @@ pub enum Answer {
     Rows(RowsRead),
 }
 
-/// What of a table more is written to than it takes.
+/// The part of a table that receives more writes than it can handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Pressed {
-    /// One item.
+    /// A single item.
     Item = 1,
-    /// A global index, which is far behind.
+    /// A global index that lags far behind its table.
     Index = 2,
 }
 
-/// Why a request failed, as its client learns it.
+/// The reason that a request failed, as reported to the client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// The condition did not hold; nothing was written. With the encoded item, if that was asked for and there is one.
+    /// The condition failed and nothing was written. Contains the encoded item if it was requested
+    /// and exists.
     #[error("the conditional request failed")]
     ConditionFailed { item: Option<Bytes> },
-    /// A transaction that is under way has prepared the item; nothing was written.
+    /// A transaction in progress has prepared the item. Nothing was written.
     #[error("a transaction is under way for the item")]
     Conflict {
-        /// It is another attempt under the same token.
+        /// The conflict is with another attempt that has the same client request token.
         same_token: bool,
     },
-    /// The request can't be served as it is; nothing was written. The message is the client's.
+    /// The request is invalid and nothing was written. The message is meant for the client.
     #[error("{0}")]
     Validation(String),
-    /// No such table.
+    /// The table does not exist.
     #[error("table not found: {0}")]
     TableNotFound(String),
-    /// A table of that name exists, or is in a state that forbids the request.
+    /// The table already exists, or its state does not allow the request.
     #[error("{0}")]
     TableInUse(String),
-    /// The policy is of another revision than was expected (0: there is none); nothing was changed.
+    /// The policy does not have the expected revision. Nothing was changed. `current` is 0 if there
+    /// is no policy.
     #[error("the policy is of revision {current}")]
     PolicyMismatch { current: u64 },
-    /// Too much is going on, or space is short; nothing was written. A retry later may succeed.
+    /// The cluster is overloaded or low on space. Nothing was written. A later retry may succeed.
     #[error("throttled: {0}")]
     Throttled(String),
-    /// As [`Error::Throttled`], where it is known of what there is too much.
+    /// Like [`Error::Throttled`], but the overloaded part of the table is known.
     #[error("throttled: too much is written to the same {0:?}")]
     Pressed(Pressed),
-    /// The items of a partition key take as much as they may, in a table with local indexes; nothing was written. They can be made less.
+    /// The item collection has reached the size limit for tables with local indexes. Nothing was
+    /// written. Writes that shrink the collection are still accepted.
     #[error("the item collection is full")]
     CollectionFull,
-    /// There are as many of something as there may be; nothing was changed. Only a deletion helps.
+    /// A resource limit was reached and nothing was changed. Retrying helps only after a deletion.
     #[error("{0}")]
     LimitExceeded(String),
-    /// No quorum could be reached in time; nothing was proposed. A retry is safe.
+    /// No quorum was reached in time and nothing was proposed. A retry is safe.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// The deadline passed after the write was proposed: it may or may not happen.
+    /// The deadline passed after the write was proposed. The write may or may not take effect.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
 }

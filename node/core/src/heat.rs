@@ -1,10 +1,13 @@
-//! How hard a partition is driven, counted where its requests are served.
+//! Measures the load of a partition on the nodes that serve its requests.
 //!
 //! ```text
-//!   a read under a ticket, a request at the leader ─► Meter (counts, a sample of rows) ─► Rates, decayed ─► report to the metadata's leader
+//!   local reads, requests at the leader ─► Meter (counters and a sample of rows)
+//!                                       ─► Rates (decayed) ─► report to the metadata leader
 //! ```
-//! The sample holds the rows that are asked for most: space-saving (Metwally et al., "Efficient Computation of Frequent and Top-k Elements
-//! in Data Streams", 2005), halved once a second. Under even load it holds about any rows, and so also tells where the load halves.
+//! The sample tracks the most requested rows with the Space-Saving algorithm (Metwally et al.,
+//! "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005). Its weights are
+//! halved once per second. Under uniform load the sampled rows are roughly random, so the sample
+//! also shows which split key halves the load.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,26 +17,28 @@ use parking_lot::Mutex;
 
 use crate::meta::splits::collection_start;
 
-/// Rows that are counted one by one. Of an even load a cut is then about a twentieth off: with more than that one part is too much again.
+/// The number of rows in the sample. Under uniform load, the split key is then off by about 5%. A
+/// larger error would leave one half overloaded.
 const ROWS_MAX: usize = 96;
-/// Every so manieth request is looked at.
+/// One in this many requests is sampled.
 const SAMPLE: u64 = 8;
-/// Time in which what happened once loses most of its weight, µs.
+/// The time constant of the rates' exponential decay, in µs.
 const DECAY_US: u64 = 1_000_000;
-/// A part that a split makes has this share of the load at least, in hundredths.
+/// The minimum share of the load on each side of a split, in percent.
 const PART_MIN_PERCENT: u64 = 10;
-/// A partition key with more of the load than this, in hundredths, is hot.
+/// A partition key is hot if its share of the load exceeds this, in percent.
 const HOT_PERCENT: u64 = 50;
 
-/// So many bytes that are read or written cost as much as a request that has hardly any.
+/// Reading or writing this many bytes costs as much as one small request.
 const REQUEST_BYTES: f64 = 8192.0;
 
-/// What requests and their bytes cost, in small requests.
+/// Returns the cost of requests and their bytes, in units of one small request.
 pub fn cost(requests: f64, bytes: f64) -> f64 {
     requests + bytes / REQUEST_BYTES
 }
 
-/// What is counted of one partition on one node. Written by anyone, read by the shard that has its replica.
+/// The request counters of one partition on one node. Any thread updates them, and the reactor that
+/// owns the replica reads them.
 #[derive(Debug, Default)]
 pub struct Meter {
     reads: AtomicU64,
@@ -45,7 +50,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// A read of a row, or of rows from there on.
+    /// Counts a read of a row, or of a range that starts at the row.
     pub fn read(&self, row: &[u8], bytes: usize) {
         let number = self.reads.fetch_add(1, Ordering::Relaxed);
         self.served.store(true, Ordering::Relaxed);
@@ -53,14 +58,14 @@ impl Meter {
         self.sample(number, row);
     }
 
-    /// A write of a row.
+    /// Counts a write of a row.
     pub fn write(&self, row: &[u8], bytes: usize) {
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.sample(number, row);
     }
 
-    /// A read that was counted when it came has found so many bytes.
+    /// Adds the result size of a read that was already counted.
     pub fn found(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -71,7 +76,7 @@ impl Meter {
     }
 
     fn sample(&self, number: u64, row: &[u8]) {
-        // Nobody waits for a sample.
+        // Drop the sample if the lock is held, so that no request blocks on it.
         if number.is_multiple_of(SAMPLE)
             && let Some(mut rows) = self.rows.try_lock()
         {
@@ -79,7 +84,7 @@ impl Meter {
         }
     }
 
-    /// What a follower has served since it was asked last.
+    /// Returns and resets the reads that a follower has served since the previous call.
     pub fn take_reads(&self) -> Reads {
         let sampled = std::mem::take(&mut self.rows.lock().rows).into_iter();
         let (rows, weights) = sampled.map(|(row, weight)| (row, weight as u32)).unzip();
@@ -91,7 +96,7 @@ impl Meter {
         }
     }
 
-    /// What a follower has served counts at its leader.
+    /// Adds the reads that a follower has served to the leader's counters.
     pub fn add_reads(&self, reads: &Reads) {
         self.reads.fetch_add(reads.count.into(), Ordering::Relaxed);
         self.bytes.fetch_add(reads.bytes, Ordering::Relaxed);
@@ -105,12 +110,12 @@ impl Meter {
         [&self.reads, &self.writes, &self.bytes].map(|total| total.load(Ordering::Relaxed))
     }
 
-    /// What was asked for lately loses half of its weight.
+    /// Halves the weights of the sampled rows.
     pub fn decay(&self) {
         self.rows.lock().halve();
     }
 
-    /// Rows in order with their weights.
+    /// Returns the sampled rows and their weights, sorted by row key.
     pub fn rows(&self) -> Vec<(Bytes, u64)> {
         let mut rows = self.rows.lock().rows.clone();
         rows.sort();
@@ -118,21 +123,21 @@ impl Meter {
     }
 }
 
-/// What a [`Meter`] has counted of reads, on its way to another.
+/// The read counts that a follower's [`Meter`] sends to its leader's.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Reads {
     #[prost(uint32, tag = "1")]
     pub count: u32,
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// The sample: rows, and the weight of each.
+    /// The sampled rows. `weights` has one element for each.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub rows: Vec<Bytes>,
     #[prost(uint32, repeated, tag = "4")]
     pub weights: Vec<u32>,
 }
 
-/// The rows that were met most often.
+/// The most frequently sampled rows and their weights.
 #[derive(Debug, Default)]
 struct TopRows {
     rows: Vec<(Bytes, u64)>,
@@ -159,7 +164,7 @@ impl TopRows {
     }
 }
 
-/// Decayed rates a second.
+/// Exponentially decayed rates, per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rates {
     seen: [u64; 3],
@@ -170,7 +175,7 @@ pub struct Rates {
 }
 
 impl Rates {
-    /// Begins with what was counted so far as nothing.
+    /// Starts with zero rates, ignoring what the meter has counted so far.
     pub fn new(meter: &Meter, now_us: u64) -> Rates {
         Rates {
             seen: meter.totals(),
@@ -194,27 +199,26 @@ impl Rates {
         (self.seen, self.at_us) = (totals, now_us);
     }
 
-    /// What is asked for in a second, in small requests.
+    /// Returns the load, in small requests per second.
     pub fn cost(&self) -> f64 {
         cost(self.reads + self.writes, self.bytes)
     }
 }
 
-/// Where a sample of the load halves best, and what of it is too hot to be split; `unit` is the first row of what a split may not cut that
-/// a row belongs to.
+/// The distribution of load over a partition's rows: its best split keys and its hot spots.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Shape {
-    /// The first row of the right part.
+    /// The split key that best halves the load: the first row of the right part.
     pub cut: Option<Bytes>,
-    /// The same where that part is to have a third of the load.
+    /// The split key that gives the right part about a third of the load.
     pub third: Option<Bytes>,
-    /// The row that has most of the load, and its share of it; whether or not it is too much.
+    /// The busiest row and its share of the load, even if the row is not hot.
     pub top: Option<(Bytes, f64)>,
-    /// A row of the partition key that has most of the load, if it is hot, and the key's share.
+    /// If a partition key is hot, one of its rows and the key's share of the load.
     pub hot: Option<(Bytes, f64)>,
 }
 
-/// Whether a cut leaves a part of the load on each side.
+/// Whether splitting at `at` leaves at least the minimum share of the load on each side.
 pub fn divides(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
     let weigh = |is_left: bool| -> u64 {
         let side = rows.iter().filter(|(row, _)| (row[..] < *at) == is_left);
@@ -226,6 +230,8 @@ pub fn divides(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
 }
 
 impl Shape {
+    /// Analyzes a sample. `unit` maps a row to the first row of the indivisible range that contains
+    /// it, or to `None` if that range starts the partition.
     pub fn of(rows: &[(Bytes, u64)], unit: impl Fn(&Bytes) -> Option<Bytes>) -> Shape {
         let total: u64 = rows.iter().map(|(_, weight)| weight).sum();
         let top = rows.iter().max_by_key(|(_, weight)| *weight);
@@ -234,11 +240,11 @@ impl Shape {
         for (row, weight) in rows {
             *units.entry(unit(row)).or_default() += weight;
         }
-        // Each with the load to its right.
+        // Candidate split keys, each with the load to its right.
         let mut cuts: Vec<(Bytes, u64)> = Vec::new();
         let mut left = 0;
         for (unit, weight) in units {
-            // What can't be a cut lies at the partition's beginning.
+            // Rows without a split key (`None`) sort first. They are at the start of the partition.
             let least = left.min(total - left);
             let divides = least > 0 && least * 100 >= total * PART_MIN_PERCENT;
             cuts.extend(unit.filter(|_| divides).map(|at| (at, total - left)));
@@ -320,7 +326,7 @@ mod tests {
     #[test]
     fn even_load_is_cut_in_the_middle() {
         let meter = Meter::default();
-        // A step that is prime to the sample's, so that all rows are met.
+        // The stride is coprime to the sampling interval, so that all rows are sampled.
         for n in 0..80_000_u32 {
             meter.read(&row(n.wrapping_mul(619) % 1000), 1);
         }
@@ -365,7 +371,7 @@ mod tests {
             let ask = |numbers: std::ops::Range<u32>| {
                 for number in numbers {
                     meter.write(&row(row_at(number)), 1);
-                    // A thousand a second.
+                    // Simulate 1,000 requests per second.
                     if number % 1000 == 999 {
                         meter.decay();
                     }
@@ -377,7 +383,7 @@ mod tests {
             divides(&meter.rows(), &cut)
         };
         assert!(divides_later(|n| n.wrapping_mul(619) % 1000));
-        // Written in their order, or read by a scan.
+        // Sequential writes or a scan.
         assert!(!divides_later(|n| n));
         assert!(!divides_later(|n| 9000 - n));
         assert!(!divides(&[], b"m"));
@@ -386,7 +392,7 @@ mod tests {
     #[test]
     fn what_may_not_be_cut_stays_whole() {
         let rows = [(row(1), 30), (row(2), 30), (row(3), 40)];
-        // Rows 2 and 3 belong together, and row 1 begins the partition.
+        // Rows 2 and 3 are indivisible, and row 1 starts the partition.
         let unit = |r: &Bytes| (*r != row(1)).then(|| row(2));
         assert_eq!(Shape::of(&rows, unit).cut, Some(row(2)));
         let unit = |_: &Bytes| Some(row(0));

@@ -1,4 +1,4 @@
-//! Names of things, each a type of its own so that they can't be confused.
+//! Identifiers. Each has its own type, so that they cannot be confused.
 
 use std::fmt;
 
@@ -19,24 +19,27 @@ macro_rules! id {
 }
 
 id! {
-    /// A consensus group: the metadata group ([`GroupId::META`]) or one partition. Never used again.
+    /// Identifies a Raft group: the metadata group ([`GroupId::META`]) or a partition. Never
+    /// reused.
     GroupId
 }
 id! {
-    /// One replica's life in one group; also its id as a raft peer and the name of its log. Never used again, 0 is none.
+    /// Identifies a replica of a group. It is also the Raft peer id and the name of the replica's
+    /// log. Never reused. 0 means no replica.
     ReplicaId
 }
 id! {
-    /// A table's life. A table that is deleted and made anew has another one.
+    /// Identifies a table. A table that is deleted and created again gets a new id.
     TableId
 }
 
 impl GroupId {
-    /// The group that holds the cluster's own metadata.
+    /// The group that stores the cluster metadata.
     pub const META: GroupId = GroupId(1);
 }
 
-/// What a partition's routing depends on: (range version, member version). Each only grows (DESIGN §2).
+/// The versions of a partition's key range and membership, on which routing depends. Neither ever
+/// decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Epoch {
     pub range: u64,

@@ -1,6 +1,25 @@
-//! The deterministic state machines of a ringkv node. No I/O, no clock, no randomness of their own.
+//! The deterministic state machines of a ringkv node. They perform no I/O. The caller supplies the
+//! time and the random seed.
 //!
-//! Begin at [`shard`]; `DESIGN.md` in the folder above has the pictures.
+//! Start reading at [`shard`]. Diagrams are in `node/DESIGN.md` and `node/core/DESIGN.md`.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`shard`] | The reactor: one event loop per core, which drives all other components. |
+//! | [`consensus`] | Raft replicas, their logs and their leases. |
+//! | [`partition`] | The state machine of a partition. |
+//! | [`transactions`] | Two-phase commit across partitions. |
+//! | [`meta`] | The cluster metadata and its state machine. |
+//! | [`moves`] | The scheduler, which places replicas and leaders and decides on splits. |
+//! | [`admission`] | Admission control. |
+//! | [`read`] | Reads of items and ranges from applied state. |
+//! | [`ticket`] | The read delegate, which lets other threads serve reads locally. |
+//! | [`heat`] | Load measurement per partition. |
+//! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
+//! | [`wire`] | Messages between nodes and their encoding. |
+//! | [`store`] | The storage interfaces. |
+//! | [`ids`], [`time`], [`version`] | Identifiers, clocks and cluster versions. |
+//! | [`mutants`] | Deliberate bugs that test the simulator. |
 
 #![forbid(unsafe_code)]
 

@@ -1,101 +1,104 @@
-//! Classic bugs, brought back one at a time to prove that the simulation catches them.
+//! Deliberate bugs, enabled one at a time to prove that the simulator catches them.
 //!
-//! Without the feature `mutants` every question is answered by a constant `false` and the code behind it is not compiled in.
+//! Without the `mutants` feature, every check is a constant `false` and the compiler removes the
+//! faulty code.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A bug that can be switched on.
+        /// A bug that can be enabled.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u32)]
         pub enum Mutant { $($(#[$doc])* $name,)* }
 
         impl Mutant {
-            /// All of them.
+            /// All mutants.
             pub const ALL: &[Mutant] = &[$(Mutant::$name,)*];
         }
     };
 }
 
 mutants! {
-    /// Answers a write when it is proposed.
+    /// Acknowledges a write as soon as it is proposed.
     AcknowledgesBeforeMajority,
-    /// Never looks at the clock when it serves under its lease.
+    /// Serves lease reads without checking whether the lease has expired.
     ServesAfterLease,
-    /// Evaluates writes as soon as it is leader, before it has applied an entry of its own term.
+    /// Evaluates writes on becoming leader, before applying an entry of its own term.
     EvaluatesBeforeOwnTerm,
-    /// Proposes and applies what a leader evaluated that is one no longer.
+    /// Proposes and applies a command that was evaluated by a deposed leader.
     CommitsDeposedCommand,
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
-    /// Sends as a snapshot's index the one of the moment when sending ends.
+    /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexApartFromData,
     /// Truncates the log up to the applied index.
     TruncatesAboveFlushed,
-    /// Keeps nothing of what is written while a snapshot is on its way.
+    /// Keeps no catch-up log of the entries that are written during a snapshot transfer.
     KeepsNoTail,
-    /// Serves under its lease again after a transfer was aborted.
+    /// Resumes lease reads after an aborted leader transfer.
     LeaseAfterAbortedTransfer,
-    /// Commits what a majority has, though a follower that lacks it reads by a loan.
+    /// Commits an entry on a majority although a follower that lacks it holds a follower lease.
     CommitsPastLoans,
-    /// Hands over while followers read by loans.
+    /// Transfers leadership while followers hold follower leases.
     HandsOverWithLoans,
-    /// Forgets request ids at once.
+    /// Forgets request ids immediately.
     ForgetsRequestIds,
-    /// Takes no more writes as long as it remembers too many requests, though only a write makes it forget them.
+    /// Rejects writes while the deduplication table is full, although only a write prunes it.
     StaysFullOfRequests,
-    /// Takes deadlines from its wall clock, whatever a partition says of its time.
+    /// Derives deadlines from the local wall clock and ignores the partition's HLC.
     DeadlinesOfWallClock,
-    /// Applies entries of global indexes without looking at their versions.
+    /// Applies global index entries without comparing their versions.
     AppliesOlderEntries,
-    /// A partition that is split off inherits no reader of the change log: indexes begin anew there.
+    /// A split's child inherits no change log consumers, so its indexes start over.
     CursorsResetAtSplit,
-    /// Purges tombstones of global indexes at once.
+    /// Purges global index tombstones immediately.
     PurgesTombstonesEarly,
-    /// Deletes an expired item whatever was written since it was seen.
+    /// Deletes an expired item even if it was written after the TTL scan read it.
     ExpiresNewerItems,
-    /// Shows an item as it is though a transaction that has prepared it may have committed.
+    /// Returns the stored item although the transaction that prepared it may have committed.
     ReadsPastIntents,
-    /// Commits a transaction whose intents others may have aborted.
+    /// Commits a transaction whose intents other nodes may have aborted.
     CommitsWithoutRecord,
     /// Lets a plain write change an item that a transaction has prepared.
     WritesPastIntents,
-    /// A partition that is split off knows nothing of what transactions have prepared in its range.
+    /// A split's child does not inherit the intents in its range.
     IntentsLostAtSplit,
-    /// Gives the id of a new replica to the next one as well.
+    /// Reuses the id of a new replica for the next one.
     ReplicaIdUsedAgain,
-    /// A newcomer votes before the one that it replaces is demoted.
+    /// Promotes a learner before the voter that it replaces is demoted.
     FourVoters,
-    /// The one that is replaced goes before the newcomer votes.
+    /// Removes a voter before the learner that replaces it is promoted.
     RemovesBeforeJoint,
-    /// Keeps its lease from proposing a split until it is applied.
+    /// Keeps the lease between proposing a split and applying it.
     LeaseKeptOverSplit,
-    /// A partition that is split off remembers no requests.
+    /// A split's child does not inherit the request ids.
     RequestIdsLostAtSplit,
-    /// Closes a stream's shard at a split where it was trimmed last, instead of behind its last change.
+    /// At a split, closes a stream shard at its trim point instead of after its last change.
     StreamShardClosedEarly,
-    /// Takes writes for a deleted table though its stream has ended.
+    /// Accepts writes to a deleted table after its stream has ended.
     WritesBehindTheLastStream,
-    /// Replaying a split begins the log of the partition that it made anew.
+    /// Replaying a split resets the log of its child.
     SplitReplayedOverChild,
-    /// A replica that voted before its parent was split here forgets its vote.
+    /// A child replica that voted before its parent was split on this node forgets its vote.
     ChildForgetsVote,
-    /// Says with a snapshot the range and index of the moment when sending ends, where the range has changed meanwhile.
+    /// Labels a snapshot with the range and index at the end of the transfer, although the range
+    /// has changed in the meantime.
     SnapshotAcrossRangeChange,
     /// Reads each page of a metadata snapshot from the current state instead of the pinned one.
     PagesFromLiveMetadata,
-    /// Gives a permit to restart though a group would be without its quorum.
+    /// Grants the restart lock although a group would lose its quorum.
     PermitBelowQuorum,
-    /// A new metadata leader knows nothing of the permit that an earlier one gave.
+    /// A new metadata leader ignores the restart lock that its predecessor granted.
     PermitForgotten,
-    /// Leaves writes out of the change log while an index is filled, as if the fill were yet to come to them.
+    /// Omits writes from the change log during a backfill, as if the backfill had not reached their
+    /// rows yet.
     LogsNothingWhileFilling,
-    /// Logs no old items for indexes, also where an entry moves.
+    /// Logs no old item images for indexes, even if an entry's key changes.
     LogsNoOldItems,
-    /// Takes a partition's items for entered in a new index after their first page.
+    /// Marks a partition's backfill as complete after the first page.
     FillsOnePage,
-    /// Cuts changes from the log without purging the tombstones that they made.
+    /// Truncates the change log without purging the index tombstones that its changes created.
     SweepsPastTombstones,
-    /// Lets a new index read the change log while a transaction has prepared a row without its old item.
+    /// Adds a new index as a change log consumer while an intent without an old item image exists.
     NamesReadersBesideIntents,
     /// Lets the share of background work fall below the guaranteed share.
     BackgroundStarves,
@@ -103,7 +106,7 @@ mutants! {
     BackgroundIgnoresContention,
 }
 
-/// Whether this build has them at all.
+/// Whether this build includes the mutants.
 pub const COMPILED_IN: bool = cfg!(feature = "mutants");
 
 #[cfg(feature = "mutants")]
@@ -114,7 +117,7 @@ mod switch {
         static ACTIVE: Cell<Option<super::Mutant>> = const { Cell::new(None) };
     }
 
-    /// Switches a bug on for this thread, or all off.
+    /// Enables one mutant for this thread. `None` disables all of them.
     pub fn activate(mutant: Option<super::Mutant>) {
         ACTIVE.set(mutant);
     }
@@ -129,7 +132,7 @@ pub use switch::activate;
 #[cfg(feature = "mutants")]
 pub(crate) use switch::active;
 
-/// Whether the bug is switched on; always false in what is shipped.
+/// Whether the mutant is enabled. Always false in release artifacts.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn active(_: Mutant) -> bool {
     false

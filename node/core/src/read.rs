@@ -1,7 +1,8 @@
-//! Reads of applied state: one item, or a page of a range. Pure over a [`Reader`].
+//! Reads an item or a page of a range from applied state, as pure functions of a [`Reader`].
 //!
-//! Rows are records (`kv_model::encoding::record`) with an encoded item as payload. A page looks at items in order until
-//! a bound of its own, and says where it stopped: nothing is skipped, nothing is looked at twice.
+//! Each row is a record (`kv_model::encoding::record`) whose payload is an encoded item. A page
+//! scans items in order until it reaches a limit, and returns the last row that it scanned. The
+//! next page resumes there, so no item is skipped or repeated.
 
 use bytes::Bytes;
 use kv_model::encoding::item;
@@ -15,7 +16,7 @@ use crate::api::{self, Expired, Get, Got, Page, Paged, Row, Rows, RowsOf, RowsRe
 use crate::partition::evaluate::placeholders;
 use crate::store::{self, KeyRange, Keyspace, Reader};
 
-/// A fetched item costs a step for each started 4 KiB.
+/// An item fetched from the base table is charged in units of this size, rounded up.
 const FETCH_STEP_BYTES: u64 = 4096;
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
@@ -32,20 +33,21 @@ impl Page {
 }
 
 impl Paged {
-    /// What counts for the bound of a page, bytes: the items looked at, and behind entries of a local index the items that they were made of, each
-    /// rounded up (developer guide, "Local secondary indexes").
+    /// Returns the bytes that count toward the page's size limit: the scanned items or local index
+    /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
+    /// "Local secondary indexes").
     pub fn looked_at(&self) -> u64 {
         self.bytes + self.fetched * FETCH_STEP_BYTES
     }
 }
 
-/// Why a read failed.
+/// The reason that a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The client learns this.
+    /// An error to return to the client.
     #[error(transparent)]
     Request(#[from] api::Error),
-    /// The replica can't be trusted, or not now.
+    /// The replica's storage failed, permanently or temporarily.
     #[error(transparent)]
     Store(#[from] store::Error),
 }
@@ -53,7 +55,7 @@ pub enum Error {
 /// Reads one item.
 ///
 /// # Errors
-/// The store's, corrupt rows included.
+/// Fails if the store fails or the row is corrupt.
 pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Error> {
     let Some(row) = reader.get(Keyspace::Data, &get.row)? else {
         return Ok(Got::default());
@@ -72,7 +74,7 @@ pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Err
     }
 }
 
-/// The encoded item of a row; none if it was deleted.
+/// Returns the encoded item of a row, or `None` for a tombstone.
 fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, store::Error> {
     if record.intent || record.siblings {
         return Err(corrupt(row, &"a record of a kind that this table has not"));
@@ -83,7 +85,8 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// Reads a page.
 ///
 /// # Errors
-/// [`api::Error::Validation`] for expressions that don't parse, and the store's.
+/// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
+/// fails or a row is corrupt.
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error> {
     let mut pager = Pager::of(page)?;
     let range = KeyRange {
@@ -109,12 +112,12 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error
     }
 }
 
-/// A page as it fills.
+/// Builds a page row by row.
 struct Pager<'p> {
     page: &'p Page,
     filter: Option<Condition>,
     projection: Option<Projection>,
-    /// The work so far, and the least work for each item.
+    /// The work done so far. `units_per_item` is the minimum charged for each item.
     units: usize,
     units_per_item: usize,
     paged: Paged,
@@ -147,7 +150,7 @@ impl<'p> Pager<'p> {
         })
     }
 
-    /// Looks at one row; returns whether the page goes on.
+    /// Processes one row. Returns whether the scan should continue.
     fn visit(
         &mut self,
         reader: &(impl Reader + ?Sized),
@@ -165,7 +168,7 @@ impl<'p> Pager<'p> {
         self.paged.scanned += 1;
         self.paged.bytes += item::size(encoded).map_err(|error| corrupt(key, &error))? as u64;
         if self.page.fetch {
-            // The item is at most a moment newer than its entry.
+            // The item may be slightly newer than its index entry.
             if let Some(item) = base_item(reader, key)? {
                 let size = item::size(&item).map_err(|error| corrupt(key, &error))? as u64;
                 self.paged.fetched += size.div_ceil(FETCH_STEP_BYTES).max(1);
@@ -183,7 +186,7 @@ impl<'p> Pager<'p> {
         Ok(true)
     }
 
-    /// Filters, projects and keeps an item.
+    /// Filters and projects an item, and adds it to the page.
     fn take(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
         let projects = self.projection.is_some() && !self.page.count_only;
         if self.filter.is_none() && !projects {
@@ -214,7 +217,7 @@ impl<'p> Pager<'p> {
     }
 }
 
-/// The item that an entry of a local index was made of.
+/// Reads the base table item of a local index entry.
 fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Bytes>, store::Error> {
     let row = IndexSchema::base_row(entry).map_err(|error| corrupt(entry, &error))?;
     let of_row = Get {
@@ -227,7 +230,7 @@ fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Byt
 /// Reads raw rows.
 ///
 /// # Errors
-/// The store's.
+/// Fails if the store fails.
 pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, store::Error> {
     let range = KeyRange {
         keyspace: match rows.of() {
@@ -258,7 +261,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, st
     Ok(read)
 }
 
-/// Whether a row is an item whose time has come.
+/// Whether a row holds an item whose TTL has expired.
 fn has_expired(key: &[u8], value: &[u8], expired: &Expired) -> bool {
     let is_item = RowKey::parse(key).is_ok_and(|row| row.index == ITEM_INDEX);
     let record = Record::parse(value).ok().filter(|record| !record.tombstone);
@@ -294,7 +297,7 @@ mod tests {
     use super::*;
     use crate::store::Visitor;
 
-    /// Ordered pairs.
+    /// An in-memory store.
     struct Rows(BTreeMap<Vec<u8>, Bytes>);
 
     impl Reader for Rows {
@@ -356,7 +359,7 @@ mod tests {
         out.into()
     }
 
-    /// Items a, c, d; b is deleted; an index entry lies behind them.
+    /// Items a, c and d, a tombstone for b, and an index entry after them.
     fn rows() -> Rows {
         let mut rows = BTreeMap::new();
         for (sort, tombstone) in [("a", false), ("b", true), ("c", false), ("d", false)] {

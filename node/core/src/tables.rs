@@ -1,4 +1,4 @@
-//! Tables as clients see them.
+//! Table descriptions and table changes, as the API front ends see them.
 
 use kv_model::index::{IndexSchema, Projection};
 use kv_model::schema::{KeyAttribute, TableSchema};
@@ -11,28 +11,28 @@ pub use crate::meta::extras::{
 };
 pub use crate::meta::records::StreamView;
 
-/// Where a table or an index is in its life.
+/// The lifecycle state of a table or an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableStatus {
-    /// Its partitions have no leaders yet.
+    /// The partitions have no leaders yet.
     Creating,
     Active,
     Updating,
     Deleting,
 }
 
-/// How a table is paid for.
+/// The billing mode of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Billing {
     PayPerRequest,
-    /// Units a second; kept and shown.
+    /// Capacity units per second. They are stored and reported, but not enforced.
     Provisioned {
         read: u64,
         write: u64,
     },
 }
 
-/// An index that is asked for.
+/// The definition of an index to create.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewIndex {
     pub name: String,
@@ -41,7 +41,7 @@ pub struct NewIndex {
     pub range: Vec<KeyAttribute>,
     pub projection: Projection,
     pub billing: Billing,
-    /// Of a vector index.
+    /// Set only for a vector index.
     pub vector: Option<VectorSchema>,
 }
 
@@ -50,17 +50,18 @@ pub struct NewIndex {
 pub struct Index {
     pub schema: IndexSchema,
     pub status: TableStatus,
-    /// Items that were there before the index are being entered.
+    /// Items that existed before the index are being added to it.
     pub backfilling: bool,
-    /// An index that was added to a table has its partitions made ready, or has just begun to be filled: its table is `Updating` until then.
+    /// The index was added to an existing table, and its partitions are being prepared or its
+    /// backfill has just started. The table is `Updating` during this phase.
     pub allocating: bool,
     pub billing: Billing,
-    /// As of the last report.
+    /// The item count and size are as of the last report.
     pub item_count: u64,
     pub size_bytes: u64,
 }
 
-/// A change of a table's global indexes; one at a time.
+/// A change to a table's global indexes. Only one can be in progress at a time.
 #[derive(Clone, Debug, PartialEq)]
 pub enum IndexChange {
     Create(NewIndex),
@@ -72,13 +73,13 @@ pub enum IndexChange {
 pub struct Stream {
     pub id: u64,
     pub view: StreamView,
-    /// Wall clock, ms since 1970; its label too.
+    /// The creation time, in ms since the Unix epoch. It also serves as the stream's label.
     pub created_ms: u64,
-    /// Ended at that time; it can be read for a day more.
+    /// The time at which the stream was disabled. It stays readable for another 24 hours.
     pub ended_ms: Option<u64>,
 }
 
-/// Items expire by an attribute.
+/// The time to live (TTL) settings of a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expiry {
     pub attribute: String,
@@ -86,7 +87,7 @@ pub struct Expiry {
     pub changed_ms: u64,
 }
 
-/// What `CreateTable` asks for.
+/// The parameters of `CreateTable`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewTable {
     pub account: String,
@@ -94,29 +95,30 @@ pub struct NewTable {
     pub schema: TableSchema,
     pub billing: Billing,
     pub deletion_protection: bool,
-    /// Partitions to begin with; 0 leaves it to the cluster (4; 1 on `kv-node dev`; more for provisioned units).
+    /// The initial number of partitions. 0 selects the cluster's default: 4, or 1 on `kv-node dev`,
+    /// or more for high provisioned throughput.
     pub partitions: u32,
     pub indexes: Vec<NewIndex>,
     pub stream: Option<StreamView>,
     pub extras: ExtrasChange,
 }
 
-/// What `UpdateTable` changes; `None` leaves as it is.
+/// The parameters of `UpdateTable`. `None` leaves a setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TableChange {
     pub billing: Option<Billing>,
     pub deletion_protection: Option<bool>,
     pub index: Option<IndexChange>,
-    /// New units of global indexes that are there, by name.
+    /// New provisioned throughput for existing global indexes, by name.
     pub index_units: Vec<(String, Billing)>,
-    /// Begins a stream, or ends the running one.
+    /// `Some(Some(view))` enables a stream, and `Some(None)` disables the current one.
     pub stream: Option<Option<StreamView>>,
-    /// Attribute by which items expire, and whether they do.
+    /// The TTL attribute, and whether TTL is enabled.
     pub expiry: Option<(String, bool)>,
     pub extras: Option<ExtrasChange>,
 }
 
-/// A table.
+/// The description of a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Table {
     pub id: TableId,
@@ -128,15 +130,16 @@ pub struct Table {
     pub status: TableStatus,
     pub billing: Billing,
     pub deletion_protection: bool,
-    /// Wall clock of its creation, ms since 1970.
+    /// The creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// Wall clock of the last change of billing to on-demand, ms since 1970.
+    /// The time of the last switch to on-demand billing, in ms since the Unix epoch.
     pub billing_changed_ms: Option<u64>,
-    /// As of the last report: items and bytes (eventually true, as the service's own).
+    /// The item count and size are as of the last report. As in DynamoDB, they are eventually
+    /// consistent.
     pub item_count: u64,
     pub size_bytes: u64,
     pub indexes: Vec<Index>,
-    /// Of which at most one runs.
+    /// At most one stream is enabled.
     pub streams: Vec<Stream>,
     pub expiry: Option<Expiry>,
     pub extras: Extras,
@@ -147,7 +150,7 @@ impl Index {
         self.schema.vector.is_some()
     }
 
-    /// Whether it comes or goes.
+    /// Whether the index is being created or deleted.
     pub fn is_changing(&self) -> bool {
         self.status != TableStatus::Active
     }
@@ -158,7 +161,8 @@ impl Table {
         self.indexes.iter().find(|index| index.schema.name == name)
     }
 
-    /// Attributes that the keys and searches of the table and its indexes are made of: each once, the table's own first.
+    /// Returns the attribute definitions: the key and search attributes of the table and its
+    /// indexes, without duplicates. The table's keys come first.
     pub fn defined(&self) -> Vec<&KeyAttribute> {
         let own = std::iter::once(&self.schema.hash).chain(&self.schema.range);
         let indexed = self.indexes.iter().flat_map(|index| index.schema.keys());
@@ -180,7 +184,7 @@ impl Table {
         self.indexes.iter().any(|index| index.schema.is_local())
     }
 
-    /// The stream that runs, else the last one.
+    /// Returns the enabled stream, or else the most recent one.
     pub fn stream(&self) -> Option<&Stream> {
         let running = self.streams.iter().find(|stream| stream.ended_ms.is_none());
         running.or(self.streams.last())

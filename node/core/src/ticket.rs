@@ -1,7 +1,9 @@
-//! What a partition's replica publishes so that reads can be served without asking its shard (DESIGN §6).
+//! The read delegate: state that a replica publishes so that other threads can serve reads without
+//! going through its reactor.
 //!
-//! A reader takes a [`Pass`] before it reads the engine and shows it afterwards: only if the lease still held then, and nothing about
-//! the replica's role or range changed in between, is what it read an answer. The simulator reads through this same code.
+//! A reader obtains a [`Pass`] before it reads the storage engine, and validates it afterwards. The
+//! result is valid only if the lease still holds then, and the replica's role and range have not
+//! changed. The simulator reads through the same code.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -10,50 +12,57 @@ use crate::ids::NodeId;
 use crate::mutants::{Mutant, active};
 use crate::time::{EVENTUAL_US, Now};
 
-/// One partition's ticket on one node. Written by the shard that owns the replica, read by anyone.
+/// The read delegate of one partition on one node. The reactor that owns the replica writes it, and
+/// any thread may read it.
 #[derive(Debug, Default)]
 pub struct Ticket {
-    /// Monotonic µs until which this node may serve strong reads alone, by its lease or by a loan of its leader's; 0: not at all.
+    /// The end of the leader lease or follower lease under which this node may serve strong reads
+    /// locally, in monotonic µs. 0 means no lease.
     lease_until: AtomicU64,
-    /// Times that leave for a strong read was asked for since the shard last looked.
+    /// The number of strong reads attempted since the reactor last reset this counter.
     strong_reads: AtomicU64,
-    /// Range version of the replica that is here; 0: none is that has items.
+    /// The range version of the local replica. 0 if there is no initialized replica.
     range_version: AtomicU64,
-    /// Grows whenever the replica's role, range or existence changes.
+    /// Incremented whenever the replica is created or destroyed, or its role or range changes.
     generation: AtomicU64,
-    /// Monotonic µs as of when the replica had all that was committed; 0: none that may serve is here.
+    /// The last time at which the replica had all committed entries, in monotonic µs. 0 if there is
+    /// no local replica that may serve reads.
     fresh_at: AtomicU64,
-    /// Node that leads as far as known; 0: unknown.
+    /// The node id of the last known leader, or 0 if unknown.
     leader: AtomicU64,
-    /// Strong reads must ask the shard all the same: the engine may lack what is visible elsewhere.
+    /// Strong reads must go through the reactor despite the lease, because the storage engine may
+    /// lack writes that are visible elsewhere.
     guarded: AtomicBool,
-    /// A global index may lack what was written here.
+    /// A global index may lack some of this partition's writes.
     unfed: AtomicBool,
-    /// What is asked of the replica that is here.
+    /// The load on the local replica.
     pub meter: Meter,
 }
 
-/// Leave to read, to be shown again after the read.
+/// Permission for a local read. It must be validated after the read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pass(u64);
 
 impl Ticket {
-    /// Leave for a strong read by a route of that range version.
+    /// Starts a strong read that was routed with `range_version`. Returns `None` if the read cannot
+    /// be served locally.
     pub fn strong(&self, range_version: u64, now: Now) -> Option<Pass> {
         self.strong_reads.fetch_add(1, Ordering::Relaxed);
         let pass = Pass(self.generation.load(Ordering::Acquire));
-        // The guard comes last: it is set before a lease is, and a reader may stand still between any two of these.
+        // Check the guard last. The reactor sets it before the lease, and this thread may be
+        // suspended between any two of these loads.
         let may =
             self.is_of(range_version) && self.leased(now) && !self.guarded.load(Ordering::Acquire);
         may.then_some(pass)
     }
 
-    /// The range is set before the generation grows: whoever has a later pass sees it.
+    /// The range is set before the generation is incremented, so a reader that has loaded the new
+    /// generation also sees the new range.
     fn is_of(&self, range_version: u64) -> bool {
         self.range_version.load(Ordering::Acquire) == range_version
     }
 
-    /// Whether what was read under the pass is a linearizable answer.
+    /// Whether the result of a read under `pass` is linearizable.
     pub fn still_strong(&self, pass: Pass, now: Now) -> bool {
         self.leased(now) && self.generation.load(Ordering::Acquire) == pass.0
     }
@@ -63,7 +72,8 @@ impl Ticket {
         now.mono_us < until || until > 0 && active(Mutant::ServesAfterLease)
     }
 
-    /// Leave for an eventual read by a route of that range version.
+    /// Starts an eventually consistent read that was routed with `range_version`. Returns `None` if
+    /// the read cannot be served locally.
     pub fn eventual(&self, range_version: u64, now: Now) -> Option<Pass> {
         let pass = Pass(self.generation.load(Ordering::Acquire));
         let fresh = self.fresh_at.load(Ordering::Acquire);
@@ -71,12 +81,13 @@ impl Ticket {
             .then_some(pass)
     }
 
-    /// Whether what was read under the pass came from the range that it was for.
+    /// Whether the replica stayed unchanged during the read under `pass`.
     pub fn still_eventual(&self, pass: Pass) -> bool {
         self.generation.load(Ordering::Acquire) == pass.0
     }
 
-    /// Whether global indexes have all that was written here, as far as this replica leads.
+    /// Whether the global indexes contain all of this partition's writes. Meaningful only on the
+    /// leader.
     pub fn is_fed(&self) -> bool {
         !self.unfed.load(Ordering::Acquire)
     }
@@ -96,7 +107,7 @@ impl Ticket {
             .store(leader.map_or(0, |n| n.0), Ordering::Relaxed);
     }
 
-    /// Another range: passes given so far are void.
+    /// Sets the range version. A change invalidates the reads in progress.
     pub(crate) fn set_range(&self, range_version: u64) {
         if self.range_version.swap(range_version, Ordering::AcqRel) != range_version {
             self.turn();
@@ -119,13 +130,14 @@ impl Ticket {
         self.fresh_at.store(at, Ordering::Release);
     }
 
-    /// The replica's rows are about to go, or to be replaced: there is no leave to read them, and passes given so far are void.
+    /// Stops all local reads and invalidates those in progress. Called before the replica's rows
+    /// are deleted or replaced.
     pub(crate) fn close(&self) {
         self.set_fresh(0);
         self.turn();
     }
 
-    /// Passes given so far are void.
+    /// Clears the lease and invalidates the reads in progress.
     pub(crate) fn turn(&self) {
         self.lease_until.store(0, Ordering::Release);
         self.generation.fetch_add(1, Ordering::AcqRel);

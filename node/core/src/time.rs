@@ -1,33 +1,39 @@
-//! Time as the core knows it: given with every step, never read.
+//! Time types and timing constants. The core never reads a clock: each step receives the time.
 
-/// The moment of a step.
+/// The time of a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now {
-    /// Microseconds of a monotonic clock that goes on while the machine is suspended. Leases count on it.
+    /// A monotonic clock in µs that keeps running while the machine is suspended. Leases depend on
+    /// it.
     pub mono_us: u64,
-    /// Wall clock, milliseconds since 1970. May jump.
+    /// The wall clock, in ms since the Unix epoch. It may jump.
     pub wall_ms: u64,
 }
 
-/// Monotonic time between two ticks, microseconds. A tick that was missed is not made up for.
+/// The interval between ticks, in monotonic µs. Missed ticks are skipped.
 pub const TICK_US: u64 = 100_000;
-/// Ticks without a word from the leader after which a follower may campaign, and until which it grants no vote.
+/// The minimum election timeout, in ticks. For this long after a message from its leader, a
+/// follower neither campaigns nor grants votes.
 pub const ELECTION_TICKS: usize = 10;
 /// Election timeouts are drawn from `ELECTION_TICKS..ELECTION_TICKS_MAX`.
 pub const ELECTION_TICKS_MAX: usize = 16;
 /// Ticks between a leader's heartbeats.
 pub const HEARTBEAT_TICKS: usize = 4;
-/// How much faster one clock may run than another over an election timeout, microseconds (10 %: far above any real clock).
+/// The maximum drift between two clocks over an election timeout, in µs. At 10%, it is far above
+/// the drift of real clocks.
 pub const DRIFT_US: u64 = TICK_US * ELECTION_TICKS as u64 / 10;
-/// A leader's lease counts from the moment a heartbeat was sent: shorter than the least time in which a follower that heard it
-/// could help to elect another, by a tick (the follower's first may come at once) and the drift.
+/// The duration of a leader lease, in µs, counted from when a heartbeat was sent. It is the minimum
+/// election timeout less the drift and one tick, because the follower's first tick may come
+/// immediately after the heartbeat.
 pub const LEASE_US: u64 = TICK_US * (ELECTION_TICKS as u64 - 1) - DRIFT_US;
-/// A replica that had all that was committed this long ago may still answer eventual reads, microseconds.
+/// A replica may serve eventually consistent reads for this long after it last had all committed
+/// entries, in µs.
 pub const EVENTUAL_US: u64 = 5_000_000;
-/// Wall clocks of peers further ahead than this are refused, milliseconds.
+/// A peer's wall clock is rejected if it is ahead by more than this, in ms.
 pub const CLOCK_AHEAD_MS: u64 = 500;
 
-/// A hybrid logical clock: wall milliseconds in the upper 48 bits, a counter in the lower 16 (Kulkarni et al., 2014).
+/// A hybrid logical clock (HLC) timestamp: wall clock milliseconds in the upper 48 bits and a
+/// counter in the lower 16 (Kulkarni et al., 2014).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Hybrid(pub u64);
 
@@ -40,40 +46,44 @@ impl Hybrid {
         self.0 >> 16
     }
 
-    /// The least time above `self` that is not below the wall clock.
+    /// Returns the smallest timestamp that is greater than `self` and not behind the wall clock.
     pub fn after(self, wall_ms: u64) -> Hybrid {
         Hybrid((self.0 + 1).max(wall_ms << 16))
     }
 
-    /// The time so much later by a clock that is ahead of the wall's, and lets that catch up.
+    /// Advances the timestamp for `us` elapsed microseconds, more slowly than real time so that a
+    /// wall clock that is behind can catch up.
     pub fn passed(self, us: u64) -> Hybrid {
         Hybrid(self.0.saturating_add(us.saturating_mul(SLOW_PER_US)))
     }
 }
 
-/// Hybrid time in a microsecond of a clock that is ahead: about three quarters of the 65.536 that are real time.
+/// HLC units per microsecond while the HLC is ahead of the wall clock. This is about three quarters
+/// of the real-time rate of 65.536.
 const SLOW_PER_US: u64 = 49;
 
-/// What a partition's leader stamps with.
+/// The hybrid logical clock from which a partition's leader takes timestamps.
 ///
-/// It never stands still. Deadlines are hybrid time: after the wall clock was set back none would pass before that has caught up with what was
-/// stamped already. So until then it goes on by the monotonic clock, though more slowly.
+/// Deadlines are HLC timestamps, so this clock must never stop. If it did, no deadline would expire
+/// after the wall clock was set back, until the wall clock caught up. In that period it follows the
+/// monotonic clock at a reduced rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HybridClock {
     last: Hybrid,
-    /// When it showed that, monotonic µs.
+    /// The time at which `last` was set, in monotonic µs.
     at_us: u64,
 }
 
 impl HybridClock {
-    /// Goes on from the time of what was `applied`, if that is later: another leader stamped it.
+    /// Advances the clock to `applied` if that is later, which happens if another leader issued it.
     pub fn hear(&mut self, applied: Hybrid, now: Now) {
         if applied > self.last {
             (self.last, self.at_us) = (applied, now.mono_us);
         }
     }
 
-    /// A time above all that it gave before and above `applied`, not below the wall clock.
+    /// Returns a timestamp that is greater than `applied` and all earlier results, and not behind
+    /// the wall clock.
     pub fn tick(&mut self, applied: Hybrid, now: Now) -> Hybrid {
         self.hear(applied, now);
         let passed = now.mono_us.saturating_sub(self.at_us);
@@ -106,7 +116,7 @@ mod tests {
             clock.tick(Hybrid::from_wall(HOUR_MS), Now { mono_us, wall_ms })
         };
         let first = at(0, 0);
-        // However often it is asked, and so however little passes in between.
+        // The clock advances even if very little time passes between calls.
         let mut last = first;
         for mono_ms in 1..=10_000 {
             let next = at(mono_ms, mono_ms);

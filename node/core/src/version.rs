@@ -1,42 +1,49 @@
-//! Versions of the cluster: what may be written, and from when on (DESIGN §5).
+//! Cluster versions, which determine the formats that a node may write. See "Versions" in
+//! `node/DESIGN.md`.
 //!
 //! ```text
-//!   all nodes can write n+1 ─► RaiseVersion in the metadata log ─► a node learns of it: by its replica, its view, or the first byte of a frame
-//!        ─► Output::Mark, on stable storage ─► only then: formats, commands and messages of n+1, and frames that say so
+//!   all nodes can write n+1 ─► RaiseVersion in the metadata log
+//!     ─► a node learns of it from its replica, its view or the first byte of a frame
+//!     ─► Output::Mark, synced to disk
+//!     ─► the node writes the formats, commands and frames of n+1
 //! ```
-//! Invariant: nothing of a version is on a disk before that disk is marked with the version. So a build that can't read it finds the mark
-//! at its start and leaves all alone. The mark goes before what is learned by a frame, too: a follower may get entries from a leader that knows of the raise
-//! before its own view does.
+//! Invariant: a disk is marked with a version before any data of that version is written to it. An
+//! older build therefore finds the mark at startup and leaves the disk untouched. A node also
+//! writes the mark before it processes a frame of a newer version, because a follower may receive
+//! entries from an upgraded leader before its own metadata shows the new version.
 //!
-//! Before the first release version 1 is what the tree holds: builds of it are not mixed in one cluster. From then on, a
-//! field or a command that an older build must not meet is a [`Feature`]; whoever writes it asks `may_write` of the
-//! [`MetaState`](crate::meta::MetaState) or the [`View`](crate::meta::View) first. It is read whatever the version is.
+//! Until the first release, version 1 is whatever the source tree defines, and a cluster must not
+//! mix builds. After that, each field or command that an older build must not see is a [`Feature`].
+//! Code that writes it first calls `may_write` on the [`MetaState`](crate::meta::MetaState) or the
+//! [`View`](crate::meta::View). Code that reads it does so at any cluster version.
 
-/// The newest version whose formats, commands and messages this build reads, and writes once the cluster has it.
+/// The newest version that this build can read. It writes that version once the cluster has been
+/// raised to it.
 #[cfg(not(feature = "next"))]
 pub const NEWEST: u32 = 1;
 #[cfg(feature = "next")]
 pub const NEWEST: u32 = 2;
 
-/// The first version, and that of whoever does not say.
+/// The first version. It is assumed for a node that reports no version.
 pub const FIRST: u32 = 1;
 
-/// What came after the first version and must not be written before the cluster has the version that it came with.
+/// A format change that must not be written before the cluster reaches the version that introduced
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Commands of the metadata group name the node that proposed them.
+    /// Metadata commands include the node that proposed them.
     #[cfg(feature = "next")]
     ProposedBy,
-    /// The cluster's record names who proposed its last change.
+    /// The cluster record includes the node that proposed the last change.
     #[cfg(feature = "next")]
     ChangedBy,
-    /// Reports to the metadata leader say in which version their node writes.
+    /// Reports to the metadata leader include the version that the node writes.
     #[cfg(feature = "next")]
     ReportedVersion,
 }
 
 impl Feature {
-    /// The version that it came with.
+    /// Returns the version that introduced the feature.
     pub const fn since(self) -> u32 {
         match self {
             #[cfg(feature = "next")]
@@ -45,7 +52,7 @@ impl Feature {
     }
 }
 
-/// What a build is told that can't write what a cluster writes.
+/// Returns the error message for a build that is older than the cluster version.
 pub fn too_old(cluster: u32, build: u32) -> String {
     format!(
         "the cluster writes version {cluster}, and this build can write version {build} at most: it can't take part any more; start the newer build again"

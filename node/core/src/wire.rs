@@ -1,15 +1,22 @@
-//! What one node's core says to another's, and its bytes.
+//! Messages between nodes and their encoding.
 //!
 //! ```text
-//!   frame  =  version u8 | kind u8 | target u64 BE | body
-//!   kind 0: raft messages of many groups, of which each shard picks its own; target is the sender's wall clock, ms:
-//!           body = repeated ( group u64 BE | sent_at u64 BE | echo u64 BE | length u32 BE | eraftpb.Message )
-//!   kind 1: for the shard that owns group `target`      body = prost Body
-//!   kind 2: for shard number `target`                   body = prost Body
-//!   kind 3: heartbeats of groups at rest, or answers to them, as kind 0:
-//!           body = sent_at u64 BE | echo u64 BE | repeated ( group | from | to | term | commit, u64 BE each )
+//!   frame = version u8 | kind u8 | target u64 BE | body
+//!
+//!   kind 0: Raft messages of many groups. Each reactor picks those of its own groups.
+//!           target = the sender's wall clock, in ms
+//!           body   = repeated ( group u64 BE | sent_at u64 BE | echo u64 BE |
+//!                               length u32 BE | eraftpb.Message )
+//!   kind 1: a message for the reactor that owns group `target`.    body = prost Body
+//!   kind 2: a message for reactor number `target`.                 body = prost Body
+//!   kind 3: heartbeats of quiesced groups, or their responses. Addressed like kind 0.
+//!           body   = sent_at u64 BE | echo u64 BE |
+//!                    repeated ( group | from | to | term | commit, u64 BE each )
 //! ```
-//! Bytes come from authenticated peers, yet a length or a tag that makes no sense is an error, never a panic.
+//! Frames come from authenticated peers. Even so, an invalid length or tag causes an error and
+//! never a panic.
+//!
+//! The `beats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
 
 mod beats;
 pub(crate) mod codec;
@@ -24,12 +31,13 @@ use crate::api;
 use crate::ids::GroupId;
 use crate::meta::wire::{MetaEvents, MetaReply, MetaRequest, MetaWatch, NodeReport};
 
-/// The newest format of frames that this build reads. They are written in the version that their sender's disk is marked with.
+/// The newest frame version that this build reads. A node sends frames in the version that its disk
+/// is marked with.
 pub const WIRE_VERSION: u8 = crate::version::NEWEST as u8;
 const HEADER_BYTES: usize = 10;
 const RAFT_HEADER_BYTES: usize = 28;
 
-/// Which shard of the receiving node a frame is for.
+/// The reactors of the receiving node that a frame is addressed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Every,
@@ -38,7 +46,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// Whether shard `shard` of `shards` is meant.
+    /// Whether the frame is addressed to reactor `shard` on a node with `shards` reactors.
     pub fn is_for(self, shard: u32, shards: u32) -> bool {
         match self {
             Target::Every => true,
@@ -48,7 +56,7 @@ impl Target {
     }
 }
 
-/// The shard of a node that owns a group; the metadata group is always in the first.
+/// Returns the reactor that owns a group. The metadata group is always on the first reactor.
 pub fn shard_of(group: GroupId, shards: u32) -> u32 {
     if group == GroupId::META {
         0
@@ -57,7 +65,7 @@ pub fn shard_of(group: GroupId, shards: u32) -> u32 {
     }
 }
 
-/// A frame that can't be read.
+/// The reason that a frame cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("a frame of {0} bytes is too short")]
@@ -76,113 +84,119 @@ pub enum Error {
     Raft(#[from] protobuf::ProtobufError),
 }
 
-/// A raft message on its way, with what the leases need.
+/// A Raft message with the timestamps that leases need.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RaftMessage {
     pub group: GroupId,
-    /// The sender's monotonic clock when it sent this, opaque to others.
+    /// The sender's monotonic clock at the time of sending. Other nodes only echo it.
     pub sent_at: u64,
-    /// Of the messages that the sender of this one took from its receiver as leader of this term: the greatest `sent_at`; 0 for none.
+    /// The greatest `sent_at` that the sender has received from the recipient as leader of this
+    /// term, or 0 if there is none.
     pub echo: u64,
     pub message: eraftpb::Message,
 }
 
-/// A request for a partition.
+/// A request that a gateway sends to a partition.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Forward {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// Range version of the route that the sender used.
+    /// The range version of the route that the sender used.
     #[prost(uint64, tag = "3")]
     pub range_version: u64,
-    /// Hybrid time after which the request must not be applied.
+    /// The HLC timestamp after which the request must not be applied.
     #[prost(uint64, tag = "4")]
     pub deadline: u64,
     #[prost(message, optional, tag = "5")]
     pub caller: Option<api::Caller>,
-    /// Shard of the sender that waits for the answer.
+    /// The sender's reactor that waits for the response.
     #[prost(uint32, tag = "6")]
     pub reply_shard: u32,
-    /// Counts the times that the request was sent, from 0.
+    /// The number of times that the request was sent before.
     #[prost(uint32, tag = "7")]
     pub attempt: u32,
-    /// Numbers what the sender's shard sends to this node, from 1, so that nothing is taken twice; 0: it comes from the same node.
+    /// Numbers the requests from the sender's reactor to this node, starting at 1, so that
+    /// duplicates can be dropped. 0 for a request from the same node.
     #[prost(uint64, tag = "8")]
     pub sequence: u64,
     #[prost(oneof = "api::Operation", tags = "10, 11, 12, 20, 21, 40, 41")]
     pub operation: Option<api::Operation>,
 }
 
-/// Names a request over all its retries: unique as long as it can be remembered.
+/// Identifies a request across its retries. It is unique for as long as it can be kept for
+/// deduplication.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Message)]
 pub struct RequestId {
-    /// Node and shard that made it, and the node's incarnation.
+    /// The node, incarnation and reactor that created the request.
     #[prost(fixed64, tag = "1")]
     pub origin: u64,
     #[prost(fixed64, tag = "2")]
     pub number: u64,
 }
 
-/// Why a node did not serve a forwarded request.
+/// The reason that a node did not serve a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Refusal {
-    /// No replica here, or not the leader; `leader` may say who is. Nothing was proposed.
+    /// The node has no replica or is not the leader. `leader` may contain a hint. Nothing was
+    /// proposed.
     NotLeader = 1,
-    /// The range is another by now. Nothing was proposed.
+    /// The partition's range has changed. Nothing was proposed.
     StaleRoute = 2,
-    /// Something was proposed, and leadership lost before its outcome was known.
+    /// The request was proposed, but leadership was lost before the outcome was known.
     Uncertain = 3,
-    /// Proposed, and certainly not applied.
+    /// The request was proposed, but was definitely not applied.
     NotApplied = 4,
     ConditionFailed = 5,
     Validation = 6,
     Throttled = 7,
     /// The request's deadline has passed.
     Expired = 8,
-    /// The engine could not read.
+    /// The storage engine failed to read.
     Storage = 9,
     /// A transaction has prepared the item.
     Conflict = 10,
-    /// Another attempt under the same token has.
+    /// Another attempt with the same client request token has prepared the item.
     InProgress = 11,
-    /// The item collection takes no more.
+    /// The item collection has reached its size limit.
     CollectionFull = 12,
 }
 
-/// The answer to a [`Forward`].
+/// The response to a [`Forward`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ForwardReply {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// Range version of the partition that served.
+    /// The range version of the partition that served the request.
     #[prost(uint64, tag = "3")]
     pub range_version: u64,
     #[prost(enumeration = "Refusal", optional, tag = "4")]
     pub refusal: Option<i32>,
-    /// Node id of the leader, 0 if unknown.
+    /// The node id of the leader, or 0 if unknown.
     #[prost(uint64, tag = "5")]
     pub leader: u64,
-    /// Words for the client.
+    /// The error message for the client.
     #[prost(string, tag = "6")]
     pub message: String,
     /// The item that failed a condition.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub item: Option<Bytes>,
-    /// Which attempt of the request this answers.
+    /// The attempt that this response belongs to.
     #[prost(uint32, tag = "8")]
     pub attempt: u32,
-    /// The partition's hybrid time, where the request's deadline has passed by it or is too far away; 0: it is neither. Nothing was proposed.
+    /// The partition's HLC timestamp, if by that clock the request's deadline has passed or is too
+    /// far ahead. Nothing was proposed in that case. Otherwise 0.
     #[prost(uint64, tag = "9")]
     pub time: u64,
-    /// With [`Refusal::Throttled`]: what of the table there is too much for, if it is that.
+    /// With [`Refusal::Throttled`], the overloaded part of the table, if that is the cause.
     #[prost(enumeration = "api::Pressed", optional, tag = "30")]
     pub pressed: Option<i32>,
-    /// With a stale route: the partitions as they are now, as far as the replica knows.
+    /// With [`Refusal::StaleRoute`], the current partition records as far as the replica knows
+    /// them.
     #[prost(message, repeated, tag = "50")]
     pub records: Vec<crate::meta::records::Group>,
     #[prost(oneof = "api::Answer", tags = "10, 11, 12, 21")]
@@ -190,7 +204,7 @@ pub struct ForwardReply {
 }
 
 impl ForwardReply {
-    /// What [`Refusal::Throttled`] and [`Refusal::CollectionFull`] mean to the client.
+    /// Returns the client error for [`Refusal::Throttled`] or [`Refusal::CollectionFull`].
     pub fn throttled(self) -> api::Error {
         if self.refusal == Some(Refusal::CollectionFull as i32) {
             return api::Error::CollectionFull;
@@ -202,38 +216,39 @@ impl ForwardReply {
     }
 }
 
-/// One piece of a snapshot.
+/// One chunk of a snapshot transfer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotChunk {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Names the transfer; unique at its sender.
+    /// Identifies the transfer. It is unique per sender.
     #[prost(uint64, tag = "2")]
     pub transfer: u64,
-    /// Replica that it is for.
+    /// The id of the receiving replica.
     #[prost(uint64, tag = "3")]
     pub to: u64,
-    /// Counts from 0; a chunk out of order is dropped and sent again.
+    /// The chunk number, starting at 0. A chunk that arrives out of order is dropped and resent.
     #[prost(uint64, tag = "4")]
     pub number: u64,
     #[prost(message, repeated, tag = "5")]
     pub pairs: Vec<Pair>,
-    /// The raft message that installs the whole; in the last chunk only.
+    /// The Raft message that installs the snapshot. Set only in the last chunk.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub message: Option<Bytes>,
-    /// The state of the group at the snapshot; in the last chunk only.
+    /// The group's state as of the snapshot. Set only in the last chunk.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub state: Option<Bytes>,
     #[prost(uint32, tag = "8")]
     pub reply_shard: u32,
-    /// Range of the group at the snapshot, in the first chunk: it comes in vain while another replica there holds some of it.
+    /// With `end`, the group's key range as of the snapshot. It is sent in the first chunk, because
+    /// the transfer cannot succeed while another replica on the receiver overlaps the range.
     #[prost(bytes = "bytes", tag = "9")]
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "10")]
     pub end: Bytes,
 }
 
-/// A pair of a keyspace.
+/// A key-value pair in a column family.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pair {
     #[prost(uint32, tag = "1")]
@@ -244,21 +259,21 @@ pub struct Pair {
     pub value: Bytes,
 }
 
-/// The receiver's word on a transfer.
+/// The receiver's acknowledgement of snapshot chunks.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotAck {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     #[prost(uint64, tag = "2")]
     pub transfer: u64,
-    /// Chunks before this one are staged.
+    /// The next chunk expected. All earlier chunks are staged.
     #[prost(uint64, tag = "3")]
     pub next: u64,
     #[prost(bool, tag = "4")]
     pub refused: bool,
 }
 
-/// Everything but raft messages.
+/// Any message between nodes other than a Raft message.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Kind {
     #[prost(message, tag = "1")]
@@ -289,59 +304,61 @@ pub enum Kind {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Body {
-    /// The sender's wall clock, milliseconds.
+    /// The sender's wall clock, in ms since the Unix epoch.
     #[prost(uint64, tag = "30")]
     wall_ms: u64,
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     kind: Option<Kind>,
 }
 
-/// The metadata's leader wants a group to be led by another replica.
+/// A request from the metadata leader to transfer a group's leadership to `replica`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Lead {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Term of the leader that is to hand over: a later one has other reasons to lead.
+    /// The term of the leader that should transfer. A leader of a later term ignores the request.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     #[prost(uint64, tag = "3")]
     pub replica: u64,
 }
 
-/// A follower wants to serve strong reads by itself ([`loans`](crate::consensus::group::loans)).
+/// A follower's request for a [follower lease](crate::consensus::group::loans), under which it
+/// serves strong reads locally.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Borrow {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     #[prost(uint64, tag = "2")]
     pub replica: u64,
-    /// Names the question.
+    /// Identifies the request.
     #[prost(fixed64, tag = "3")]
     pub number: u64,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// Where its log ends; all of it is applied.
+    /// The follower's last log index. The follower has applied its whole log.
     #[prost(uint64, tag = "5")]
     pub index: u64,
-    /// What it has served since the tick before.
+    /// The reads that the follower has served since the previous tick.
     #[prost(message, optional, tag = "6")]
     pub served: Option<crate::heat::Reads>,
 }
 
-/// The leader's yes to a [`Borrow`]; a no is not sent.
+/// The follower lease that a leader grants for a [`Borrow`]. Rejections are not sent.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Loan {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Of the question.
+    /// The number of the request.
     #[prost(fixed64, tag = "2")]
     pub number: u64,
-    /// So long after the question came nothing is committed that its sender lacks, µs.
+    /// The lease duration in µs, counted from the arrival of the request. During it, no entry is
+    /// committed that the follower lacks.
     #[prost(uint64, tag = "3")]
     pub for_us: u64,
 }
 
-/// A frame, decoded.
+/// A decoded frame.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame {
     Raft {
@@ -366,7 +383,7 @@ fn header(version: u8, kind: u8, target: u64, capacity: usize) -> BytesMut {
     out
 }
 
-/// Encodes one message of a sender that writes in `version`.
+/// Encodes one message as a frame of the given version.
 pub fn encode(version: u32, target: Target, wall_ms: u64, kind: Kind) -> Bytes {
     let body = Body {
         wall_ms,
@@ -382,7 +399,7 @@ pub fn encode(version: u32, target: Target, wall_ms: u64, kind: Kind) -> Bytes {
     out.freeze()
 }
 
-/// Collects raft messages for one node into one frame.
+/// Collects Raft messages for one node into one frame.
 #[derive(Debug)]
 pub struct RaftFrame(BytesMut);
 
@@ -412,14 +429,14 @@ impl RaftFrame {
         self.0.len() == HEADER_BYTES
     }
 
-    /// The frame of a sender that writes in `version`.
+    /// Returns the encoded frame, labelled with the given version.
     pub fn finish(mut self, version: u32) -> Bytes {
         self.0[0] = version as u8;
         self.0.freeze()
     }
 }
 
-/// The version that a frame's sender writes in; 0: there is no telling.
+/// Returns the version of a frame, or 0 if the frame is empty.
 pub fn version(frame: &[u8]) -> u32 {
     frame.first().copied().map_or(0, u32::from)
 }
@@ -446,7 +463,7 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
     }
 }
 
-/// Reads only for whom a frame is.
+/// Decodes only the target of a frame.
 pub fn target(frame: &[u8]) -> Result<Target, Error> {
     if frame.len() < HEADER_BYTES {
         return Err(Error::Short(frame.len()));
@@ -463,8 +480,8 @@ pub fn target(frame: &[u8]) -> Result<Target, Error> {
     }
 }
 
-/// The shards, of `shards`, that a frame has something for. Raft messages for many groups travel together, and a shard that none of them is for
-/// need not wake.
+/// Returns the reactors that a frame has messages for, on a node with `shards` reactors. A frame
+/// can carry Raft messages for many groups, and reactors that own none of them need not wake.
 pub fn receivers(frame: &[u8], shards: u32) -> Result<Vec<u32>, Error> {
     let target = target(frame)?;
     if target != Target::Every {
@@ -492,14 +509,14 @@ pub fn receivers(frame: &[u8], shards: u32) -> Result<Vec<u32>, Error> {
     Ok(receivers)
 }
 
-/// What goes before each raft message of a frame.
+/// The header before each Raft message in a frame.
 struct RaftHeader {
     group: GroupId,
     sent_at: u64,
     echo: u64,
 }
 
-/// Reads a header and the length of the message behind it, all of which is there.
+/// Reads a header and the length of the following message. Fails if either is truncated.
 fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
     if body.remaining() < RAFT_HEADER_BYTES {
         return Err(Error::Short(body.remaining()));
@@ -516,7 +533,7 @@ fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
     Ok((header, length))
 }
 
-/// Decodes a frame; of raft messages only those that `mine` wants.
+/// Decodes a frame. Skips the Raft messages and heartbeats of groups for which `mine` is false.
 pub fn decode(frame: &Bytes, mine: impl Fn(GroupId) -> bool) -> Result<Frame, Error> {
     let to = target(frame)?;
     let mut body = frame.slice(HEADER_BYTES..);
@@ -640,7 +657,7 @@ mod tests {
         };
         let index = reply(Some(api::Pressed::Index as i32)).throttled();
         assert_eq!(index, api::Error::Pressed(api::Pressed::Index));
-        // Also where a newer version knows of more.
+        // A reason that only a newer version knows is treated like no reason.
         for pressed in [None, Some(77)] {
             let busy = api::Error::Throttled("busy".into());
             assert_eq!(reply(pressed).throttled(), busy);

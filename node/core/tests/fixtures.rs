@@ -1,8 +1,9 @@
-//! Frozen encodings: what a release has written to disks and said to other nodes, every later one reads, and writes the same.
+//! Checks frozen disk and wire encodings. Every release must read what an earlier one wrote, and
+//! encode it identically.
 //!
-//! A line of `messages-v1.tsv` is `what<tab>hex`. The bytes set each field that the message had when the file was made, to numbers that count
-//! up: read and written again they come out the same only if every field still has its number and type. The file is never changed; fields
-//! that come later get a file of their own.
+//! Each line of `messages-v1.tsv` is `name<tab>hex`. The bytes set every field that the message had
+//! when the file was created, using increasing numbers. They survive a round trip only if every
+//! field keeps its tag and type. Never change the file. Add a new file for new fields.
 
 use bytes::Bytes;
 use kv_core::ids::{GroupId, ReplicaId};
@@ -35,7 +36,7 @@ fn again<M: Message + Default>(bytes: &Bytes) -> Vec<u8> {
     M::decode(bytes.clone()).expect("decodes").encode_to_vec()
 }
 
-/// What this build makes of the bytes that it has read.
+/// Decodes the bytes and encodes them again with this build.
 fn written_again(what: &str, bytes: &Bytes) -> Vec<u8> {
     match what.split(' ').next() {
         Some("entry") => {
@@ -76,7 +77,7 @@ fn text(bytes: &'static str) -> Bytes {
     Bytes::from_static(bytes.as_bytes())
 }
 
-/// No two fields have changed places.
+/// Checks that no two fields have swapped their tags.
 #[test]
 fn what_is_on_disks_means_what_it_did() {
     let id = |origin, number| RequestId { origin, number };
@@ -132,7 +133,7 @@ fn what_is_on_disks_means_what_it_did() {
     );
 }
 
-/// A field that came after the file was made.
+/// This field was added after the fixture file was created.
 #[test]
 fn a_write_that_is_not_logged_says_so() {
     let write = RowWrite {

@@ -1,11 +1,14 @@
-//! A leader's lease: the time in which no other leader can have been elected (Raft thesis §6.4.1, with the sender's clock).
+//! The leader lease: a period in which no other leader can be elected (Raft thesis §6.4.1, using
+//! the sender's clock).
 //!
-//! Each heartbeat or append carries the leader's monotonic clock at sending; a follower that took it echoes the greatest one in
-//! what it answers. A voter whose echo is `s` started its election timer after `s`, so until `s + LEASE_US` it grants no vote. With
-//! such promises of a majority (of both majorities in a joint configuration) the leader may serve reads alone.
+//! Each heartbeat and append carries the leader's monotonic clock at the time of sending. A
+//! follower echoes the greatest value that it has received in its responses. A voter that echoes
+//! `s` reset its election timer after `s`, so it grants no vote before `s + LEASE_US`. With this
+//! promise from a majority (both majorities in a joint configuration), the leader may serve reads
+//! locally.
 //!
-//! From the first `MsgTimeoutNow` of a term on there is no lease until the term ends, since it lets its receiver campaign past
-//! everyone's promise, however late it arrives (raft-rs #234).
+//! After the first `MsgTimeoutNow` of a term, there is no lease for the rest of the term. That
+//! message lets its receiver campaign despite all promises, however late it arrives (raft-rs #234).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +19,7 @@ use crate::ids::ReplicaId;
 use crate::mutants::{Mutant, active};
 use crate::time::LEASE_US;
 
-/// Promises of the voters in one term of leadership.
+/// The voters' promises to a leader in one term.
 #[derive(Debug, Default)]
 pub struct Lease {
     term: u64,
@@ -25,7 +28,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Begins a term without any promise.
+    /// Starts a term without any promises.
     pub fn begin(&mut self, term: u64) {
         *self = Lease {
             term,
@@ -33,12 +36,12 @@ impl Lease {
         };
     }
 
-    /// Gives the lease up for the rest of the term.
+    /// Revokes the lease for the rest of the term.
     pub fn void(&mut self) {
         self.void = true;
     }
 
-    /// A transfer ended without a new leader.
+    /// Called when a leader transfer ends without a new leader. The lease stays revoked.
     pub fn transfer_aborted(&mut self) {
         if active(Mutant::LeaseAfterAbortedTransfer) {
             self.void = false;
@@ -52,7 +55,8 @@ impl Lease {
         }
     }
 
-    /// Until when the lease holds, on this node's monotonic clock; 0: there is none. A lone voter's never ends.
+    /// Returns the end of the lease in this node's monotonic µs, or 0 if there is no lease. The
+    /// lease of a sole voter never ends.
     pub fn until(&self, me: ReplicaId, voters: &ConfState) -> u64 {
         if self.void {
             return 0;
@@ -71,7 +75,7 @@ impl Lease {
             Some(sent_at) => sent_at + LEASE_US,
             None => 0,
         };
-        // Asked with every step of a group: the few voters that there are need no allocation.
+        // This runs on every step of a group, so avoid allocating for the usual few voters.
         let mut bounds: SmallVec<[u64; 8]> = voters.iter().copied().map(bound).collect();
         bounds.sort_unstable_by(|a, b| b.cmp(a));
         bounds.get(bounds.len() / 2).copied().unwrap_or(0)

@@ -1,7 +1,7 @@
-//! A replica's log in memory, as raft reads it.
+//! The in-memory log of a replica, which implements the `Storage` trait of raft-rs.
 //!
-//! All entries above the truncation point stay in memory: they are few, since truncation follows each flush of the engine, and the
-//! disk's copy is read at a start only.
+//! All entries after the truncation point stay in memory. They are few, because the log is
+//! truncated after each flush of the storage engine. The log on disk is read only at startup.
 
 use std::collections::VecDeque;
 
@@ -11,18 +11,18 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 /// Entries `base.0 + 1 ..= last`, the hard state and the membership.
 #[derive(Debug, Default)]
 pub struct GroupLog {
-    /// (index, term) before the first entry.
+    /// The index and term of the entry before the first one.
     base: (u64, u64),
     entries: VecDeque<Entry>,
     bytes: usize,
     hard_state: HardState,
     conf_state: ConfState,
-    /// What a snapshot made now would stand for: (applied index, its term).
+    /// The index and term of the last applied entry, which a new snapshot would have.
     applied: (u64, u64),
 }
 
 impl GroupLog {
-    /// Memory that an entry takes here, bytes.
+    /// Returns the memory that an entry uses in the log, in bytes.
     pub fn size(entry: &Entry) -> usize {
         entry.data.len() + entry.context.len() + 48
     }
@@ -36,7 +36,8 @@ impl GroupLog {
     ) -> Self {
         let mut entries: VecDeque<Entry> = entries.into();
         let mut base = base;
-        // The first entry is the state that a founder begins with. Nobody else can begin from it: a newcomer must get a snapshot.
+        // The first entry is the bootstrap entry of an initial member. Drop it, because a learner
+        // cannot start from it and must receive a snapshot.
         if base.0 == 0 && applied.0 > 0 {
             if let Some(first) = entries.pop_front() {
                 base = (first.index, first.term);
@@ -61,12 +62,12 @@ impl GroupLog {
         self.base
     }
 
-    /// Memory that the entries take, bytes.
+    /// Returns the memory that all entries use, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Index before the last entries that are at most so many and take at most so many bytes.
+    /// Returns the index before the longest suffix of the log that fits in `entries` and `bytes`.
     pub fn before_last(&self, entries: usize, bytes: usize) -> u64 {
         let mut taken = 0;
         let last = self.entries.iter().rev().take(entries);
@@ -92,7 +93,7 @@ impl GroupLog {
         }
     }
 
-    /// Whether members are changed by entries that are not applied.
+    /// Whether the log contains a membership change that has not been applied.
     pub fn has_other_members(&self) -> bool {
         let mut later = self.entries.iter().filter(|e| e.index > self.applied.0);
         later.any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
@@ -122,7 +123,7 @@ impl GroupLog {
         self.applied
     }
 
-    /// Starts anew behind a snapshot.
+    /// Resets the log to start after a snapshot with the given index and term.
     pub fn reset(&mut self, at: (u64, u64), conf_state: ConfState) {
         self.entries.clear();
         self.bytes = 0;
@@ -132,7 +133,8 @@ impl GroupLog {
         self.hard_state.commit = self.hard_state.commit.max(at.0);
     }
 
-    /// Drops entries up to and with `index`; returns (index, term) of the last one dropped, if any was.
+    /// Drops the entries up to and including `index`. Returns the index and term of the last
+    /// dropped entry, if any.
     pub fn truncate(&mut self, index: u64) -> Option<(u64, u64)> {
         if index <= self.base.0 || index > self.last() {
             return None;

@@ -1,12 +1,22 @@
-//! Many groups around the consensus library: logs, the ready loop, leases, snapshots.
+//! Raft replicas built on raft-rs.
+//!
+//! - [`group`] drives one replica: ticks, messages, the ready loop, follower leases and quiescence.
+//! - [`lease`] computes the leader lease.
+//! - [`log`] holds a replica's log in memory.
 //!
 //! ```text
-//!   message ─► Group::step ─┐                         ┌─► messages a leader may send at once
-//!   tick ► tick_or_rest ────┼─► raft-rs ─► Group::ready ─► entries and hard state ─► Append ─(synced)─► Group::persisted ─► messages that had to wait
-//!   command ─► propose ─────┘                         └─► committed entries ─► the group's state machine
+//!   message ─► step ──────┐                      ┌─► messages that may be sent immediately
+//!   tick ─► tick_or_rest ─┼─► raft-rs ─► ready ──┼─► committed entries ─► state machine
+//!   command ─► propose ───┘                      └─► entries and hard state
+//!                                                      │ appended and synced
+//!                                                      ▼
+//!                                                    persisted ─► messages that had to wait
 //! ```
-//! Invariants: nothing that promises durability leaves before the append that it rests on is synced; a lease ends before anyone else
-//! could have been elected ([`lease`]), and nothing is committed that a follower lacks which has borrowed it ([`group::loans`]).
+//! Invariants:
+//! - A message that promises durability is sent only after the append that it depends on is synced.
+//! - A lease ends before another leader can be elected ([`lease`]).
+//! - No entry is committed while a follower that lacks it holds a follower lease
+//!   ([`group::loans`]).
 
 pub mod group;
 pub mod lease;

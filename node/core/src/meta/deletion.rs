@@ -1,38 +1,42 @@
-//! How a table goes, and what is left of it for the readers of its streams (the service's `DeleteTable`: they have 24 hours more).
+//! Table deletion. As in DynamoDB, a table's streams stay readable for 24 hours after
+//! `DeleteTable`.
 //!
 //! ```text
-//!   DeleteTable ─► Deleting ─┬─ no stream ───────────────────────────────────────────────► DropTable: record and partitions go
-//!                            └─ EndTable ─► Deleted ─► its last stream is over, or room is short ──┘
+//!   DeleteTable ─► Deleting ─┬─ no stream ─────────────────────────────────┬─► DropTable
+//!                            └─ EndTable ─► Deleted ─► last stream expired ┘   (removes the record
+//!                                                      or too many deleted      and partitions)
 //! ```
-//! A `Deleted` table has no name, no indexes and no running stream. Its partitions stay for their change logs, and drop their items
-//! ([`FeedsChange::empty`](crate::partition::feeds::FeedsChange::empty)).
+//! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
+//! ([`FeedsChange::empty`](crate::partition::feeds::FeedsChange::empty)) but keep their change
+//! logs.
 
 use super::indexes::forget_parts;
 use super::records::{Index, Key, Record, Table, TableState};
 use super::state::{Edit, MetaState, Result, refuse};
 use super::wire::{EndTable, MetaRefusal, TableName};
 
-/// Deleted tables whose streams are kept; the one that was deleted first goes first.
+/// The maximum number of deleted tables whose streams are kept. The oldest deletion is dropped
+/// first.
 pub const DELETED_MAX: usize = 100;
 
-/// Why a table stays as long as an index of it changes, in the service's words.
+/// DynamoDB's error message for deleting a table while one of its indexes is changing.
 const INDEXES_CHANGE: &str = "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, \
      updated, or deleted.";
 
 impl Table {
-    /// Whether nothing but its streams is left of it.
+    /// Whether only the table's streams remain.
     pub fn is_deleted(&self) -> bool {
         self.state() == TableState::Deleted
     }
 }
 
 impl MetaState {
-    /// As [`Table::is_deleted`], by a table's id.
+    /// Like [`Table::is_deleted`], but takes a table id.
     pub fn is_deleted(&self, table: u64) -> bool {
         self.deleted.contains(&table)
     }
 
-    /// Tables of which streams are left; at most [`DELETED_MAX`].
+    /// Returns the deleted tables whose streams remain. There are at most [`DELETED_MAX`].
     pub fn deleted_tables(&self) -> impl Iterator<Item = &Table> {
         self.deleted.iter().filter_map(|id| self.tables.get(id))
     }
@@ -44,7 +48,7 @@ impl Edit<'_> {
         if table.state() != TableState::Active {
             return refuse(MetaRefusal::InUse, table.name);
         }
-        // An index is filled while its table is active.
+        // A table is active during a backfill, so check its indexes too.
         let settled = |index: &Index| index.state() == TableState::Active;
         if !table.indexes.iter().all(settled) {
             return refuse(MetaRefusal::InUse, INDEXES_CHANGE);
@@ -104,7 +108,7 @@ mod tests {
     use super::super::wire::{Change, CreateTable};
     use super::*;
 
-    /// An active table with a global index and a stream; its id.
+    /// Creates an active table with a global index and a stream, and returns its id.
     fn make(state: &mut MetaState) -> u64 {
         let index = Index {
             name: "g".into(),
@@ -146,7 +150,7 @@ mod tests {
         let partitions = [old, index].map(|keyspace| state.groups_of(keyspace).count());
         assert_eq!(partitions, [1, 0]);
 
-        // What is said of the old one, also twice, does nothing to the next of its name.
+        // Repeated commands do not affect a new table with the same name.
         let new = make(&mut state);
         for table in [old, new] {
             apply(&mut state, Change::EndTable(EndTable { table, at_ms: 900 }));

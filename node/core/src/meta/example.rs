@@ -1,4 +1,4 @@
-//! Metadata for tests to begin with.
+//! Metadata fixtures for tests.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use super::records::{KeyAttribute, Node, NodeState};
 use super::wire::{Change, MetaRequest, Outcome, TableName};
 use crate::wire::RequestId;
 
-/// One node; tables begin with one partition.
+/// Returns a cluster with one node, in which tables start with one partition.
 pub fn cluster_of_one() -> MetaState {
     let node = Node {
         id: 1,

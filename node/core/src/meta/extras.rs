@@ -1,79 +1,83 @@
-//! What clients keep with a table: tags, class, limits of on-demand throughput, the key of encryption and whether insights are wanted,
-//! which are only shown, and policies, which the API evaluates.
+//! Table settings: tags, table class, on-demand throughput limits, the encryption key, Contributor
+//! Insights and resource policies.
+//!
+//! The API enforces the policies. The other settings are only stored and reported.
 
-/// Longest document of a policy, bytes.
+/// The maximum size of a policy document, in bytes.
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// Part of a table's record, and as a whole what `CreateTable` asks for.
+/// The settings in a table's record.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Extras {
-    /// Sorted by key, each key once.
+    /// Sorted by key, without duplicate keys.
     #[prost(message, repeated, tag = "1")]
     pub tags: Vec<Tag>,
-    /// For items that are seldom read: `STANDARD_INFREQUENT_ACCESS`.
+    /// Whether the table class is `STANDARD_INFREQUENT_ACCESS`.
     #[prost(bool, tag = "2")]
     pub infrequent: bool,
-    /// When the class was last set, ms since 1970; 0: never.
+    /// The time at which the table class was last set, in ms since the Unix epoch. 0 if never.
     #[prost(uint64, tag = "3")]
     pub class_changed_ms: u64,
     #[prost(message, optional, tag = "4")]
     pub on_demand: Option<OnDemand>,
     #[prost(message, optional, tag = "5")]
     pub warm: Option<Warm>,
-    /// Of the table and of its streams, each at most once.
+    /// At most one policy for the table and one for each stream.
     #[prost(message, repeated, tag = "6")]
     pub policies: Vec<Policy>,
-    /// The last revision that any of them was given: none is given twice, also not after the policy was deleted.
+    /// The highest revision assigned to any policy. Revisions are not reused, even after a policy
+    /// is deleted.
     #[prost(uint64, tag = "7")]
     pub policy_revision: u64,
-    /// The table was asked to be encrypted under a key of its account.
+    /// Set if the client requested encryption with a key of its account.
     #[prost(message, optional, tag = "8")]
     pub encryption: Option<Encryption>,
-    /// Of the table and its indexes, by name, each at most once.
+    /// The settings of the table itself and of each index, sorted by name, without duplicates.
     #[prost(message, repeated, tag = "9")]
     pub parts: Vec<Part>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Encryption {
-    /// ARN of the key.
+    /// The ARN of the key.
     #[prost(string, tag = "1")]
     pub key: String,
 }
 
-/// What is kept of an index, or of the table without its indexes.
+/// The settings of one index, or of the table without its indexes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Part {
-    /// Name of the index; empty: the table.
+    /// The name of the index. Empty for the table.
     #[prost(string, tag = "1")]
     pub index: String,
     #[prost(message, optional, tag = "2")]
     pub insights: Option<Insights>,
-    /// Only of indexes; [`Extras::warm`] is the table's.
+    /// Set only for indexes. The table uses [`Extras::warm`].
     #[prost(message, optional, tag = "3")]
     pub warm: Option<Warm>,
-    /// Only of indexes; [`Extras::on_demand`] is the table's.
+    /// Set only for indexes. The table uses [`Extras::on_demand`].
     #[prost(message, optional, tag = "4")]
     pub on_demand: Option<OnDemand>,
     #[prost(message, optional, tag = "5")]
     pub units: Option<UnitChanges>,
 }
 
-/// When the provisioned units of a table or an index were last changed; wall clock, ms since 1970, 0: never.
+/// The last changes to the provisioned throughput of a table or an index. Times are in ms since the
+/// Unix epoch, and 0 means never.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct UnitChanges {
     #[prost(uint64, tag = "1")]
     pub raised_ms: u64,
     #[prost(uint64, tag = "2")]
     pub lowered_ms: u64,
-    /// How often they were lowered on the day (UTC) of [`UnitChanges::lowered_ms`].
+    /// The number of decreases on the UTC day of [`UnitChanges::lowered_ms`].
     #[prost(uint32, tag = "3")]
     pub lowered: u32,
 }
 
 impl UnitChanges {
-    /// How often they were lowered on the day that it is now.
+    /// Returns the number of decreases on the current UTC day.
     pub fn lowered_today(&self, now_ms: u64) -> u32 {
         match self.lowered_ms / DAY_MS == now_ms / DAY_MS {
             true => self.lowered,
@@ -81,7 +85,7 @@ impl UnitChanges {
         }
     }
 
-    /// With a change from the units `old` to `new`, (read, write) each.
+    /// Records a change of throughput from `old` to `new`. Both are pairs of read and write units.
     pub fn with(mut self, old: (u64, u64), new: (u64, u64), now_ms: u64) -> Self {
         if new.0 < old.0 || new.1 < old.1 {
             self.lowered = self.lowered_today(now_ms).saturating_add(1);
@@ -94,15 +98,15 @@ impl UnitChanges {
     }
 }
 
-/// Contributor insights, as they were last asked for.
+/// The Contributor Insights settings that were last requested.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Insights {
     #[prost(bool, tag = "1")]
     pub enabled: bool,
-    /// Only of keys whose requests were throttled.
+    /// Covers only the keys of throttled requests.
     #[prost(bool, tag = "2")]
     pub throttled_only: bool,
-    /// Wall clock, ms since 1970.
+    /// The time of the request, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub at_ms: u64,
 }
@@ -110,13 +114,14 @@ pub struct Insights {
 /// A resource-based policy.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Policy {
-    /// Id of the stream that it is of; 0: of the table and its indexes.
+    /// The id of the stream that the policy applies to. 0 for the table and its indexes.
     #[prost(uint64, tag = "1")]
     pub stream: u64,
-    /// JSON, in the one form that policies are kept in; what was sent had [`POLICY_BYTES_MAX`] at most.
+    /// The policy as normalized JSON. The submitted document had at most [`POLICY_BYTES_MAX`]
+    /// bytes.
     #[prost(string, tag = "2")]
     pub document: String,
-    /// Another for each document; grows.
+    /// Increases with each new document.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
 }
@@ -129,7 +134,7 @@ pub struct Tag {
     pub value: String,
 }
 
-/// Most units a second of a table that is paid by request; 0: no bound.
+/// The maximum throughput of an on-demand table, in request units per second. 0 means no limit.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct OnDemand {
     #[prost(sint64, tag = "1")]
@@ -138,7 +143,7 @@ pub struct OnDemand {
     pub write_max: i64,
 }
 
-/// Units a second that the table is to take at once.
+/// Warm throughput: the units per second that the table should support immediately.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Warm {
     #[prost(uint64, tag = "1")]
@@ -147,7 +152,7 @@ pub struct Warm {
     pub write_units: u64,
 }
 
-/// A change of them; what is not there stays.
+/// A change to [`Extras`]. Settings that it omits stay unchanged.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ExtrasChange {
     #[prost(message, repeated, tag = "1")]
@@ -164,40 +169,42 @@ pub struct ExtrasChange {
     pub policy: Option<PolicyChange>,
     #[prost(message, optional, tag = "7")]
     pub encryption: Option<EncryptionChange>,
-    /// What is not there in one of them stays, too.
+    /// Changes to per-index settings. Omitted fields stay unchanged here too.
     #[prost(message, repeated, tag = "8")]
     pub parts: Vec<Part>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct EncryptionChange {
-    /// ARN of the key; none: no key of the account any more.
+    /// The ARN of the key. `None` stops using a key of the account.
     #[prost(string, optional, tag = "1")]
     pub key: Option<String>,
 }
 
-/// Sets or removes a policy, if the one that is there is the expected one.
+/// Sets or removes a policy, provided that the current policy has the expected revision.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PolicyChange {
-    /// As [`Policy::stream`].
+    /// See [`Policy::stream`].
     #[prost(uint64, tag = "1")]
     pub stream: u64,
-    /// The new document; none: the policy goes.
+    /// The new document. `None` removes the policy.
     #[prost(string, optional, tag = "2")]
     pub document: Option<String>,
-    /// Revision that must be there; 0: none may be there. Not given: whatever is there.
+    /// The required current revision. 0 requires that there is no policy, and `None` skips the
+    /// check.
     #[prost(uint64, optional, tag = "3")]
     pub expected: Option<u64>,
-    /// Revision that the new document gets, or a later one if one as late was given before.
+    /// The revision for the new document. A higher one is used if this one is not above all earlier
+    /// revisions.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }
 
-/// A policy is of another revision than was expected; nothing was changed.
+/// A policy does not have the expected revision. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the policy is of revision {current}")]
 pub struct PolicyMismatch {
-    /// 0: there is none.
+    /// The current revision, or 0 if there is no policy.
     pub current: u64,
 }
 
@@ -205,16 +212,17 @@ pub struct PolicyMismatch {
 pub struct ClassChange {
     #[prost(bool, tag = "1")]
     pub infrequent: bool,
-    /// Wall clock, ms since 1970.
+    /// The time of the change, in ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
 }
 
 impl Extras {
-    /// Tags of the same key are replaced; keys that are not there are untagged without complaint.
+    /// Applies a change. A tag replaces the one with the same key. Removing a missing tag is not an
+    /// error.
     ///
     /// # Errors
-    /// The change expects another policy: nothing of it is done.
+    /// Fails without changing anything if the policy does not have the expected revision.
     pub fn apply(&mut self, change: &ExtrasChange) -> Result<(), PolicyMismatch> {
         let ExtrasChange {
             tag,
@@ -265,12 +273,12 @@ impl Extras {
             .binary_search_by(|part| part.index.as_str().cmp(index))
     }
 
-    /// What is kept of an index, or of the table itself (an empty name).
+    /// Returns the settings of an index, or of the table if `index` is empty.
     pub fn part(&self, index: &str) -> Option<&Part> {
         self.place(index).ok().map(|at| &self.parts[at])
     }
 
-    /// What is kept of indexes that are gone goes too.
+    /// Drops the settings of indexes that no longer exist.
     pub fn keep_parts(&mut self, is_there: impl Fn(&str) -> bool) {
         self.parts
             .retain(|part| part.index.is_empty() || is_there(&part.index));
@@ -308,18 +316,18 @@ impl Extras {
         Ok(())
     }
 
-    /// The policy of a stream, or of the table itself (0).
+    /// Returns the policy of a stream, or of the table if `stream` is 0.
     pub fn policy(&self, stream: u64) -> Option<&Policy> {
         self.policies.iter().find(|one| one.stream == stream)
     }
 
-    /// Policies of streams that are gone go too.
+    /// Drops the policies of streams that no longer exist.
     pub fn keep_policies(&mut self, is_there: impl Fn(u64) -> bool) {
         self.policies
             .retain(|one| one.stream == 0 || is_there(one.stream));
     }
 
-    /// The class was set at some time.
+    /// Whether the table class was ever set.
     pub fn has_class(&self) -> bool {
         self.class_changed_ms > 0
     }
@@ -469,11 +477,11 @@ mod tests {
             (policy(Some("a"), Some(0), 10), Ok(()), Some(10)),
             (policy(Some("b"), Some(0), 11), Err(first), Some(10)),
             (policy(Some("b"), Some(9), 11), Err(first), Some(10)),
-            // The same document stays what it is.
+            // An identical document keeps its revision.
             (policy(Some("a"), None, 11), Ok(()), Some(10)),
             (policy(Some("b"), Some(10), 11), Ok(()), Some(11)),
             (policy(None, Some(11), 12), Ok(()), None),
-            // A clock that is behind gives no revision again.
+            // A clock that is behind does not cause a revision to be reused.
             (policy(Some("a"), Some(0), 3), Ok(()), Some(12)),
         ] {
             assert_eq!(extras.apply(&change), outcome, "{change:?}");

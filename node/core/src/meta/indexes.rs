@@ -1,11 +1,13 @@
-//! Indexes and streams in the metadata: keyspaces of global indexes, and what a table's record means to the model.
+//! Metadata commands for indexes and streams, and the conversion of table records to model schemas.
 //!
 //! ```text
-//!   CreateTable, UpdateTable ─► Creating, with partitions of its own ─► every partition of the table has entered its old items ─► Active
-//!                                                                                       UpdateTable(delete) ─► Deleting ─► gone
+//!   CreateTable, UpdateTable ─► Creating (has its own partitions)
+//!                            ─► every table partition finishes its backfill ─► Active
+//!   UpdateTable(delete)      ─► Deleting ─► removed
 //! ```
-//! An index that is added to a table has a phase more, before its filling, in which its table is `Updating`; while it is filled the
-//! table is `Active`. How long each lasts at least: [`IndexPhases`](crate::shard::IndexPhases).
+//! An index that is added to an existing table has an allocation phase before its backfill. The
+//! table is `Updating` during allocation and `Active` during the backfill.
+//! [`IndexPhases`](crate::shard::IndexPhases) sets the minimum duration of each phase.
 
 use kv_model::index::{GLOBAL_MAX, IndexSchema, LOCAL_MAX, Place, Projection};
 use kv_model::schema::{KeyAttribute, KeyKind, TableSchema};
@@ -15,11 +17,11 @@ use super::records::{self, Cluster, Index, ProjectionKind, Record, Stream, Table
 use super::state::{Edit, MetaState, Result, refuse};
 use super::wire::{IndexChange, IndexId, MetaRefusal, StreamChange};
 
-/// Ended streams that a table keeps; the oldest goes first.
+/// The maximum number of disabled streams that a table keeps. The oldest is dropped first.
 const ENDED_STREAMS_MAX: usize = 8;
 
 impl Index {
-    /// As the model knows it.
+    /// Returns the index's schema in the data model.
     pub fn schema(&self) -> IndexSchema {
         let keys = |keys: &[records::KeyAttribute]| keys.iter().map(key_of).collect();
         IndexSchema {
@@ -40,7 +42,8 @@ impl Index {
         }
     }
 
-    /// Whether it is filled while its table can be used and changed.
+    /// Whether the index is past allocation and is being backfilled. Its table can be used and
+    /// changed in this phase.
     pub fn fills_aside(&self) -> bool {
         self.backfilling && self.state() == TableState::Creating && !self.allocating
     }
@@ -78,12 +81,13 @@ impl Table {
         }
     }
 
-    /// The stream that runs.
+    /// Returns the enabled stream.
     pub fn stream(&self) -> Option<&Stream> {
         self.streams.iter().find(|stream| stream.ended_ms == 0)
     }
 
-    /// For whom its partitions log changes: global indexes that are not going, and the stream that runs.
+    /// Returns the consumers of the table's change logs: the global indexes that are not being
+    /// deleted, and the enabled stream.
     pub fn readers(&self) -> impl Iterator<Item = (u64, Reader)> {
         let indexes = self.indexes.iter().filter(|index| !index.local);
         let indexes = indexes.filter(|index| index.state() != TableState::Deleting);
@@ -91,13 +95,13 @@ impl Table {
         indexes.map(|index| (index.id, Reader::Index)).chain(stream)
     }
 
-    /// Whether its item collections must stay in one partition.
+    /// Whether each item collection must stay in one partition.
     pub fn keeps_collections(&self) -> bool {
         self.indexes.iter().any(|index| index.local)
     }
 }
 
-/// Who reads a change log.
+/// The kind of a change log consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     Index,
@@ -116,7 +120,7 @@ fn key_of(record: &records::KeyAttribute) -> KeyAttribute {
 }
 
 impl MetaState {
-    /// Whether the partition of a keyspace may be cut inside an item collection.
+    /// Whether a partition of this keyspace may be split inside an item collection.
     pub fn splits_collections(&self, keyspace: u64) -> bool {
         self.tables
             .get(&keyspace)
@@ -125,7 +129,7 @@ impl MetaState {
 }
 
 impl Edit<'_> {
-    /// Gives new indexes their ids and global ones their partitions.
+    /// Assigns ids to new indexes, and creates the partitions of the global ones.
     pub(super) fn new_indexes(
         &mut self,
         cluster: &mut Cluster,
@@ -262,7 +266,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// The entries of all items are in an index.
+    /// Marks an index as active after its backfill.
     pub(super) fn index_ready(&mut self, id: &IndexId) -> Result<u64> {
         self.edit_table(id.table, |table| {
             let making = table
@@ -276,7 +280,7 @@ impl Edit<'_> {
         })
     }
 
-    /// The partitions of an index that was added are ready to be filled.
+    /// Records that the partitions of a new index are ready for the backfill.
     pub(super) fn index_allocated(&mut self, id: &IndexId) -> Result<u64> {
         self.edit_table(id.table, |table| {
             let mut indexes = table.indexes.iter_mut();
@@ -287,7 +291,7 @@ impl Edit<'_> {
         })
     }
 
-    /// An index that is being deleted goes, with its partitions.
+    /// Removes an index that is being deleted, and its partitions.
     pub(super) fn drop_index(&mut self, id: &IndexId) -> Result<u64> {
         let going = |index: &Index| {
             index.id == id.index && !index.local && index.state() == TableState::Deleting
@@ -303,7 +307,7 @@ impl Edit<'_> {
         Ok(id.table)
     }
 
-    /// An ended stream goes.
+    /// Removes a disabled stream.
     pub(super) fn drop_stream(&mut self, id: &IndexId) -> Result<u64> {
         self.edit_table(id.table, |table| {
             table
@@ -325,7 +329,7 @@ impl Edit<'_> {
     }
 }
 
-/// What is kept of indexes that are gone goes too.
+/// Drops the settings of indexes that no longer exist.
 pub(super) fn forget_parts(table: &mut Table) {
     let indexes = &table.indexes;
     if let Some(extras) = &mut table.extras {
@@ -333,7 +337,7 @@ pub(super) fn forget_parts(table: &mut Table) {
     }
 }
 
-/// Policies of streams that are gone go too.
+/// Drops the policies of streams that no longer exist.
 fn forget_policies(table: &mut Table) {
     if let Some(extras) = &mut table.extras {
         let streams = &table.streams;
@@ -373,7 +377,7 @@ mod tests {
         }
     }
 
-    /// A cluster of one node with an active table with these indexes.
+    /// Returns a one-node cluster with an active table that has these indexes.
     fn with_table(indexes: Vec<Index>) -> MetaState {
         let mut state = cluster_of_one();
         let made = apply(
@@ -445,13 +449,13 @@ mod tests {
         assert_eq!(filling.state(), TableState::Active);
         assert_eq!(filling.indexes[0].state(), TableState::Creating);
         assert!(filling.indexes[0].fills_aside() && filling.indexes[0].backfilling);
-        // Meanwhile no other index comes, and the table stays.
+        // During the backfill, no other index can be created and the table cannot be deleted.
         assert_eq!(
             change(&mut state, create(vector("two"))),
             MetaRefusal::Limit
         );
         assert_eq!(delete_table(&mut state), MetaRefusal::InUse);
-        // What else the table is, is changed: that ends without the index.
+        // Other table updates are accepted, and complete without waiting for the index.
         let stream = UpdateTable {
             table: named(),
             stream: Some(StreamChange {
@@ -485,7 +489,7 @@ mod tests {
         assert!(state.groups_of(id.index).next().is_some());
         assert_eq!(change(&mut state, delete("vix")), MetaRefusal::None);
         assert_eq!(table(&state).readers().count(), 1);
-        // Late, and of an index that goes.
+        // A late `IndexReady` for an index that is being deleted.
         apply(&mut state, Change::IndexReady(id));
         apply(&mut state, Change::DropIndex(id));
         apply(&mut state, Change::TableReady(id.table));
@@ -537,7 +541,7 @@ mod tests {
         let mut state = with_table(Vec::new());
         assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
         let id = of(&state, "gsi");
-        // The first is that of `with_table`, said again behind the change.
+        // The first command is a late duplicate of the one in `with_table`.
         for _ in 0..2 {
             apply(&mut state, Change::TableReady(id.table));
             assert!(table(&state).indexes[0].fills_aside());

@@ -1,4 +1,4 @@
-//! The partitions that a table or a global index begins with.
+//! Creates and drops the partitions of a table or a global index.
 
 use bytes::Bytes;
 use kv_ring::{Token, partition_position};
@@ -8,8 +8,9 @@ use super::state::{Edit, MetaState, Result, refuse, table_end, table_start, toke
 use super::wire::MetaRefusal;
 
 impl MetaState {
-    /// Fills up the nodes of a new partition while the ring has too few: one leaves, and who comes in its place has no tokens yet. Nodes that
-    /// are up come first, then those in zones of their own.
+    /// Adds nodes to a new partition while the ring has too few. This happens when a node is
+    /// draining and its replacement has no tokens yet. Prefers nodes that are up, then nodes in
+    /// unused zones.
     fn add_newcomers(&self, nodes: &mut Vec<u64>, replicas: usize) {
         while nodes.len() < replicas {
             let zone = |id: &u64| self.nodes.get(id).map(|node| &node.zone);
@@ -31,7 +32,7 @@ impl MetaState {
 }
 
 impl Edit<'_> {
-    /// Makes the partitions of a keyspace, spread evenly over the ring.
+    /// Creates the partitions of a keyspace, spread evenly over the ring.
     pub(super) fn make_keyspace(
         &mut self,
         cluster: &mut Cluster,

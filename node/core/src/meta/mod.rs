@@ -1,7 +1,14 @@
-//! The metadata group: the only place where cluster state lives (DESIGN §5).
+//! The metadata group, the only place where cluster state is stored. See "Metadata" in
+//! `node/DESIGN.md`.
 //!
-//! [`records`] are its rows, [`wire`] what is said to and by its leader, [`state`] the deterministic state machine, [`watch`] the
-//! history from which every node follows it, [`view`] the immutable picture that routing uses.
+//! - [`records`] defines the stored rows, and [`extras`] the table settings in them.
+//! - [`wire`] defines the commands, and the messages to and from the leader.
+//! - [`state`] is the deterministic state machine. Its commands are also implemented in
+//!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
+//! - [`capacity`] limits the number of replicas per node.
+//! - [`watch`] is the protocol by which other nodes receive the metadata.
+//! - [`view`] is the immutable snapshot that routing uses.
+//! - [`shared`] is the map that lets revisions share their records.
 
 pub mod capacity;
 pub mod deletion;

@@ -1,4 +1,5 @@
-//! Rows of the metadata group, on disk and on the wire: `kind u8 | id u64 BE` → prost. Fields are only ever added.
+//! The rows of the metadata group, on disk and on the wire. The key is `kind u8 | id u64 BE`, and
+//! the value is a prost message. Fields may only be added.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -6,25 +7,25 @@ use prost::Message;
 use super::extras::Extras;
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 
-/// The one record about the whole.
+/// The single record of cluster-wide state.
 #[derive(Clone, PartialEq, Message)]
 pub struct Cluster {
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Formats and commands that may be written (DESIGN §5).
+    /// Determines the formats and commands that may be written. See [`crate::version`].
     #[prost(uint32, tag = "2")]
     pub cluster_version: u32,
-    /// Grows with every change of any record.
+    /// Incremented by every command that changes a record.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
     #[prost(uint64, tag = "4")]
     pub ring_epoch: u64,
     #[prost(uint32, tag = "5")]
     pub replication_factor: u32,
-    /// Partitions that a new table starts with.
+    /// The default number of partitions of a new table.
     #[prost(uint32, tag = "6")]
     pub partitions_per_table: u32,
-    /// The next id of each kind; ids are never used again.
+    /// This and the following fields hold the next id of each kind. Ids are never reused.
     #[prost(uint64, tag = "7")]
     pub next_node: u64,
     #[prost(uint64, tag = "8")]
@@ -37,49 +38,49 @@ pub struct Cluster {
     pub next_reply: u64,
     #[prost(message, optional, tag = "12")]
     pub settings: Option<Settings>,
-    /// The one leave to restart a node.
+    /// The restart lock, if it is held.
     #[prost(message, optional, tag = "13")]
     pub permit: Option<Permit>,
-    /// Node that proposed the last change ([`Feature::ChangedBy`](crate::version::Feature)).
+    /// The node that proposed the last change ([`Feature::ChangedBy`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint64, tag = "100")]
     pub changed_by: u64,
 }
 
-/// What the operator sets for the whole cluster; 0 and empty are the defaults.
+/// Cluster-wide settings from the operator. A zero or empty value selects the default.
 #[derive(Clone, PartialEq, Message)]
 pub struct Settings {
-    /// A node that is gone for so long is given up, ms.
+    /// A node that is down for this long is marked failed, in ms. 0 means [`REPAIR_AFTER_MS`].
     #[prost(uint64, tag = "1")]
     pub repair_after_ms: u64,
-    /// Snapshot bytes a second that a node may send for moves; 0: no limit.
+    /// The snapshot bandwidth for moves per node, in bytes per second. 0 means no limit.
     #[prost(uint64, tag = "2")]
     pub move_bytes_per_second: u64,
-    /// Moves that a node may be part of at once; 0: 2.
+    /// The maximum number of concurrent moves per node. 0 means 2.
     #[prost(uint32, tag = "3")]
     pub moves_per_node: u32,
-    /// A partition is split when it is larger; 0: 10 GiB.
+    /// A partition is split when it exceeds this size, in bytes. 0 means 10 GiB.
     #[prost(uint64, tag = "4")]
     pub partition_bytes_max: u64,
-    /// Zones that leaders prefer.
+    /// The preferred zones for leaders.
     #[prost(string, repeated, tag = "5")]
     pub leader_zones: Vec<String>,
-    /// No partition is moved to even loads out (it is, to leave a draining or lost node).
+    /// Pauses rebalancing. Replicas are still moved off draining and failed nodes.
     #[prost(bool, tag = "6")]
     pub rebalance_paused: bool,
-    /// No partition is split by itself.
+    /// Pauses automatic splits.
     #[prost(bool, tag = "7")]
     pub split_paused: bool,
-    /// The share of time that each kind of background work keeps under contention; 0: 25%.
+    /// The share of time that each kind of background work keeps under contention. 0 means 25%.
     #[prost(uint32, tag = "65")]
     pub background_share_percent: u32,
 }
 
-/// A node that is down for so long is given up, unless set, ms.
+/// The default for how long a node may be down before it is marked failed, in ms.
 pub const REPAIR_AFTER_MS: u64 = 600_000;
 
 impl Cluster {
-    /// How long a node that is down is waited for, ms.
+    /// Returns how long a node may be down before it is marked failed, in ms.
     pub fn repair_after_ms(&self) -> u64 {
         match self.settings.as_ref().map_or(0, |s| s.repair_after_ms) {
             0 => REPAIR_AFTER_MS,
@@ -88,27 +89,27 @@ impl Cluster {
     }
 }
 
-/// Leave to take a node away for a moment.
+/// The restart lock, which allows one node to be restarted.
 #[derive(Clone, PartialEq, Message)]
 pub struct Permit {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The start of the node that may end.
+    /// The incarnation of the node that may be stopped.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
-    /// Wall clock of the metadata leader, ms.
+    /// The expiry time by the metadata leader's wall clock, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Who asked, for people to read.
+    /// A human-readable description of the requester.
     #[prost(string, tag = "4")]
     pub reason: String,
 }
 
-/// State of a node.
+/// The lifecycle state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeState {
-    /// Its id is reserved; it has never spoken.
+    /// The node's id is reserved, but it has never registered.
     Joining = 0,
     Up = 1,
     Draining = 2,
@@ -116,12 +117,13 @@ pub enum NodeState {
     Removed = 4,
 }
 
-/// A node.
+/// The record of a node.
 #[derive(Clone, PartialEq, Message)]
 pub struct Node {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Name of the object that runs it; reserving by the same name gives the same id.
+    /// The name of the object that runs the node. Reserving the same name again returns the same
+    /// id.
     #[prost(string, tag = "2")]
     pub name: String,
     #[prost(string, tag = "3")]
@@ -134,43 +136,46 @@ pub struct Node {
     pub state: i32,
     #[prost(message, repeated, tag = "7")]
     pub addresses: Vec<Address>,
-    /// 16 bytes each, big endian.
+    /// The node's ring tokens: 16 bytes each, big-endian.
     #[prost(bytes = "bytes", repeated, tag = "8")]
     pub tokens: Vec<Bytes>,
-    /// Last registered incarnation: a counter that grows with each start, and that start's nonce.
+    /// The last registered incarnation, which increases with each start. `nonce` belongs to that
+    /// start.
     #[prost(uint64, tag = "9")]
     pub incarnation: u64,
     #[prost(uint64, tag = "10")]
     pub nonce: u64,
-    /// Wall clock of the metadata leader that gave it up for down, ms; 0: it is not.
+    /// The time at which the metadata leader marked the node down, in ms since the Unix epoch. 0 if
+    /// it is not down.
     #[prost(uint64, tag = "11")]
     pub down_since_ms: u64,
-    /// It drains because it is gone: when it comes back, it is refused, unless a group has no quorum without it.
+    /// The node is draining because it was marked failed. If it returns, it is rejected unless a
+    /// group has no quorum without it.
     #[prost(bool, tag = "12")]
     pub lost: bool,
-    /// The newest version of the cluster that its last start can write.
+    /// The newest cluster version that the node can write, as of its last start.
     #[prost(uint32, tag = "13")]
     pub version_max: u32,
-    /// It is down for longer than nodes are waited for.
+    /// The node has been down for longer than the repair delay.
     #[prost(bool, tag = "14")]
     pub overdue: bool,
-    /// The limit on its partition replicas, as of its last start; 0: none.
+    /// The node's limit on partition replicas, as of its last start. 0 means no limit.
     #[prost(uint32, tag = "60")]
     pub replicas_max: u32,
 }
 
-/// Where a node listens, for those on a network.
+/// The address of a node on one network.
 #[derive(Clone, PartialEq, Message)]
 pub struct Address {
-    /// `peer`, `dynamo`, `kv`; more networks later.
+    /// `peer`, `dynamo` or `kv`. More networks may be added.
     #[prost(string, tag = "1")]
     pub network: String,
-    /// host:port
+    /// The address as `host:port`.
     #[prost(string, tag = "2")]
     pub address: String,
 }
 
-/// Where a table is in its life.
+/// The lifecycle state of a table or an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum TableState {
@@ -178,11 +183,11 @@ pub enum TableState {
     Active = 1,
     Updating = 2,
     Deleting = 3,
-    /// Gone, but for its streams ([`deletion`](super::deletion)).
+    /// Only the table's streams remain. See [`deletion`](super::deletion).
     Deleted = 4,
 }
 
-/// A table.
+/// The record of a table.
 #[derive(Clone, PartialEq, Message)]
 pub struct Table {
     #[prost(uint64, tag = "1")]
@@ -199,7 +204,8 @@ pub struct Table {
     pub range: Option<KeyAttribute>,
     #[prost(enumeration = "TableState", tag = "7")]
     pub state: i32,
-    /// Units a second; both 0: paid by request.
+    /// Provisioned capacity units per second. If read and write units are both 0, billing is on
+    /// demand.
     #[prost(uint64, tag = "8")]
     pub read_units: u64,
     #[prost(uint64, tag = "9")]
@@ -210,13 +216,13 @@ pub struct Table {
     pub created_ms: u64,
     #[prost(uint64, tag = "12")]
     pub billing_changed_ms: u64,
-    /// Who reads the change logs of its partitions from the first write on.
+    /// The consumers of the partitions' change logs, starting from the first write.
     #[prost(string, repeated, tag = "13")]
     pub consumers: Vec<String>,
-    /// Secondary indexes, in the order in which they were made; local ones never change.
+    /// The secondary indexes, in order of creation. Local indexes never change.
     #[prost(message, repeated, tag = "30")]
     pub indexes: Vec<Index>,
-    /// The running stream, and ended ones that can still be read.
+    /// The enabled stream, and disabled streams that are still readable.
     #[prost(message, repeated, tag = "31")]
     pub streams: Vec<Stream>,
     #[prost(message, optional, tag = "32")]
@@ -225,7 +231,7 @@ pub struct Table {
     pub extras: Option<Extras>,
 }
 
-/// What an entry of an index holds.
+/// The attributes that an index entry contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ProjectionKind {
@@ -239,7 +245,8 @@ pub enum ProjectionKind {
 pub struct Index {
     #[prost(string, tag = "1")]
     pub name: String,
-    /// A local index: its number in row keys, from 1. A global one: the keyspace of its entries, an id of the tables' own kind.
+    /// For a local index, its number in row keys, starting at 1. For a global index, the keyspace
+    /// of its entries, which is allocated from the table ids.
     #[prost(uint64, tag = "2")]
     pub id: u64,
     #[prost(bool, tag = "3")]
@@ -250,28 +257,30 @@ pub struct Index {
     pub range: Vec<KeyAttribute>,
     #[prost(enumeration = "ProjectionKind", tag = "6")]
     pub projection: i32,
-    /// Non-key attributes that are projected, for `Include`.
+    /// The non-key attributes that an `Include` projection contains.
     #[prost(string, repeated, tag = "7")]
     pub include: Vec<String>,
     #[prost(enumeration = "TableState", tag = "8")]
     pub state: i32,
-    /// Items that were there before the index are being entered.
+    /// Items that existed before the index are being added to it.
     #[prost(bool, tag = "9")]
     pub backfilling: bool,
-    /// Units a second; both 0: paid by request.
+    /// Provisioned capacity units per second. If read and write units are both 0, billing is on
+    /// demand.
     #[prost(uint64, tag = "10")]
     pub read_units: u64,
     #[prost(uint64, tag = "11")]
     pub write_units: u64,
-    /// Of a vector index: what is searched in it.
+    /// The search schema. Set only for a vector index.
     #[prost(message, optional, tag = "12")]
     pub vector: Option<Vector>,
-    /// Its partitions are being made ready, ahead of the filling: so begins an index that is added to a table.
+    /// The partitions are being prepared for the backfill. This is the first phase of an index that
+    /// is added to an existing table.
     #[prost(bool, tag = "13")]
     pub allocating: bool,
 }
 
-/// How near two vectors are.
+/// The distance function of a vector index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Distance {
@@ -280,7 +289,7 @@ pub enum Distance {
     DotProduct = 2,
 }
 
-/// What is searched in a vector index.
+/// The search schema of a vector index.
 #[derive(Clone, PartialEq, Message)]
 pub struct Vector {
     #[prost(string, tag = "1")]
@@ -289,7 +298,7 @@ pub struct Vector {
     pub dimensions: u32,
     #[prost(enumeration = "Distance", tag = "3")]
     pub distance: i32,
-    /// Attributes by which searches are narrowed, in the order in which they were defined.
+    /// The attributes by which a search can be filtered, in order of definition.
     #[prost(message, repeated, tag = "4")]
     pub search: Vec<SearchElement>,
 }
@@ -298,12 +307,12 @@ pub struct Vector {
 pub struct SearchElement {
     #[prost(message, required, tag = "1")]
     pub key: KeyAttribute,
-    /// Every search names its value.
+    /// Every search must specify a value for this attribute.
     #[prost(bool, tag = "2")]
     pub hash: bool,
 }
 
-/// What a stream's records show.
+/// The item images that a stream's records contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum StreamView {
@@ -316,22 +325,23 @@ pub enum StreamView {
 /// A stream of a table's changes.
 #[derive(Clone, PartialEq, Message)]
 pub struct Stream {
-    /// Names it among the readers of change logs; an id of the tables' own kind.
+    /// Identifies the stream among the change log consumers. It is allocated from the table ids.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(enumeration = "StreamView", tag = "2")]
     pub view: i32,
     #[prost(uint64, tag = "3")]
     pub created_ms: u64,
-    /// When it was ended; 0: it runs.
+    /// The time at which the stream was disabled, in ms since the Unix epoch. 0 while it is
+    /// enabled.
     #[prost(uint64, tag = "4")]
     pub ended_ms: u64,
 }
 
-/// Items expire.
+/// The time to live (TTL) settings of a table.
 #[derive(Clone, PartialEq, Message)]
 pub struct Expiry {
-    /// Seconds since 1970 are in this attribute.
+    /// The attribute that holds an item's expiry time, in seconds since the Unix epoch.
     #[prost(string, tag = "1")]
     pub attribute: String,
     #[prost(bool, tag = "2")]
@@ -340,7 +350,7 @@ pub struct Expiry {
     pub changed_ms: u64,
 }
 
-/// A key attribute: name and `S`, `N` or `B`.
+/// A key attribute: its name and its type (`S`, `N` or `B`).
 #[derive(Clone, PartialEq, Message)]
 pub struct KeyAttribute {
     #[prost(string, tag = "1")]
@@ -349,7 +359,7 @@ pub struct KeyAttribute {
     pub kind: String,
 }
 
-/// How a replica takes part.
+/// The role of a replica in its Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Role {
@@ -368,15 +378,16 @@ pub struct Member {
     pub role: i32,
 }
 
-/// A consensus group: the metadata group, or a partition.
+/// The record of a Raft group: the metadata group or a partition.
 #[derive(Clone, PartialEq, Message)]
 pub struct Group {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 0 for the metadata group.
+    /// The keyspace of the partition. 0 for the metadata group.
     #[prost(uint64, tag = "2")]
     pub table: u64,
-    /// Rows `[start, end)` of [`Keyspace::Data`](crate::store::Keyspace::Data).
+    /// The partition holds the rows `[start, end)` of
+    /// [`Keyspace::Data`](crate::store::Keyspace::Data).
     #[prost(bytes = "bytes", tag = "3")]
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
@@ -387,33 +398,34 @@ pub struct Group {
     pub member_version: u64,
     #[prost(message, repeated, tag = "7")]
     pub members: Vec<Member>,
-    /// Ring position that places it: 16 bytes, big endian.
+    /// The placement token, which selects the partition's nodes on the ring: 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "8")]
     pub position: Bytes,
-    /// The replicas that are wanted; empty: as they are.
+    /// The target replicas of a move. Empty if no move is pending.
     #[prost(message, repeated, tag = "9")]
     pub target: Vec<Member>,
-    /// The split that is wanted.
+    /// The pending split.
     #[prost(message, optional, tag = "10")]
     pub split: Option<Split>,
 }
 
-/// A split that a group's leader is to propose.
+/// A split that a group's leader should propose.
 #[derive(Clone, PartialEq, Message)]
 pub struct Split {
-    /// First row of the child.
+    /// The first row of the child.
     #[prost(bytes = "bytes", tag = "1")]
     pub at: Bytes,
-    /// Group id of the child.
+    /// The group id of the child.
     #[prost(uint64, tag = "2")]
     pub child: u64,
     /// The child's replicas: one on each member's node, with the same role.
     #[prost(message, repeated, tag = "3")]
     pub members: Vec<Member>,
-    /// Ring position of the child: 16 bytes, big endian.
+    /// The placement token of the child: 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "4")]
     pub position: Bytes,
-    /// The parent's epoch that it was planned at; void at any other.
+    /// With `member_version`, the parent's epoch when the split was planned. The split is invalid
+    /// at any other epoch.
     #[prost(uint64, tag = "5")]
     pub range_version: u64,
     #[prost(uint64, tag = "6")]
@@ -421,7 +433,7 @@ pub struct Split {
 }
 
 impl Node {
-    /// It is there again.
+    /// Clears the node's downtime, because it is reachable again.
     pub fn returned(&mut self) {
         (self.down_since_ms, self.overdue) = (0, false);
     }
@@ -439,7 +451,7 @@ impl Group {
         }
     }
 
-    /// The replica that a node is to get, if it is.
+    /// Returns the target replica on a node, if there is one.
     pub fn newcomer_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.target
             .iter()
@@ -447,7 +459,7 @@ impl Group {
             .map(|m| ReplicaId(m.replica))
     }
 
-    /// The replica on a node, if there is one.
+    /// Returns the member replica on a node, if there is one.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.members
             .iter()
@@ -456,7 +468,7 @@ impl Group {
     }
 }
 
-/// The answer to a request that was applied, remembered so that a retry gets it too.
+/// The response to an applied request. It is stored so that a retry gets the same response.
 #[derive(Clone, PartialEq, Message)]
 pub struct Reply {
     #[prost(message, required, tag = "1")]
@@ -465,7 +477,7 @@ pub struct Reply {
     pub outcome: Bytes,
 }
 
-/// A record of any kind, with the id that is in its key.
+/// A record of any kind, including the id from its key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
     Cluster(Cluster),
@@ -539,7 +551,7 @@ impl Record {
         .into()
     }
 
-    /// Reads a row; rows of kinds that this version doesn't know are `None`.
+    /// Decodes a row. Returns `None` for a kind of record that this version does not know.
     pub fn decode(key: Key, value: Bytes) -> Result<Option<Record>, prost::DecodeError> {
         // Decoding from a slice copies the byte fields. They would otherwise keep the whole frame
         // that the row arrived in alive.

@@ -1,7 +1,9 @@
-//! Splits in the metadata: intents, and the records that follow when a group's own log has split it.
+//! Splits in the metadata: records a pending split, and updates the records once the group's own
+//! log has applied it.
 //!
-//! Invariant: of one epoch of a group there is at most one intent, and its range version grows by nothing else. So whoever says that the
-//! group, or the child that the intent names, is at the next range version says that this very split was applied.
+//! Invariant: a group has at most one pending split per epoch, and only a split increases its range
+//! version. A report of the next range version, from the group or from the planned child, therefore
+//! proves that exactly this split was applied.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +17,13 @@ use super::topology::is_ahead;
 use super::wire::{BeginSplit, GroupReport, MetaRefusal};
 use crate::ids::{GroupId, ReplicaId};
 
-/// Partitions of one table or index.
+/// The maximum number of partitions of one table or index.
 const PARTITIONS_MAX: usize = 100_000;
-/// Bytes of a row before its partition key: table and token.
+/// The length of the table id and token that precede the partition key in a row key, in bytes.
 const TOKEN_END: usize = 24;
 
 impl Group {
-    /// The split that is wanted, unless the group has moved on since.
+    /// Returns the pending split, unless the group's epoch has changed since it was planned.
     pub fn valid_split(&self) -> Option<&Split> {
         self.split.as_ref().filter(|split| {
             (split.range_version, split.member_version) == (self.range_version, self.member_version)
@@ -30,8 +32,9 @@ impl Group {
 }
 
 impl BeginSplit {
-    /// Gives the part that is made a position, unless whoever asks has chosen one. It is one of its own: parts of one item collection, whose
-    /// rows have the same token, would lie on the same nodes for ever.
+    /// Assigns the child a placement token, unless the requester chose one. The token is derived
+    /// from the whole split key. All rows of an item collection have the same token, so using that
+    /// would keep the parts of a collection on the same nodes forever.
     pub fn placed(mut self) -> BeginSplit {
         if self.position.is_empty() {
             let position = Token::of(&self.at);
@@ -41,7 +44,8 @@ impl BeginSplit {
     }
 }
 
-/// The first row of the item collection that a row belongs to; the row itself if it is no whole one, and so lies between collections.
+/// Returns the first row of the item collection that contains `row`. An incomplete row key lies
+/// between collections and is returned unchanged.
 pub fn collection_start(row: &[u8]) -> &[u8] {
     match RowKey::parse(row) {
         Ok(key) => &row[..TOKEN_END + key.partition_key.len()],
@@ -50,13 +54,13 @@ pub fn collection_start(row: &[u8]) -> &[u8] {
 }
 
 impl MetaState {
-    /// The group that is to be split into itself and this one.
+    /// Returns the group whose pending split creates `child`.
     fn parent_of(&self, child: u64) -> Option<&Group> {
         let is_parent = |g: &&Group| g.split.as_ref().is_some_and(|split| split.child == child);
         self.groups.values().find(is_parent)
     }
 
-    /// The group that has a replica, or is to have it by a move or a split.
+    /// Returns the group that has this replica, or will have it after a pending move or split.
     pub fn group_with(&self, replica: ReplicaId) -> Option<GroupId> {
         let names = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
         self.groups.values().find_map(|group| match &group.split {
@@ -66,7 +70,7 @@ impl MetaState {
         })
     }
 
-    /// Whether a group's own word is ahead of its record.
+    /// Whether a group's report is newer than its record.
     pub fn is_news(&self, report: &GroupReport) -> bool {
         match self.groups.get(&report.group) {
             Some(known) => {
@@ -79,7 +83,7 @@ impl MetaState {
         }
     }
 
-    /// The row at which a partition may be cut for a row that was picked; none if that would leave one side empty.
+    /// Returns the split key to use for the proposed row, or `None` if one side would be empty.
     pub fn split_point(&self, group: &Group, picked: &[u8]) -> Option<Bytes> {
         let at = match self.splits_collections(group.table) {
             true => picked,
@@ -89,7 +93,7 @@ impl MetaState {
     }
 }
 
-/// Whether a group at this range version has applied the split that its record wants.
+/// Whether a group at this range version has applied the pending split in its record.
 fn is_split(group: &Group, range_version: u64) -> bool {
     group
         .valid_split()
@@ -164,7 +168,7 @@ impl Edit<'_> {
         let members = members.collect();
         let position = match wanted.position.len() {
             16 => wanted.position.clone(),
-            // Of a leader of an older build: all builds do the same with it.
+            // A leader on an older build sets no token. All builds derive the same one here.
             _ => position_of(group.table, &at),
         };
         group.split = Some(Split {
@@ -180,7 +184,8 @@ impl Edit<'_> {
         Ok(child)
     }
 
-    /// Splits the records of a group whose log has split it, by its own word or its child's.
+    /// Splits a group's record if a report from the group or its child shows that the split was
+    /// applied.
     pub(super) fn follow_split(&mut self, report: &GroupReport) {
         let parent = match self.state.groups.get(&report.group) {
             Some(group) => Some(group),
@@ -212,7 +217,7 @@ impl Edit<'_> {
     }
 }
 
-/// Where the ring places what begins at a row.
+/// Returns the default placement token of a partition that starts at row `at`.
 fn position_of(table: u64, at: &[u8]) -> Bytes {
     let mut token = [0; 16];
     for (digit, byte) in token.iter_mut().zip(at.iter().skip(8)) {

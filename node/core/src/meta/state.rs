@@ -1,7 +1,9 @@
-//! The metadata group's state machine: records in memory, changed by commands, each change a set of rows.
+//! The metadata group's state machine. It keeps the records in memory, and each command produces a
+//! set of changed rows.
 //!
-//! Deterministic: what a command does depends on the records and the command alone. Every row goes through
-//! [`MetaState::put_row`], whether it comes from a command, a snapshot, the disk or a watch, so all nodes agree.
+//! It is deterministic: the effect of a command depends only on the command and the records. Every
+//! row has the effect of [`MetaState::put_row`], whether it comes from a command, a snapshot, the
+//! disk or a watch, so all nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,18 +26,18 @@ use crate::ids::{GroupId, NodeId};
 use crate::version::{self, Feature};
 use crate::wire::RequestId;
 
-/// Replies that are remembered for retries.
+/// The number of responses that are kept for retried requests.
 const REPLIES_MAX: usize = 1024;
-/// Tables of a cluster.
+/// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
-/// Partitions that a table may be made with.
+/// The maximum initial number of partitions of a table.
 pub const PARTITIONS_PER_TABLE_MAX: u32 = 4096;
 const PARTITIONS_PER_TABLE: u32 = 4;
-/// Units a second that one partition is made for (the service's own figures).
+/// The capacity units per second for which one partition is sized, as in DynamoDB.
 const READ_UNITS_PER_PARTITION: u64 = 3000;
 const WRITE_UNITS_PER_PARTITION: u64 = 1000;
 
-/// All records. Clones share them, so cloning is cheap at any size.
+/// All metadata records. Clones share them, so cloning is cheap at any size.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetaState {
     pub cluster: Cluster,
@@ -43,12 +45,12 @@ pub struct MetaState {
     pub tables: SharedMap<Table>,
     pub groups: SharedMap<Group>,
     replies: SharedMap<Reply>,
-    /// (account, name) → table id.
+    /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
     answered: Arc<BTreeMap<RequestId, u64>>,
-    /// Keyspace of a global index → its table's id.
+    /// Maps the keyspace of a global index to the id of its table.
     keyspaces: Arc<BTreeMap<u64, u64>>,
-    /// Tables of which streams alone are left.
+    /// The deleted tables whose streams remain.
     pub(super) deleted: BTreeSet<u64>,
 }
 
@@ -63,8 +65,9 @@ pub(super) fn refuse<T>(refusal: MetaRefusal, message: impl Into<String>) -> Res
 }
 
 impl MetaState {
-    /// The state of a cluster that begins. `nodes` have ids, names, places, addresses and tokens; the first `voters` of them
-    /// by id, over zones, vote on metadata.
+    /// Returns the initial state of a cluster. `nodes` must have ids, names, zones, hosts,
+    /// addresses and tokens. The metadata voters are chosen from them in order of id, spread over
+    /// zones.
     pub fn bootstrap(
         cluster_id: String,
         nodes: Vec<Node>,
@@ -122,12 +125,12 @@ impl MetaState {
         self.cluster.revision
     }
 
-    /// Whether the cluster has the version that a feature came with: before that nothing of it may be written.
+    /// Whether the cluster version allows the feature to be written.
     pub fn may_write(&self, feature: Feature) -> bool {
         self.cluster.cluster_version >= feature.since()
     }
 
-    /// Whether the cluster's records are here at all.
+    /// Whether any metadata has been loaded.
     pub fn is_known(&self) -> bool {
         self.revision() > 0
     }
@@ -137,12 +140,12 @@ impl MetaState {
         self.tables.get(id)
     }
 
-    /// How many tables there are, without those that are deleted.
+    /// Returns the number of tables, excluding deleted ones.
     pub fn table_count(&self) -> usize {
         self.names.len()
     }
 
-    /// Names of an account's tables after a name, in order.
+    /// Returns the names of an account's tables in order, starting after `after`.
     pub fn table_names<'a>(
         &'a self,
         account: &'a str,
@@ -158,7 +161,7 @@ impl MetaState {
             .map(|(_, name)| name.as_str())
     }
 
-    /// The table whose rows, or whose index's entries, are in a keyspace.
+    /// Returns the table whose items or index entries are stored in a keyspace.
     pub fn table_of_keyspace(&self, keyspace: u64) -> Option<&Table> {
         let table = self.keyspaces.get(&keyspace).unwrap_or(&keyspace);
         self.tables.get(table)
@@ -168,7 +171,8 @@ impl MetaState {
         self.groups.values().filter(move |g| g.table == table)
     }
 
-    /// The ring that the nodes' tokens make. A reserved id has no place on it until somebody says where its node is.
+    /// Builds the ring from the nodes' tokens. A node with a reserved id is left out until its zone
+    /// is set.
     pub fn ring(&self) -> std::result::Result<Ring, kv_ring::Error> {
         let members = self
             .nodes
@@ -196,7 +200,7 @@ impl MetaState {
         Ring::new(self.cluster.ring_epoch, members)
     }
 
-    /// All rows.
+    /// Encodes all rows.
     pub fn rows(&self) -> Vec<Row> {
         self.rows_from(0).collect()
     }
@@ -233,7 +237,8 @@ impl MetaState {
         }
     }
 
-    /// Takes a row over. Rows that can't be read are refused whole.
+    /// Stores a row, or removes it if `value` is `None`. Fails without any change if the value
+    /// cannot be decoded.
     pub fn put_row(
         &mut self,
         key: &[u8],
@@ -295,7 +300,7 @@ impl MetaState {
         }
     }
 
-    /// Unless a later table has it already.
+    /// Releases a table's name, unless a newer table already uses it.
     fn free_name(&mut self, table: &Table) {
         let name = (table.account.clone(), table.name.clone());
         if self.names.get(&name) == Some(&table.id) {
@@ -323,7 +328,7 @@ impl MetaState {
         }
     }
 
-    /// Applies a command; returns how it ended and the rows that changed.
+    /// Applies a command. Returns its outcome and the rows that it changed.
     pub fn apply(&mut self, request: &MetaRequest) -> (Outcome, Vec<Row>) {
         if let Some(reply) = self
             .answered
@@ -407,7 +412,7 @@ fn global_indexes(table: &Table) -> impl Iterator<Item = u64> {
     global.map(|index| index.id)
 }
 
-/// A command at work: every change is made to the state and noted as a row.
+/// A command in progress. Each change is applied to the state and recorded as a row.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut MetaState,
     changed: Vec<Row>,
@@ -614,7 +619,7 @@ impl Edit<'_> {
 
     fn update_table(&mut self, change: &UpdateTable) -> Result<u64> {
         let mut table = self.named(&change.table)?;
-        // What is only kept with a table changes also while an index comes or goes.
+        // Settings that are only stored may also change while an index is being created or deleted.
         let is_kept_only =
             change.billing.is_none() && change.index.is_none() && change.stream.is_none();
         match table.state() {
@@ -635,7 +640,8 @@ impl Edit<'_> {
             } else if on_demand(table.read_units, table.write_units)
                 && table.billing_changed_ms == 0
             {
-                // The table was made so; once it is not, its creation says since when it was.
+                // The table was created with on-demand billing. Keep that time when the mode
+                // changes.
                 table.billing_changed_ms = table.created_ms;
             }
             (table.read_units, table.write_units) = (read_units, write_units);
@@ -655,7 +661,7 @@ impl Edit<'_> {
         if let Some(stream) = &change.stream {
             self.change_stream(&mut table, stream)?;
         }
-        // Whoever asked may not know yet that the index went.
+        // The requester may not know yet that an index was deleted.
         forget_parts(&mut table);
         let id = table.id;
         self.set(Record::Table(table));
@@ -674,8 +680,8 @@ impl Edit<'_> {
             table.set_state(TableState::Active);
             for index in &mut table.indexes {
                 index.allocating = false;
-                // One that was added to the table is active by `IndexReady` alone: this may be said twice, and the second time come behind
-                // the change that added the index.
+                // Only `IndexReady` activates an index that was added later. `TableReady` may be
+                // duplicated, and the duplicate may arrive after the index was added.
                 if made {
                     index.set_state(TableState::Active);
                     index.backfilling = false;
@@ -687,7 +693,8 @@ impl Edit<'_> {
     }
 }
 
-/// A change that expects another policy is refused, with the revision of the one that is there.
+/// Applies a settings change. On a policy revision mismatch, the rejection carries the current
+/// revision.
 fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
     extras.apply(change).map_err(|mismatch| Outcome {
         refusal: MetaRefusal::Stale as i32,
@@ -697,17 +704,17 @@ fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
     })
 }
 
-/// The first row that a table can have.
+/// Returns the inclusive start of a table's row keys.
 pub fn table_start(table: u64) -> Bytes {
     Bytes::copy_from_slice(&table.to_be_bytes())
 }
 
-/// The first row behind a table.
+/// Returns the exclusive end of a table's row keys.
 pub fn table_end(table: u64) -> Bytes {
     Bytes::copy_from_slice(&(table + 1).to_be_bytes())
 }
 
-/// The first row of a token.
+/// Returns the first row key of a token in a table.
 pub fn token_row(table: u64, token: Token) -> Bytes {
     let mut row = Vec::with_capacity(24);
     row.extend_from_slice(&table.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Commands that change nodes, the ring, members of groups, permits and settings (`DESIGN.md` of this crate).
+//! Commands that change nodes, the ring, group membership, the restart lock and settings. See
+//! `node/core/DESIGN.md`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use crate::mutants::{Mutant, active};
 use crate::version;
 
 impl MetaState {
-    /// Whether the others could hold what is on a node: enough of them, in as many zones as replicas want, unless its zone is given up.
+    /// Checks that the other nodes can hold this node's replicas. There must be enough nodes and,
+    /// unless `leaves_zone` is set, no fewer zones for the replicas than before.
     fn may_leave(&self, node: &Node, leaves_zone: bool) -> Result<()> {
         let stays =
             |n: &&Node| n.id != node.id && matches!(n.state(), NodeState::Up | NodeState::Down);
@@ -49,12 +51,13 @@ impl MetaState {
         Ok(())
     }
 
-    /// Whether a node can be given up for lost.
+    /// Whether the other nodes could take over if this node were marked failed.
     pub fn may_lose(&self, node: &Node) -> bool {
         self.may_leave(node, false).is_ok()
     }
 
-    /// Whether a group has no quorum of nodes that are there, and this node has one of its replicas: then its data may be nowhere else.
+    /// Whether this node has a voter of a group that has no quorum of live nodes. If so, it may
+    /// hold the only replica of some data.
     pub fn is_missed(&self, node: u64) -> bool {
         let is_left = |m: &&Member| {
             let node = self.nodes.get(&m.node);
@@ -259,7 +262,8 @@ impl Edit<'_> {
             }
             let mut group = group.clone();
             let mut cluster = self.state.cluster.clone();
-            // A learner that is not wanted now may be a newcomer that was called off: its node takes no part under that id any more.
+            // Do not reuse the id of a learner outside the current target. Its move may have been
+            // cancelled, and its node then ignores that id.
             let voters = group.members.iter().filter(|m| m.role() == Role::Voter);
             let known: Vec<Member> = voters.chain(&group.target).copied().collect();
             let target: Vec<Member> = aim
@@ -368,7 +372,8 @@ impl Edit<'_> {
         Ok(u64::from(version))
     }
 
-    /// Whether every node that ever started can write a version. Who has not begun yet holds nothing, and is asked when it registers.
+    /// Checks that every node that has ever started can write a version. A node that has not
+    /// started holds no data, and is checked when it registers.
     fn can_all_write(&self, version: u32) -> Result<()> {
         let cannot = |n: &&Node| {
             n.state() != NodeState::Removed
@@ -389,7 +394,8 @@ impl Edit<'_> {
     }
 }
 
-/// Whether a group's log is ahead of its record: by the version of its members, or since the change that brought that version is over.
+/// Whether a report is newer than the group's record: it has a higher member version, or the change
+/// that produced the recorded version has completed.
 pub(super) fn is_ahead(group: &Group, report: &GroupReport) -> bool {
     let has_arrived =
         || !report.joint && !group.target.is_empty() && same(&report.members, &group.target);
@@ -397,15 +403,17 @@ pub(super) fn is_ahead(group: &Group, report: &GroupReport) -> bool {
         || report.member_version == group.member_version && has_arrived()
 }
 
-/// The group's own log is ahead of its record.
+/// Updates a group's record from a newer report of its membership.
 fn follow_members(group: &mut Group, report: &GroupReport) {
-    // A target that wants back who has left would be one that nobody can reach.
+    // A target is unreachable if it includes a replica that has left.
     let has_left = |m: &Member| !report.members.iter().any(|now| now.replica == m.replica);
     let wants_back = group.target.iter().any(|wanted| {
         let was_here = || group.members.iter().any(|m| m.replica == wanted.replica);
         has_left(wanted) && (wanted.replica <= report.newest || was_here())
     });
-    // Nor could one that was planned before the metadata knew that another votes on its node, even if the group has taken it in.
+    // It is also unreachable if another replica already votes on one of its nodes, which the
+    // metadata did not know at planning time. This holds even if the group has added the target
+    // replica.
     let is_taken = group.target.iter().any(|wanted| {
         let mut voters = report.members.iter().filter(|m| m.role() == Role::Voter);
         voters.any(|voter| voter.node == wanted.node && voter.replica != wanted.replica)
@@ -415,7 +423,7 @@ fn follow_members(group: &mut Group, report: &GroupReport) {
     }
     group.members.clone_from(&report.members);
     group.member_version = report.member_version;
-    // Planned for other members: the group's log takes it no more.
+    // The split was planned for another membership, so the group no longer accepts it.
     if group.valid_split().is_none() {
         group.split = None;
     }
@@ -424,7 +432,7 @@ fn follow_members(group: &mut Group, report: &GroupReport) {
     }
 }
 
-/// Whether the same replicas vote, and nobody else is there.
+/// Whether the members are exactly the target replicas, and all are voters.
 fn same(members: &[Member], target: &[Member]) -> bool {
     let voters: BTreeSet<u64> = target.iter().map(|m| m.replica).collect();
     members.len() == voters.len()
@@ -479,7 +487,7 @@ mod tests {
         let refused = apply(&mut state, Change::RaiseVersion(2));
         assert_eq!(refused.refusal(), MetaRefusal::Refused);
         assert!(refused.message.contains("node 3 can write version 1"));
-        // Down is not gone: it may come back as what it last was.
+        // A node that is down still counts, because it may return with its old build.
         let silent = NodeChange {
             node: 3,
             event: NodeEvent::Silent as i32,
@@ -565,7 +573,7 @@ mod tests {
             (false, NodeState::Draining),
             "it gives its data away"
         );
-        // Two of three are there again, and the third can be copied.
+        // Two of three replicas are back, so the third can be rebuilt.
         let refused = register(&mut state, 5, 2, 1);
         assert_eq!(refused.refusal(), MetaRefusal::UnknownNode);
         change(&mut state, 4, NodeEvent::Silent, false);
@@ -579,7 +587,7 @@ mod tests {
         for node in 1..=3 {
             register(&mut state, node, 1, 1);
         }
-        // Replicas share no zone while two are left.
+        // Replicas need not share a zone while two zones remain.
         assert_eq!(
             change(&mut state, 3, NodeEvent::Drain, false).refusal(),
             MetaRefusal::None
@@ -593,7 +601,7 @@ mod tests {
             MetaRefusal::None
         );
         change(&mut state, 3, NodeEvent::UndoDrain, false);
-        // A mistyped zone has nobody's data yet.
+        // A node without tokens, such as one with a mistyped zone, holds no data yet.
         state.nodes.get_mut(&3).unwrap().tokens.clear();
         assert_eq!(
             change(&mut state, 3, NodeEvent::Drain, false).refusal(),
@@ -624,7 +632,7 @@ mod tests {
         let mut late = planned(vec![member(1, 11), member(2, 12), member(4, 15)]);
         follow_members(&mut late, &report);
         assert_eq!((late.target, late.member_version), (vec![], 4));
-        // Its leader has already taken it in, and waits in vain.
+        // The leader has already added the replica as a learner, but can never promote it.
         let mut stuck = planned(vec![member(1, 11), member(2, 12), member(4, 15)]);
         let mut both = report.clone();
         both.members.push(Member {
@@ -637,7 +645,7 @@ mod tests {
         let mut good = planned(elsewhere.clone());
         follow_members(&mut good, &report);
         assert_eq!(good.target, elsewhere);
-        // 15 came and went between two reports.
+        // Replica 15 was added and removed between two reports.
         let gone = GroupReport {
             member_version: 6,
             newest: 15,
@@ -658,7 +666,7 @@ mod tests {
         };
         group.target = vec![member(1), member(2)];
         state.groups.insert(1, group.clone());
-        // A leader that was just elected takes any entry that it has not applied for another change of members.
+        // A newly elected leader treats any unapplied entry as a possible membership change.
         let first = GroupReport {
             group: 1,
             range_version: group.range_version,

@@ -1,4 +1,5 @@
-//! An immutable picture of the metadata at one revision, indexed for routing. Shared by all threads of a node.
+//! An immutable snapshot of the metadata at one revision, indexed for routing. All threads of a
+//! node share it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,31 +12,33 @@ use crate::ids::{GroupId, NodeId};
 use crate::ticket::Ticket;
 use crate::version::Feature;
 
-/// A partition as routing sees it.
+/// The routing information of a partition.
 #[derive(Clone, Debug)]
 pub struct Route {
     pub group: Arc<Group>,
     pub ticket: Arc<Ticket>,
 }
 
-/// Metadata at one revision.
+/// The metadata at one revision.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub state: Arc<MetaState>,
-    /// By first row.
+    /// The routes, keyed by the first row of each partition.
     routes: Arc<BTreeMap<Bytes, Route>>,
     tickets: Arc<BTreeMap<GroupId, Arc<Ticket>>>,
-    /// Node that leads the metadata group as far as known.
+    /// The node of the last known metadata leader.
     pub meta_leader: Option<NodeId>,
-    /// Groups whose replicas are to live elsewhere, and partitions that are to be split.
+    /// The groups with a pending move.
     pub moving: Vec<GroupId>,
+    /// The partitions with a pending split.
     pub splitting: Vec<GroupId>,
-    /// Tables that are being made, or something of them.
+    /// The tables that are being created or updated, or that have an index backfill in progress.
     pub making: Vec<u64>,
 }
 
 impl View {
-    /// The view of a state; tickets of partitions that the last view had stay the same.
+    /// Returns the view of a new state. Partitions that exist in this view keep their read
+    /// delegates.
     pub fn next(&self, state: MetaState, meta_leader: Option<NodeId>) -> View {
         let making = state.tables.values().filter(|table| {
             matches!(table.state(), TableState::Creating | TableState::Updating)
@@ -73,7 +76,7 @@ impl View {
         self.splitting = splitting.map(|group| group.group()).collect();
     }
 
-    /// The same under another leader of the metadata group.
+    /// Returns the same view with another metadata leader.
     pub fn led_by(&self, meta_leader: Option<NodeId>) -> View {
         View {
             meta_leader,
@@ -85,12 +88,12 @@ impl View {
         self.state.revision()
     }
 
-    /// As [`MetaState::may_write`].
+    /// See [`MetaState::may_write`].
     pub fn may_write(&self, feature: Feature) -> bool {
         self.state.may_write(feature)
     }
 
-    /// The partition that holds a row.
+    /// Returns the partition that holds a row.
     pub fn route(&self, row: &[u8]) -> Option<&Route> {
         let (_, route) = self
             .routes
@@ -99,7 +102,7 @@ impl View {
         (row < &route.group.end[..]).then_some(route)
     }
 
-    /// The partition that holds the last row before `end`.
+    /// Returns the partition that holds the last row before `end`.
     pub fn route_before(&self, end: &[u8]) -> Option<&Route> {
         let (_, route) = self
             .routes
@@ -124,7 +127,7 @@ impl View {
         self.state.nodes.get(&node.0)
     }
 
-    /// host:port of a node on a network (`peer`, `dynamo`, `kv`).
+    /// Returns a node's `host:port` on a network (`peer`, `dynamo` or `kv`).
     pub fn address(&self, node: NodeId, network: &str) -> Option<&str> {
         self.node(node)?
             .addresses
@@ -133,14 +136,15 @@ impl View {
             .map(|a| a.address.as_str())
     }
 
-    /// Nodes that vote on metadata.
+    /// Returns the nodes of the metadata group's members.
     pub fn meta_voters(&self) -> Vec<NodeId> {
         self.group(GroupId::META)
             .map(|g| g.members.iter().map(|m| NodeId(m.node)).collect())
             .unwrap_or_default()
     }
 
-    /// Nodes on which the metadata group may be led: it may have moved on from its record to the members that are aimed at.
+    /// Returns the nodes that may lead the metadata group. They include the target replicas,
+    /// because the group's membership may be ahead of its record.
     pub fn meta_replicas(&self) -> BTreeSet<NodeId> {
         let group = self.group(GroupId::META);
         let members = group

@@ -1,4 +1,4 @@
-//! What is said to the metadata group's leader and by it, and the commands in its log.
+//! The commands in the metadata group's log, and the messages to and from its leader.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::extras::ExtrasChange;
 use super::records::{Expiry, Index, KeyAttribute, Stream};
 use crate::wire::RequestId;
 
-/// What a request to the metadata group does.
+/// A command for the metadata group.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Change {
     #[prost(message, tag = "10")]
@@ -22,25 +22,27 @@ pub enum Change {
     /// Every partition of the table has a leader.
     #[prost(uint64, tag = "15")]
     TableReady(u64),
-    /// The table and its partitions may be forgotten.
+    /// Removes a deleted table and its partitions.
     #[prost(uint64, tag = "16")]
     DropTable(u64),
-    /// Changes nothing: the answer's revision is one that holds everything decided before the request.
+    /// Changes nothing. The revision in the response includes all commands decided before the
+    /// request.
     #[prost(bool, tag = "17")]
     Barrier(bool),
-    /// The entries of all older items are in the index.
+    /// The backfill of an index is complete.
     #[prost(message, tag = "40")]
     IndexReady(IndexId),
-    /// An index that is being deleted may be forgotten, with its partitions.
+    /// Removes an index that is being deleted, and its partitions.
     #[prost(message, tag = "41")]
     DropIndex(IndexId),
-    /// An ended stream may be forgotten.
+    /// Removes a disabled stream.
     #[prost(message, tag = "42")]
     DropStream(IndexId),
-    /// The partitions of an index that was added are ready to be filled: its table can be used for all else again.
+    /// The partitions of a new index are ready for the backfill, so its table can accept other
+    /// changes again.
     #[prost(message, tag = "43")]
     IndexAllocated(IndexId),
-    /// A table that is being deleted goes, but for its streams.
+    /// Completes the deletion of a table, but keeps its streams.
     #[prost(message, tag = "44")]
     EndTable(EndTable),
     #[prost(message, tag = "50")]
@@ -51,10 +53,10 @@ pub enum Change {
     NodeChange(NodeChange),
     #[prost(message, tag = "53")]
     Configure(Configure),
-    /// Other members that groups are to have.
+    /// Sets the target replicas of groups.
     #[prost(message, tag = "54")]
     Aim(Aims),
-    /// What groups' own logs say of them.
+    /// Records the membership and the splits that groups have reported.
     #[prost(message, tag = "55")]
     Follow(Follow),
     #[prost(message, tag = "56")]
@@ -63,19 +65,19 @@ pub enum Change {
     ReturnPermit(ReturnPermit),
     #[prost(uint32, tag = "58")]
     RaiseVersion(u32),
-    /// A partition is to be split.
+    /// Requests a partition split.
     #[prost(message, tag = "70")]
     BeginSplit(BeginSplit),
 }
 
-/// Gives an object a node id; again the same one.
+/// Reserves a node id for a name. Repeating the command returns the same id.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReserveNode {
     #[prost(string, tag = "1")]
     pub name: String,
 }
 
-/// A node's start, before it votes.
+/// Registers a start of a node. The node must do this before it votes.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Register {
     #[prost(uint64, tag = "1")]
@@ -84,10 +86,10 @@ pub struct Register {
     pub incarnation: u64,
     #[prost(uint64, tag = "3")]
     pub nonce: u64,
-    /// The newest version of the cluster that it can write; 0: the first.
+    /// The newest cluster version that the node can write. 0 means the first version.
     #[prost(uint32, tag = "4")]
     pub version_max: u32,
-    /// The limit on its partition replicas; 0: none.
+    /// The node's limit on partition replicas. 0 means no limit.
     #[prost(uint32, tag = "60")]
     pub replicas_max: u32,
 }
@@ -118,13 +120,13 @@ pub struct CreateTable {
     pub deletion_protection: bool,
     #[prost(uint64, tag = "8")]
     pub created_ms: u64,
-    /// 0: as the cluster is set.
+    /// The initial number of partitions. 0 selects the cluster's default.
     #[prost(uint32, tag = "9")]
     pub partitions: u32,
-    /// Who reads the change logs of its partitions from the first write on.
+    /// The consumers of the partitions' change logs, starting from the first write.
     #[prost(string, repeated, tag = "10")]
     pub consumers: Vec<String>,
-    /// Indexes without ids: the metadata group gives them.
+    /// The indexes to create. The metadata group assigns their ids.
     #[prost(message, repeated, tag = "30")]
     pub indexes: Vec<Index>,
     #[prost(message, optional, tag = "31")]
@@ -153,16 +155,16 @@ pub struct UpdateTable {
     pub extras: Option<ExtrasChange>,
 }
 
-/// A change of a table's global indexes.
+/// A change to a table's global indexes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct IndexChange {
-    /// A new one, without an id.
+    /// An index to create. The metadata group assigns its id.
     #[prost(message, optional, tag = "1")]
     pub create: Option<Index>,
-    /// Name of one that goes.
+    /// The name of an index to delete.
     #[prost(string, tag = "2")]
     pub delete: String,
-    /// New units of existing ones.
+    /// New provisioned throughput for existing indexes.
     #[prost(message, repeated, tag = "3")]
     pub units: Vec<IndexUnits>,
 }
@@ -177,7 +179,7 @@ pub struct IndexUnits {
     pub write_units: u64,
 }
 
-/// Begins or ends a table's stream.
+/// Enables a stream if `begin` is set. Otherwise disables the current one at `end_ms`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StreamChange {
     #[prost(message, optional, tag = "1")]
@@ -186,7 +188,7 @@ pub struct StreamChange {
     pub end_ms: u64,
 }
 
-/// An index of a table.
+/// Identifies an index or a stream of a table.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct IndexId {
     #[prost(uint64, tag = "1")]
@@ -199,27 +201,28 @@ pub struct IndexId {
 pub struct EndTable {
     #[prost(uint64, tag = "1")]
     pub table: u64,
-    /// When its stream ends: wall clock of the metadata leader, ms.
+    /// The time at which the stream ends by the metadata leader's wall clock, in ms since the Unix
+    /// epoch.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
 }
 
-/// What the leader of a partition has set up for the readers of its change log.
+/// A partition leader's report on the consumers of its change log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FeedReport {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Ids of indexes whose entries of older items are all there, and of streams that have begun.
+    /// The ids of the indexes whose backfill is complete, and of the streams that have started.
     #[prost(uint64, repeated, tag = "2")]
     pub ready: Vec<u64>,
-    /// The range that this is said of.
+    /// The range version that the report applies to.
     #[prost(uint64, tag = "3")]
     pub range_version: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct NewBilling {
-    /// Both 0: paid by request.
+    /// If read and write units are both 0, billing is on demand.
     #[prost(uint64, tag = "1")]
     pub read_units: u64,
     #[prost(uint64, tag = "2")]
@@ -228,17 +231,17 @@ pub struct NewBilling {
     pub at_ms: u64,
 }
 
-/// A request, and the command in the log as which it is decided.
+/// A request to the metadata group. It is also the command that the leader appends to the log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaRequest {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint32, tag = "2")]
     pub reply_shard: u32,
-    /// Term of the leader that proposed it; 0 until then.
+    /// The term of the leader that proposed the command. 0 until it is proposed.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// Node of the leader that proposed it ([`Feature::ProposedBy`](crate::version::Feature)).
+    /// The node that proposed the command ([`Feature::ProposedBy`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint64, tag = "100")]
     pub proposed_by: u64,
@@ -249,18 +252,20 @@ pub struct MetaRequest {
     pub change: Option<Change>,
 }
 
-/// Wants a partition split.
+/// Requests a partition split.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BeginSplit {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// First row of the new partition; where item collections must stay whole, the first row of its collection is taken.
+    /// The first row of the new partition. If item collections must stay whole, it is rounded down
+    /// to the start of its collection.
     #[prost(bytes = "bytes", tag = "2")]
     pub at: Bytes,
-    /// Ring position of the new partition, 16 bytes, big endian; empty: by its first row.
+    /// The placement token of the new partition: 16 bytes, big-endian. If empty, it is derived from
+    /// the first row.
     #[prost(bytes = "bytes", tag = "3")]
     pub position: Bytes,
-    /// The epoch that it was planned at; range version 0: any.
+    /// With `member_version`, the epoch at which the split was planned. 0 accepts any epoch.
     #[prost(uint64, tag = "4")]
     pub range_version: u64,
     #[prost(uint64, tag = "5")]
@@ -270,7 +275,8 @@ pub struct BeginSplit {
     pub manual: bool,
 }
 
-/// New tokens, weights and positions, planned at an epoch of the ring.
+/// Changes node tokens, node weights and placement tokens. It is rejected unless the ring is still
+/// at `expected_epoch`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ChangeRing {
     #[prost(uint64, tag = "1")]
@@ -281,44 +287,45 @@ pub struct ChangeRing {
     pub positions: Vec<Reposition>,
 }
 
-/// All tokens that a node has from now on.
+/// The complete new set of a node's tokens.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeTokens {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// 16 bytes each, big endian.
+    /// 16 bytes each, big-endian.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub tokens: Vec<Bytes>,
-    /// 0: as it is.
+    /// 0 leaves the weight unchanged.
     #[prost(uint32, tag = "3")]
     pub weight: u32,
 }
 
-/// Another ring position for a partition.
+/// A new placement token for a partition.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Reposition {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// 16 bytes, big endian.
+    /// 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "2")]
     pub position: Bytes,
 }
 
-/// What happens to a node.
+/// An event in the lifecycle of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeEvent {
-    /// It was not heard, and is waited for.
+    /// The node has stopped reporting, and is expected to return.
     Silent = 0,
-    /// It is heard again.
+    /// The node is reporting again.
     Heard = 1,
     Drain = 2,
     UndoDrain = 3,
-    /// It is gone and does not come back.
+    /// The node is marked failed, and is not expected to return.
     Lose = 4,
-    /// It holds nothing any more.
+    /// The node holds no replicas and is removed.
     Remove = 5,
-    /// It is down for so long that it is given up as soon as others can take over.
+    /// The node has been down for so long that it is marked failed as soon as other nodes can take
+    /// over.
     Overdue = 6,
 }
 
@@ -328,17 +335,17 @@ pub struct NodeChange {
     pub node: u64,
     #[prost(enumeration = "NodeEvent", tag = "2")]
     pub event: i32,
-    /// Wall clock of the metadata leader, ms.
+    /// The metadata leader's wall clock, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub at_ms: u64,
-    /// Of a drain: nobody wants nodes in its zone any more, so that replicas may share one of the others.
+    /// For a drain: the node's zone is being removed, so replicas may share one of the other zones.
     #[prost(bool, tag = "4")]
     pub leaves_zone: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Configure {
-    /// 0: as it is.
+    /// 0 leaves the replication factor unchanged.
     #[prost(uint32, tag = "1")]
     pub replication_factor: u32,
     #[prost(message, optional, tag = "2")]
@@ -351,7 +358,7 @@ pub struct Aims {
     pub aims: Vec<Aim>,
 }
 
-/// The nodes that are to hold a group, as planned at a member version of it.
+/// The target nodes of a group, and the member version at which they were planned.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Aim {
     #[prost(uint64, tag = "1")]
@@ -372,10 +379,11 @@ pub struct Follow {
 pub struct TakePermit {
     #[prost(message, required, tag = "1")]
     pub permit: super::records::Permit,
-    /// Also where a group is without a quorum meanwhile.
+    /// Grants the restart lock even if a group loses its quorum during the restart.
     #[prost(bool, tag = "2")]
     pub allow_unavailable: bool,
-    /// Wall clock of the metadata leader that decides, ms; set by it.
+    /// The wall clock of the deciding metadata leader, in ms since the Unix epoch. The leader sets
+    /// it.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
 }
@@ -388,41 +396,43 @@ pub struct ReturnPermit {
     pub incarnation: u64,
 }
 
-/// Why the metadata group refuses.
+/// The reason that the metadata group rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum MetaRefusal {
     None = 0,
-    /// Ask `leader`, or another node.
+    /// Retry at `leader`, or at another node.
     NotLeader = 1,
     NotFound = 2,
     InUse = 3,
     Invalid = 4,
-    /// A lower incarnation, or the same with another nonce: the disk is an old copy.
+    /// The node's disk was rolled back: its incarnation is lower than the registered one, or equal
+    /// with a different nonce.
     RolledBack = 5,
     /// The node id is unknown or removed.
     UnknownNode = 6,
-    /// A bound was reached.
+    /// A limit was reached.
     Limit = 7,
-    /// It was planned at an epoch that has passed, or expects a policy of another revision than `value`.
+    /// The request was planned at an earlier epoch, or expects a policy revision other than
+    /// `value`.
     Stale = 8,
-    /// It can't be done as things are; the message says why.
+    /// The current state does not allow the request. The message explains why.
     Refused = 9,
-    /// The node's build can't write what the cluster writes.
+    /// The node's build is older than the cluster version.
     OldBuild = 10,
 }
 
-/// How a change ended.
+/// The result of a command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Outcome {
     #[prost(enumeration = "MetaRefusal", tag = "1")]
     pub refusal: i32,
     #[prost(string, tag = "2")]
     pub message: String,
-    /// Id of what was made or meant.
+    /// The id of the object that the command created or affected.
     #[prost(uint64, tag = "3")]
     pub value: u64,
-    /// Revision that holds the outcome.
+    /// The revision that includes the command's effect.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }
@@ -433,12 +443,12 @@ pub struct MetaReply {
     pub id: RequestId,
     #[prost(message, required, tag = "2")]
     pub outcome: Outcome,
-    /// Node that leads as far as known, 0 if not.
+    /// The node id of the last known leader, or 0 if unknown.
     #[prost(uint64, tag = "3")]
     pub leader: u64,
 }
 
-/// Asks for what changed since a revision, and to be told of more for some seconds.
+/// Requests the changes since a revision, and subscribes to further changes for a few seconds.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct MetaWatch {
     #[prost(uint64, tag = "1")]
@@ -461,7 +471,7 @@ pub struct Cursor {
     pub offset: u64,
 }
 
-/// A row that changed; gone if there is no value.
+/// A changed row. `value` is `None` if the row was deleted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Row {
     #[prost(bytes = "bytes", tag = "1")]
@@ -481,7 +491,7 @@ pub struct MetaEvents {
     pub snapshot: bool,
     #[prost(message, repeated, tag = "4")]
     pub rows: Vec<Row>,
-    /// Node that leads the metadata group as far as known, 0 if not.
+    /// The node id of the last known metadata leader, or 0 if unknown.
     #[prost(uint64, tag = "5")]
     pub leader: u64,
     /// The number of rows in earlier pages.
@@ -498,17 +508,19 @@ pub struct MetaEvents {
     pub replaces: Option<Cursor>,
 }
 
-/// A node tells the metadata leader that it lives, what it leads and how that does; at least once a second.
+/// A node's heartbeat to the metadata leader, with the state of the groups that it leads. It is
+/// sent at least once per second.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeReport {
-    /// Partitions of tables in the making that are led here.
+    /// The partitions led here whose tables are being created or updated.
     #[prost(uint64, repeated, tag = "1")]
     pub leads: Vec<u64>,
     #[prost(uint64, tag = "2")]
     pub node: u64,
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
-    /// Groups led by this shard of the node; all of them if `whole`, else those that changed.
+    /// The groups led by the reporting reactor: all of them if `whole` is set, otherwise only those
+    /// that changed.
     #[prost(message, repeated, tag = "4")]
     pub groups: Vec<GroupReport>,
     #[prost(bool, tag = "5")]
@@ -517,33 +529,36 @@ pub struct NodeReport {
     pub shard: u32,
     #[prost(uint32, tag = "7")]
     pub shards: u32,
-    /// Free and total bytes of the node's disk.
+    /// With `disk_total`, the free and total space of the node's disk, in bytes.
     #[prost(uint64, tag = "8")]
     pub disk_free: u64,
     #[prost(uint64, tag = "9")]
     pub disk_total: u64,
-    /// The node gives leadership away, and wants none.
+    /// The node is transferring its leaders away and accepts no new ones.
     #[prost(bool, tag = "10")]
     pub shuns: bool,
-    /// Processor time of the node a second, µs.
+    /// The node's CPU time, in µs per second.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,
-    /// The node's disk is nearly full, or was lately: of partitions that it does not have it takes copies only where some are missing.
+    /// The node is low on space, or recently was. It accepts new replicas only for under-replicated
+    /// partitions.
     #[prost(bool, tag = "13")]
     pub crowded: bool,
-    /// It is full up to what recovery needs, or was lately: it takes none of those either.
+    /// The disk is full except for the recovery reserve, or recently was. The node accepts no new
+    /// replicas at all.
     #[prost(bool, tag = "14")]
     pub full: bool,
-    /// Of partitions led here whose tables have something in the making.
+    /// The consumer reports of the partitions led here whose tables are being created, updated or
+    /// backfilled.
     #[prost(message, repeated, tag = "30")]
     pub feeds: Vec<FeedReport>,
-    /// Version that the node writes in ([`Feature::ReportedVersion`](crate::version::Feature)).
+    /// The version that the node writes ([`Feature::ReportedVersion`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint32, tag = "100")]
     pub version: u32,
 }
 
-/// What the leader of a group says of it.
+/// A leader's report on its group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GroupReport {
     #[prost(uint64, tag = "1")]
@@ -552,36 +567,38 @@ pub struct GroupReport {
     pub range_version: u64,
     #[prost(uint64, tag = "3")]
     pub member_version: u64,
-    /// Replicas by the group's own log.
+    /// The replicas according to the group's own log.
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<super::records::Member>,
-    /// A joint configuration is being left.
+    /// The group has not yet left a joint configuration.
     #[prost(bool, tag = "5")]
     pub joint: bool,
-    /// Replica ids that are alive and close behind, the leader's own too.
+    /// The ids of the replicas that are reachable and caught up, including the leader.
     #[prost(uint64, repeated, tag = "6")]
     pub healthy: Vec<u64>,
     #[prost(bytes = "bytes", tag = "7")]
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "8")]
     pub end: Bytes,
-    /// Approximate size on disk.
+    /// The approximate size on disk, in bytes.
     #[prost(uint64, tag = "9")]
     pub bytes: u64,
     #[prost(message, optional, tag = "10")]
     pub heat: Option<Heat>,
-    /// Term in which the reporter leads: of two reports of one group the later term counts.
+    /// The leader's term. Of two reports on one group, the one with the later term wins.
     #[prost(uint64, tag = "11")]
     pub term: u64,
-    /// Bytes that newcomers have taken over from this leader, in all and in the transfers under way.
+    /// The total snapshot bytes that learners have received from this leader.
     #[prost(uint64, tag = "12")]
     pub moved_bytes: u64,
+    /// The snapshot bytes that learners have received in the transfers still in progress.
     #[prost(uint64, tag = "13")]
     pub moving_bytes: u64,
-    /// `bytes` was measured; else it is not known yet.
+    /// Whether `bytes` has been measured yet.
     #[prost(bool, tag = "14")]
     pub measured: bool,
-    /// The greatest replica id that the group ever had: one up to it that is no member has left.
+    /// The highest replica id that the group has ever had. A non-member with an id up to this one
+    /// has left.
     #[prost(uint64, tag = "15")]
     pub newest: u64,
     /// The indexes that are being built from this partition.
@@ -599,7 +616,7 @@ pub struct BackfillReport {
     pub done_ppm: u32,
 }
 
-/// Decayed rates of a partition at its leader.
+/// The decayed load of a partition, as measured at its leader.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Heat {
     #[prost(double, tag = "1")]
@@ -608,23 +625,26 @@ pub struct Heat {
     pub writes_per_second: f64,
     #[prost(double, tag = "3")]
     pub bytes_per_second: f64,
-    /// Processor time a second, µs.
+    /// CPU time, in µs per second.
     #[prost(double, tag = "4")]
     pub cpu_us_per_second: f64,
-    /// Where the load halves; empty where it can't be cut, wanders over the rows, or is not worth a look.
+    /// The split key that halves the load. Empty if there is none, if the load moves across the
+    /// rows, or if the load is too low to analyze.
     #[prost(bytes = "bytes", tag = "5")]
     pub cut: Bytes,
-    /// The row that is asked for most, if the load is worth a look, and its share of all requests.
+    /// The busiest row, unless the load is too low to analyze. `top_share` is its share of all
+    /// requests.
     #[prost(bytes = "bytes", tag = "6")]
     pub top: Bytes,
     #[prost(double, tag = "7")]
     pub top_share: f64,
-    /// A row of the partition key that has more than half of all requests, if there is one, and the key's share.
+    /// If one partition key gets more than half of all requests, one of its rows. `hot_share` is
+    /// the key's share.
     #[prost(bytes = "bytes", tag = "8")]
     pub hot: Bytes,
     #[prost(double, tag = "9")]
     pub hot_share: f64,
-    /// As `cut`, but with a third of the load behind it.
+    /// Like `cut`, but leaves a third of the load in the right part.
     #[prost(bytes = "bytes", tag = "10")]
     pub third: Bytes,
 }

@@ -1,4 +1,5 @@
-//! Heartbeats of groups at rest, and their answers: many in a frame, in a few numbers each.
+//! Coalesced heartbeats: a compact encoding for the heartbeats of quiesced groups and their
+//! responses.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Message, MessageType};
@@ -6,34 +7,35 @@ use raft::eraftpb::{Message, MessageType};
 use super::{Error, HEADER_BYTES, RaftMessage, header};
 use crate::ids::{GroupId, ReplicaId};
 
-/// Kind of the frames that hold them.
+/// The frame kind of coalesced heartbeats.
 pub(super) const KIND: u8 = 3;
 const STAMPS_BYTES: usize = 16;
 const BEAT_BYTES: usize = 40;
 
-/// A heartbeat, or the answer to one. It stands for a raft message, which is made of it again where it finds anything but rest.
+/// A heartbeat or a heartbeat response. It is expanded into a Raft message if the receiving replica
+/// cannot handle it while quiesced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Beat {
     pub group: GroupId,
     pub from: ReplicaId,
     pub to: ReplicaId,
     pub term: u64,
-    /// Last entry of the log, which is committed.
+    /// The last log index, which is also the commit index.
     pub commit: u64,
 }
 
-/// Beats that travel together.
+/// The heartbeats or heartbeat responses of one frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beats {
-    /// The sender's monotonic clock, if it leads the groups; 0: these are answers.
+    /// For heartbeats, the leader's monotonic clock. 0 for responses.
     pub sent_at: u64,
-    /// With answers, `sent_at` of what they answer.
+    /// For responses, the `sent_at` of the heartbeats.
     pub echo: u64,
     pub beats: Vec<Beat>,
 }
 
 impl Beat {
-    /// What a follower says to it that stands where its leader does.
+    /// Returns the response of a follower whose log matches its leader's.
     pub fn answer(self) -> Beat {
         Beat {
             from: self.to,
@@ -42,7 +44,7 @@ impl Beat {
         }
     }
 
-    /// The raft message that it stands for.
+    /// Returns the equivalent Raft message.
     pub fn message(self, sent_at: u64, echo: u64) -> RaftMessage {
         let mut message = Message {
             from: self.from.0,
@@ -65,12 +67,12 @@ impl Beat {
     }
 }
 
-/// Collects beats for one node.
+/// Collects heartbeats for one node into one frame.
 #[derive(Debug)]
 pub struct BeatFrame(BytesMut);
 
 impl BeatFrame {
-    /// See [`Beats`] for what the stamps mean.
+    /// See [`Beats`] for the meaning of `sent_at` and `echo`.
     pub fn new(wall_ms: u64, sent_at: u64, echo: u64) -> BeatFrame {
         let mut out = header(crate::version::FIRST as u8, KIND, wall_ms, 512);
         out.put_u64(sent_at);
@@ -95,23 +97,23 @@ impl BeatFrame {
         self.0.len() == HEADER_BYTES + STAMPS_BYTES
     }
 
-    /// The frame of a sender that writes in `version`.
+    /// Returns the encoded frame, labelled with the given version.
     pub fn finish(mut self, version: u32) -> Bytes {
         self.0[0] = version as u8;
         self.0.freeze()
     }
 }
 
-/// The groups that a frame's body is about.
+/// Returns the groups that a frame body has heartbeats for.
 pub(super) fn groups(body: &[u8]) -> Result<impl Iterator<Item = GroupId> + '_, Error> {
     let beats = beats_of(body)?;
     Ok(beats.map(|mut beat| GroupId(beat.get_u64())))
 }
 
-/// Reads a frame's body; of the beats only those that `mine` wants.
+/// Decodes a frame body. Skips the groups for which `mine` is false.
 pub(super) fn decode(body: &[u8], mine: impl Fn(GroupId) -> bool) -> Result<Beats, Error> {
     let all = beats_of(body)?;
-    // Nearly always all of them.
+    // Almost always, all heartbeats are for this reactor.
     let mut beats = Vec::with_capacity(all.len());
     for mut beat in all {
         let group = GroupId(beat.get_u64());
@@ -169,7 +171,7 @@ mod tests {
         };
         assert_eq!(read, Frame::Beats { wall_ms: 77, beats });
         for cut in 0..bytes.len() {
-            // Between two beats it is a shorter frame.
+            // Truncating between two heartbeats leaves a valid frame.
             let is_whole = cut >= HEADER_BYTES + STAMPS_BYTES
                 && (cut - HEADER_BYTES - STAMPS_BYTES).is_multiple_of(BEAT_BYTES);
             let cut = bytes.slice(..cut);

@@ -1,7 +1,8 @@
-//! Raft's messages out of what peers send.
+//! Decodes Raft messages from peers.
 //!
-//! The codec that they come with skips groups, a way to nest that protobuf gave up, by recursion without a bound (RUSTSEC-2024-0437): a few
-//! hundred kilobytes of them would end this process. Raft's messages have none, so what has one is refused before it is decoded.
+//! The protobuf library of raft-rs skips groups, a deprecated form of nesting, with unbounded
+//! recursion (RUSTSEC-2024-0437). A few hundred kilobytes of nested groups would crash the process.
+//! Raft messages never contain groups, so input with a group is rejected before decoding.
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -10,7 +11,7 @@ use raft::eraftpb::{ConfChangeV2, Message};
 
 use super::Error;
 
-/// Which fields of a message are messages, and of what shape.
+/// The tags of a message's fields that are messages themselves, each with its own shape.
 struct Shape(&'static [(u32, Shape)]);
 
 const ENTRY: Shape = Shape(&[]);
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn groups_are_refused_wherever_the_codec_would_look_at_them() {
-        // A million groups, each in the one before.
+        // A million nested groups.
         let deep = [0xa3, 0x01].repeat(1_000_000);
         let within = |fields: &[u8]| {
             fields.iter().rev().fold(deep.clone(), |inner, field| {

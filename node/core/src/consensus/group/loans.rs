@@ -1,15 +1,23 @@
-//! Loans: a leader lends its lease to followers, which then serve strong reads by themselves (after Moraru et al., "Paxos Quorum Leases", 2014).
+//! Follower leases, with which a leader lets followers serve strong reads locally (after Moraru et
+//! al., "Paxos Quorum Leases", 2014).
 //!
 //! ```text
-//!   follower, all applied ── Borrow{term, index} ──► leader, all applied, with a lease ── Loan{for so long} ──► follower reads while its log ends there
-//!   an entry behind that index ── append ──► follower: its log ends elsewhere ── answer ──► leader: that loan is back
-//!                                            others' answers wait at the leader until each loan is back or has run out
-//! ```
-//! So an append is the recall too, and a write costs no round more: it waits for every borrower instead of a majority.
+//!   follower (whole log applied)                   leader (whole log applied, holds its lease)
+//!   Borrow{term, index} ─────────────────────────►
+//!   serves reads while its log ends at index ◄──── Loan{for_us}
 //!
-//! Invariant: while a follower reads by a loan, nothing behind its index is committed anywhere.
-//! - By this leader: raft sees no answer that would let it, and so hands over to nobody either.
-//! - By another: a loan ends within the lease, and the lender, whose own vote the lease counts on, grants none until then even if it is deposed.
+//!   its log grows, which ends its lease ◄───────── append of an entry after index
+//!   append response ─────────────────────────────► withholds all responses from Raft until
+//!                                                  every lease is returned or has expired
+//! ```
+//! An append also revokes the leases, so a write needs no extra round trip. It waits for every
+//! lease holder instead of only a majority.
+//!
+//! Invariant: while a follower lease is valid, no entry after its index is committed.
+//! - The current leader withholds from Raft the responses that would commit such an entry. This
+//!   also keeps Raft from transferring leadership.
+//! - No other leader can be elected. A follower lease ends within the leader lease, which counts on
+//!   the leader's own vote. The leader grants no vote until then, even if it is deposed.
 
 use std::collections::BTreeMap;
 
@@ -22,41 +30,44 @@ use crate::mutants::{Mutant, active};
 use crate::time::{DRIFT_US, ELECTION_TICKS, Now, TICK_US};
 use crate::wire::{Borrow, Loan};
 
-/// The longest loan, µs: it is asked for at each tick, and outlasts one that is late. So long, and up to a tick, writes wait for a borrower that died.
+/// The maximum duration of a follower lease, in µs. Followers renew it on each tick, and it
+/// outlasts one late tick. If a lease holder fails, writes wait this long plus up to one tick.
 pub const LOAN_US: u64 = 5 * TICK_US / 2;
 
-/// What a leader has lent. It outlives the term: the vote is held back until all of it has run out.
+/// The follower leases that a leader has granted. They outlive the term, because the replica must
+/// not vote until all of them have expired.
 #[derive(Debug, Default)]
 pub(super) struct Lent {
-    /// Where the log ended.
+    /// The last log index at which leases were granted.
     index: u64,
-    /// By borrower: until when, monotonic µs.
+    /// The expiry time of each follower's lease, in monotonic µs.
     until: BTreeMap<ReplicaId, u64>,
-    /// The furthest answer of each replica that raft has yet to see.
+    /// The append response with the highest index from each replica that is withheld from Raft.
     held: BTreeMap<ReplicaId, Message>,
 }
 
-/// What a follower has asked for, and got.
+/// The lease that a follower has requested, and the one that it holds.
 #[derive(Debug, Default)]
 pub(super) struct Borrowed {
-    /// The last question, and when it was asked, monotonic µs.
+    /// The latest request and the time at which it was sent, in monotonic µs.
     asked: Option<(Question, u64)>,
-    /// One that was answered, and until when that holds, monotonic µs.
+    /// The latest granted request and the end of its lease, in monotonic µs.
     got: Option<(Question, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Question {
-    /// Random, so that the answer to one of an earlier life of the process is none.
+    /// Random, so that a response to a request from before a restart does not match.
     number: u64,
     term: u64,
     index: u64,
 }
 
 impl Group {
-    // ---- the follower ----
+    // ---- Follower side ----
 
-    /// The question for a loan and whom to ask, if this replica has applied all that it has.
+    /// Returns the leader's node and a lease request for it, if this follower has applied its whole
+    /// log.
     pub fn borrow(&mut self, now: Now) -> Option<(NodeId, Borrow)> {
         let (_, leader) = self.leader().filter(|_| !self.is_leader())?;
         if !self.has_applied_all() {
@@ -79,7 +90,8 @@ impl Group {
         Some((leader, borrow))
     }
 
-    /// The leader's answer. It counts from the question on, and is the shorter for clocks that drift.
+    /// Accepts a lease from the leader. It counts from when the request was sent, and is shortened
+    /// to allow for clock drift.
     pub fn take_loan(&mut self, loan: &Loan) {
         let asked = self.borrowed.asked;
         if let Some((question, at_us)) = asked.filter(|(asked, _)| asked.number == loan.number) {
@@ -89,7 +101,7 @@ impl Group {
         }
     }
 
-    /// Until when this follower may serve strong reads by a loan, monotonic µs; 0: not at all.
+    /// Returns the end of this follower's lease in monotonic µs, or 0 if it has none.
     pub fn borrowed_until(&self) -> u64 {
         match self.borrowed.got {
             Some((loan, until)) if (loan.term, loan.index) == (self.term(), self.last_index()) => {
@@ -99,15 +111,16 @@ impl Group {
         }
     }
 
-    /// Whether the leader's writes may still wait for this replica.
+    /// Whether the leader's writes may still have to wait for this replica's lease.
     pub fn may_owe(&self, now: Now) -> bool {
         let asked = self.borrowed.asked;
         asked.is_some_and(|(_, at_us)| now.mono_us < at_us + LOAN_US)
     }
 
-    // ---- the leader ----
+    // ---- Leader side ----
 
-    /// Lends to a voter whose log ends where this one does. `lease_until` is until when this leader may serve strong reads itself.
+    /// Grants a lease to a voter whose log matches the leader's. `lease_until` is the time until
+    /// which the leader itself may serve strong reads, in monotonic µs.
     pub fn lend(&mut self, borrow: &Borrow, lease_until: u64, now: Now) -> Option<Loan> {
         let for_us = lease_until.saturating_sub(now.mono_us).min(LOAN_US);
         let may = for_us > 0
@@ -120,7 +133,7 @@ impl Group {
         if !may {
             return None;
         }
-        // Loans at an earlier index are over, or this one would not be committed.
+        // Leases at an earlier index have ended, or this index would not be committed.
         self.lent.index = borrow.index;
         let until = self.lent.until.entry(ReplicaId(borrow.replica));
         let until = until.or_default();
@@ -132,12 +145,13 @@ impl Group {
         })
     }
 
-    /// Until when somebody may read by a loan of this replica, monotonic µs.
+    /// Returns the time at which the last lease granted by this replica ends, in monotonic µs.
     pub(super) fn lent_until(&self) -> u64 {
         self.lent.until.values().copied().max().unwrap_or(0)
     }
 
-    /// Keeps an answer from raft that could commit something behind a loan; gives any other message back.
+    /// Withholds a response that could commit an entry after the index of an outstanding lease.
+    /// Returns any other message.
     pub(super) fn hold_for_loans(&mut self, message: Message) -> Option<Message> {
         let is_behind = !self.lent.until.is_empty()
             && self.is_leader()
@@ -157,7 +171,7 @@ impl Group {
         None
     }
 
-    /// Forgets loans that have run out; once none is left raft gets the answers that waited.
+    /// Removes expired leases. Once none is left, passes the withheld responses to Raft.
     pub(super) fn settle_loans(&mut self, now: Now) {
         if self.lent.until.is_empty() && self.lent.held.is_empty() {
             return;
@@ -168,16 +182,18 @@ impl Group {
         }
         for message in std::mem::take(&mut self.lent.held).into_values() {
             let before = self.turn();
-            // One of a term that has ended meanwhile is refused as any that is late.
+            // If the term has ended in the meantime, Raft rejects the response like any stale
+            // message.
             let _ = self.raw.step(message);
             self.after(before);
         }
     }
 
-    /// Has loans come back before a successor is told to campaign: raft tells it once it has the whole log, so the log gets an empty entry.
+    /// Revokes the follower leases before a leader transfer, by appending an empty entry. Raft
+    /// tells the successor to campaign only once it has the whole log, including that entry.
     pub(super) fn recall_loans(&mut self) {
         if !self.lent.until.is_empty() && !active(Mutant::HandsOverWithLoans) {
-            // Refused only where much waits to be committed, which is behind the loans as well.
+            // This fails only if many entries are uncommitted, and those revoke the leases too.
             let _ = self.propose(Bytes::new());
         }
     }
@@ -197,7 +213,7 @@ mod tests {
     use crate::time::LEASE_US;
     use crate::wire::RaftMessage;
 
-    /// Three replicas of which the first leads, and the third may be cut off.
+    /// Three replicas. The first is the leader, and the third can be isolated.
     struct Three {
         groups: Vec<Group>,
         now: Now,
@@ -229,7 +245,7 @@ mod tests {
             three
         }
 
-        /// Until nobody has anything to say.
+        /// Delivers messages until there are none left.
         fn talk(&mut self) {
             while let Some(group) = self.groups.iter_mut().find(|group| group.has_work()) {
                 let work = group.ready(1).unwrap();
@@ -259,7 +275,7 @@ mod tests {
             }
         }
 
-        /// The third asks for a loan.
+        /// Requests a lease for the third replica.
         fn borrow(&mut self) -> Option<Loan> {
             let (_, borrow) = self.groups[2].borrow(self.now)?;
             let lease = self.groups[0].lease_until();
@@ -274,7 +290,7 @@ mod tests {
             index
         }
 
-        /// The leader has a tick so much later, µs.
+        /// Advances the time by `us` and ticks the leader.
         fn pass(&mut self, us: u64) {
             self.now.mono_us += us;
             let now = self.now;

@@ -1,11 +1,11 @@
-//! Raft's messages: which may come in, and appends that travel as one.
+//! Classifies Raft messages and merges consecutive appends.
 
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{EntryType, Message, MessageType};
 
 use super::APPEND_BYTES_MAX;
 
-/// Whether a message asks for a vote.
+/// Whether a message requests a vote or a pre-vote.
 pub fn is_vote(kind: MessageType) -> bool {
     matches!(
         kind,
@@ -13,19 +13,21 @@ pub fn is_vote(kind: MessageType) -> bool {
     )
 }
 
-/// Whether a message is of an election that a leader has asked for, to hand over.
+/// Whether a message belongs to the election of a leader transfer.
 pub fn is_hand_over(message: &Message) -> bool {
     let kind = message.get_msg_type();
     kind == MessageType::MsgTimeoutNow || is_vote(kind) && message.context[..] == *CAMPAIGN_TRANSFER
 }
 
-/// Whether entries change no members. Raft decodes such a change when it is proposed, and no peer has to propose any.
+/// Whether a message contains no membership change. Raft decodes such a change when it is proposed,
+/// and peers never need to propose one.
 pub(super) fn is_plain(message: &Message) -> bool {
     let mut entries = message.entries.iter();
     entries.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
 }
 
-/// Joins appends to the same peer of which one begins where the other ends, so that many proposals of a step travel as one.
+/// Merges consecutive appends to the same peer, so that the proposals of one step are sent as one
+/// message.
 pub(super) fn join_appends(messages: Vec<Message>) -> Vec<Message> {
     let mut joined: Vec<(Message, usize)> = Vec::with_capacity(messages.len());
     for message in messages {

@@ -1,4 +1,8 @@
-//! One replica of one consensus group: raft-rs with seeded timeouts, deferred fsyncs and a lease.
+//! One replica of a Raft group: raft-rs with seeded timeouts, deferred fsyncs and a leader lease.
+//!
+//! - [`loans`] implements follower leases.
+//! - `messages` classifies and merges Raft messages.
+//! - `rest` quiesces idle groups.
 
 pub mod loans;
 mod messages;
@@ -25,26 +29,27 @@ const APPEND_BYTES_MAX: u64 = 1 << 20;
 const APPENDS_IN_FLIGHT: usize = 256;
 const UNCOMMITTED_BYTES_MAX: u64 = 32 << 20;
 const APPLY_BYTES_MAX: u64 = 8 << 20;
-/// A peer that was not heard for so long is taken for away, µs.
+/// A peer is considered unreachable after this long without a message, in µs.
 const CLOSE_US: u64 = 2 * TICK_US * ELECTION_TICKS as u64;
-/// Entries that a replica may lack and still be close behind.
+/// The maximum number of entries by which a replica may lag and still count as caught up.
 const CLOSE_ENTRIES: u64 = 256;
 
-/// What a replica wants done after it was stepped.
+/// The work that a replica needs done after it was stepped.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// May be sent at once.
+    /// Messages that may be sent immediately.
     pub messages: Vec<Message>,
-    /// To be appended to the log; [`Group::persisted`] is called when it is durable.
+    /// Entries to append to the log. Call [`Group::persisted`] once they are durable.
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
     /// Whether the append must be synced.
     pub sync: bool,
-    /// Committed and to be applied, in order.
+    /// Committed entries to apply, in order.
     pub committed: Vec<Entry>,
-    /// To be installed before anything else.
+    /// A snapshot to install before all other work.
     pub snapshot: Option<Snapshot>,
-    /// Reads confirmed by a majority: (context, index that must be applied).
+    /// Completed ReadIndex requests: the context, and the index that must be applied before
+    /// reading.
     pub reads: Vec<(u64, u64)>,
     /// The role or the leader changed.
     pub turned: bool,
@@ -57,39 +62,43 @@ struct Unsynced {
     messages: Vec<Message>,
 }
 
-/// One replica's consensus state.
+/// The Raft state of one replica.
 pub struct Group {
     pub id: GroupId,
     pub replica: ReplicaId,
     raw: RawNode<GroupLog>,
-    /// Where each replica lives.
+    /// The node of each replica.
     members: BTreeMap<ReplicaId, NodeId>,
     random: u64,
     timeout: usize,
     lease: Lease,
     lent: Lent,
     borrowed: Borrowed,
-    /// The greatest `sent_at` taken from the leader of this term.
+    /// The term and id of the latest leader, and the greatest `sent_at` received from it.
     heard: (u64, ReplicaId, u64),
     heard_at: u64,
-    /// When this replica last took a message as the leader, monotonic µs; 0: never.
+    /// The last time at which this replica received a message as leader, in monotonic µs. 0 if
+    /// never.
     led_at: u64,
-    /// When the leader last told of nothing that this replica had not applied, and of the first that it has not since then: index and time; µs.
+    /// The last time at which this replica had applied the commit index that the leader announced,
+    /// in monotonic µs.
     fresh_at: u64,
+    /// The first commit index announced since then that was not yet applied, and its arrival time.
     told: Option<(u64, u64)>,
-    /// When each peer was last heard, monotonic µs.
+    /// The time of the last message from each peer, in monotonic µs.
     peers_heard: BTreeMap<ReplicaId, u64>,
-    /// No vote is granted before this moment: what was promised before a restart may still hold.
+    /// No vote is granted before this time, because a promise from before a restart may still hold.
     silent_until: u64,
-    /// No campaign before this index is applied again.
+    /// The replica does not campaign until it has replayed its log up to this index.
     replay_to: u64,
     unsynced: VecDeque<Unsynced>,
-    /// The hard state that was last given to be written.
+    /// The hard state that was last returned for writing.
     written: HardState,
-    /// An installation or its append is under way; no ready is taken before it ends.
+    /// A snapshot installation or its append is in progress. No ready is taken until it ends.
     installing: bool,
     transferring: bool,
-    /// Nothing has happened since a heartbeat found nothing to do: at this tick of the shard.
+    /// The reactor tick at which a heartbeat last found the group idle. `None` if it has woken
+    /// since.
     resting: Option<u64>,
 }
 
@@ -110,7 +119,7 @@ impl std::fmt::Debug for Group {
     }
 }
 
-/// xorshift64*: the core's own randomness, seeded from outside (Vigna, 2016).
+/// Returns the next number of xorshift64* (Vigna, 2016), the core's seeded random generator.
 pub fn next_random(state: &mut u64) -> u64 {
     *state ^= *state >> 12;
     *state ^= *state << 25;
@@ -119,7 +128,8 @@ pub fn next_random(state: &mut u64) -> u64 {
 }
 
 impl Group {
-    /// `restarted`: this replica may have made promises in an earlier life of the process.
+    /// Creates a replica. `restarted` means that it may have made promises before the process
+    /// restarted.
     pub fn new(
         id: GroupId,
         replica: ReplicaId,
@@ -132,21 +142,22 @@ impl Group {
         let config = raft::Config {
             id: replica.0,
             election_tick: ELECTION_TICKS,
-            // Heartbeats are sent by `tick_or_rest`, those of all groups at once.
+            // `tick_or_rest` sends the heartbeats instead, for all groups on the same tick.
             heartbeat_tick: ELECTION_TICKS - 1,
             applied: log.applied().0,
             max_size_per_msg: APPEND_BYTES_MAX,
             max_inflight_msgs: APPENDS_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
-            // raft-rs joins entries to an append that is not sent yet without a look at the index before them: after a refusal an
-            // empty one at 9 may get entry 9, which its receiver answers as if it had 10. `join_appends` does it with that look.
+            // raft-rs adds entries to an unsent append without checking that they are contiguous.
+            // After a rejection, an empty append at index 9 may get entry 9, and its receiver
+            // responds as if it had entry 10. `join_appends` batches with that check.
             batch_append: false,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             ..Default::default()
         };
-        // The engine may be behind the log, and with it who the members are.
+        // The storage engine may lag behind the log, so its membership may be out of date.
         let lone = log.conf_state().voters == [replica.0]
             && log.conf_state().voters_outgoing.is_empty()
             && !log.has_other_members();
@@ -188,13 +199,14 @@ impl Group {
         Ok(group)
     }
 
-    // ---- what it is ----
+    // ---- Queries ----
 
     pub fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Leader, no hand-over is under way, and it is not one that was removed and still has to notice: raft drops what such a one proposes.
+    /// Whether this replica is the leader, is not transferring leadership, and is still a member.
+    /// Raft drops the proposals of a removed leader that has not stepped down yet.
     pub fn may_propose(&self) -> bool {
         let raft = &self.raw.raft;
         self.is_leader()
@@ -202,7 +214,7 @@ impl Group {
             && raft.prs().get(self.replica.0).is_some()
     }
 
-    /// Leads, until the replica that it hands over to does.
+    /// Whether this replica is the leader and is transferring its leadership.
     pub fn hands_over(&self) -> bool {
         self.is_leader() && self.raw.raft.lead_transferee.is_some()
     }
@@ -231,21 +243,23 @@ impl Group {
         &self.members
     }
 
-    /// The leader as far as known here.
+    /// Returns the leader, if this replica knows it.
     pub fn leader(&self) -> Option<(ReplicaId, NodeId)> {
         let leader = ReplicaId(self.raw.raft.leader_id);
         self.members.get(&leader).map(|&node| (leader, node))
     }
 
-    /// Whether people should be told that there is no leader. Not in the moment between two, which every hand-over has; and not by a replica that
-    /// is no member yet, or no more, to which no leader need speak.
+    /// Whether to report the group as leaderless. This ignores the short gap between two leaders,
+    /// which every leader transfer has. It also ignores replicas that are not members, because a
+    /// leader need not contact them.
     pub fn misses_leader(&self, now: Now) -> bool {
         let last = self.heard_at.max(self.led_at);
         let had_one_lately = last > 0 && now.mono_us < last + CLOSE_US;
         self.leader().is_none() && self.progress(self.replica).is_some() && !had_one_lately
     }
 
-    /// When the leader was last heard, on the monotonic clock; a leader hears itself as long as its lease holds.
+    /// Returns the time of the last message from the leader, in monotonic µs. A leader returns the
+    /// current time, or the end of its lease if that is later.
     pub fn heard_at(&self, now: Now) -> u64 {
         if self.is_leader() {
             now.mono_us.max(self.lease_until())
@@ -254,8 +268,10 @@ impl Group {
         }
     }
 
-    /// As of when this replica has all that its leader had committed, on the monotonic clock; 0: it can't tell, or its rows are being replaced. One
-    /// that was away hears its leader long before it has caught up.
+    /// Returns the last time at which this replica had applied everything that its leader had
+    /// committed, in monotonic µs. Returns 0 if that is unknown or a snapshot is being installed.
+    ///
+    /// A replica that was offline receives messages from its leader long before it has caught up.
     pub fn fresh_at(&self, now: Now) -> u64 {
         if self.is_installing() || !self.is_initialised() {
             return 0;
@@ -269,7 +285,7 @@ impl Group {
         }
     }
 
-    /// The leader has committed everything up to `index`.
+    /// Records that the leader has committed all entries up to `index`.
     fn hear_commit(&mut self, index: u64, now: Now) {
         let applied = self.log().applied().0;
         if let Some((_, at)) = self.told.filter(|(told, _)| *told <= applied) {
@@ -281,20 +297,24 @@ impl Group {
         }
     }
 
-    /// Whether the replica has a configuration, so that it can take part.
+    /// Whether the replica has a configuration, so that it can participate in Raft.
     pub fn is_initialised(&self) -> bool {
         let conf = self.log().conf_state();
         !conf.voters.is_empty() || !conf.learners.is_empty()
     }
 
-    /// Whether no vote is granted yet, since promises of an earlier life may hold.
+    /// Whether the replica withholds its vote because promises from before a restart may still
+    /// hold.
     pub fn is_silent(&self, now: Now) -> bool {
         now.mono_us < self.silent_until
     }
 
-    /// Until when this replica elects nobody else, since the leader that it heard last counts on that, monotonic µs. Raft's own rule asks whether
-    /// it knows a leader, and any message of a later term makes it forget that: a candidate's refusal, say, that a slow disk held back for seconds.
-    /// Who borrowed from it counts on that as well.
+    /// Returns the time until which this replica must not vote, in monotonic µs. The lease of its
+    /// last leader depends on this, as do the follower leases that it has granted.
+    ///
+    /// Raft's own rule is not enough. It applies only while the replica knows a leader, and any
+    /// message of a later term clears that: for example, a candidate's rejection that a slow disk
+    /// delayed for seconds.
     fn promised_until(&self) -> u64 {
         let to_leader = match self.heard.0 > 0 && !self.is_leader() {
             true => self.heard_at + LEASE_US + DRIFT_US,
@@ -303,17 +323,19 @@ impl Group {
         to_leader.max(self.lent_until())
     }
 
-    /// Term, vote and commit index as they are in memory.
+    /// Returns the in-memory term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         self.raw.raft.hard_state()
     }
 
-    /// Whether a leader may count on promises of this replica, or one did before a restart.
+    /// Whether a leader's lease may depend on a promise of this replica, including one made before
+    /// a restart.
     pub fn has_promised(&self, now: Now) -> bool {
         self.heard.0 > 0 || self.is_silent(now)
     }
 
-    /// The hard state with a commit index that stands for everything applied, to be written before others rely on that.
+    /// Returns the hard state with a commit index that covers all applied entries. The caller must
+    /// write it before anything depends on those entries.
     pub fn commit_state(&mut self) -> HardState {
         let mut state = self.raw.store().hard_state().clone();
         state.commit = state.commit.max(self.log().applied().0);
@@ -325,7 +347,7 @@ impl Group {
         self.installing
     }
 
-    /// Until when this leader may serve strong reads alone; 0: not at all.
+    /// Returns the end of the leader lease in monotonic µs, or 0 if there is none.
     pub fn lease_until(&self) -> u64 {
         if !self.is_leader() {
             0
@@ -334,7 +356,8 @@ impl Group {
         }
     }
 
-    /// The least index that every voter and learner is known to have, but for those left out; `None` when it is not the leader.
+    /// Returns the lowest match index among the voters and learners that are not excluded. Returns
+    /// `None` if this replica is not the leader.
     pub fn matched_by_all(&self, is_left_out: impl Fn(ReplicaId) -> bool) -> Option<u64> {
         let all = self.raw.raft.prs().iter();
         let counted = all.filter(|(id, _)| !is_left_out(ReplicaId(**id)));
@@ -342,12 +365,13 @@ impl Group {
         self.is_leader().then(|| least.unwrap_or(0))
     }
 
-    /// How far a replica is as this leader sees it; `None` for one that is no member.
+    /// Returns a replica's progress as this leader sees it, or `None` if it is not a member.
     pub fn progress(&self, replica: ReplicaId) -> Option<&Progress> {
         self.raw.raft.prs().get(replica.0)
     }
 
-    /// An append of entries that are applied and may have left the log; each comes as an append of its own, with what is before it.
+    /// Builds an append from entries that are applied and may have been truncated from the log.
+    /// `kept` has one append per entry, with the index and term of the preceding entry.
     pub fn append_kept(&self, to: ReplicaId, kept: Vec<Message>) -> Option<Message> {
         let joined = join_appends(kept).into_iter().next()?;
         Some(Message {
@@ -359,7 +383,8 @@ impl Group {
         })
     }
 
-    /// Whether a replica lives and has nearly all of the log, as this leader sees it.
+    /// Whether this replica is the leader, and `replica` is reachable and has almost all of the
+    /// log.
     pub fn is_close(&self, replica: ReplicaId, now: Now) -> bool {
         if !self.is_leader() {
             return false;
@@ -376,14 +401,15 @@ impl Group {
             && matched + CLOSE_ENTRIES >= raft.raft_log.committed
     }
 
-    /// Whether another replica was heard lately by the clock.
+    /// Whether a message from `replica` arrived recently, by the monotonic clock.
     pub fn hears(&self, replica: ReplicaId, now: Now) -> bool {
         let at = self.peers_heard.get(&replica);
         at.is_some_and(|at| now.mono_us < at + CLOSE_US)
     }
 
-    /// Whether a majority of the voters (of both halves) was heard lately by the clock, so that this leader is hardly one of the past. One that was
-    /// stopped for a while takes itself for the leader until it hears better.
+    /// Whether this replica is the leader and has recently received messages from a majority of the
+    /// voters (both majorities in a joint configuration). If so, it is unlikely to be deposed. The
+    /// role alone is not enough: a leader that was paused keeps it until it learns of a later term.
     pub fn hears_majority(&self, now: Now) -> bool {
         let heard = |id: &u64| *id == self.replica.0 || self.hears(ReplicaId(*id), now);
         let most = |voters: &[u64]| {
@@ -393,7 +419,7 @@ impl Group {
         self.is_leader() && most(&conf.voters) && most(&conf.voters_outgoing)
     }
 
-    /// Whether a change of members is being made.
+    /// Whether a membership change is in progress.
     pub fn is_changing(&self) -> bool {
         self.raw.raft.has_pending_conf() || !self.log().conf_state().voters_outgoing.is_empty()
     }
@@ -402,20 +428,21 @@ impl Group {
         &self.log().conf_state().voters
     }
 
-    /// A snapshot stands for what raft does not take for applied yet, since it is not durable. A disk may take its time with that, and raft
-    /// would look for the entries before it when it campaigns.
+    /// Whether a snapshot is being installed, or is not yet durable and so not applied in Raft's
+    /// view. This can last long on a slow disk. The replica must not campaign meanwhile, because
+    /// Raft would look for the entries before the snapshot.
     fn is_restoring(&self) -> bool {
         self.installing || self.raw.raft.raft_log.applied < self.log().applied().0
     }
 
-    // ---- what happens to it ----
+    // ---- Inputs ----
 
     fn tick(&mut self, now: Now) {
         let before = self.turn();
         let held = now.mono_us < self.silent_until
             || self.log().applied().0 < self.replay_to
             || self.is_restoring();
-        // A replica that may not vote doesn't campaign either; a leader's and a follower's timers go on.
+        // A replica that may not vote must not campaign either. Its other timers keep running.
         if held && !self.is_leader() {
             self.raw.raft.election_elapsed = self
                 .raw
@@ -431,18 +458,20 @@ impl Group {
         }
     }
 
-    /// Campaigns at once, without waiting for a timeout (a lone voter, or the first replica of a new group).
+    /// Campaigns without waiting for a timeout. Used by a sole voter and by the first replica of a
+    /// new group.
     pub fn campaign(&mut self, now: Now) {
         let may_vote = now.mono_us >= self.promised_until() && !self.is_restoring();
         if self.log().applied().0 >= self.replay_to && !self.is_leader() && may_vote {
             let before = self.turn();
-            // A refusal means that it is no voter: then others will.
+            // An error means that this replica is not a voter. Another one will campaign.
             let _ = self.raw.campaign();
             self.after(before);
         }
     }
 
-    /// Whether a leader counts on entries that this replica had, and has no more: its disk is not what it was. raft-rs would panic.
+    /// Whether a heartbeat shows that this replica has lost entries that it had acknowledged, which
+    /// means that its disk was rolled back. raft-rs would panic on the message.
     pub fn has_forgotten(&self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeat
             && message.term >= self.term()
@@ -465,7 +494,7 @@ impl Group {
         {
             return;
         }
-        // A leader that hands over has given up what it was promised.
+        // A leader that transfers leadership has released the voters from their promises.
         let is_promised = now.mono_us < self.promised_until() && !is_hand_over(&message);
         if is_vote(kind) && (self.is_silent(now) || is_promised) {
             return;
@@ -478,13 +507,13 @@ impl Group {
         let term = message.term;
         let committed = match kind {
             MessageType::MsgAppend => Some(message.commit),
-            // Raft names no more there than the receiver is known to have.
+            // A heartbeat's `commit` is capped at the receiver's match index, so use `index`.
             MessageType::MsgHeartbeat => Some(message.index),
             _ => None,
         };
         let before = self.turn();
         if let Some(message) = self.hold_for_loans(message) {
-            // Errors are stale or misdirected messages: raft's peers send them again.
+            // Errors are caused by stale or misdirected messages. Raft peers retry.
             let _ = self.raw.step(message);
         }
         let raft = &self.raw.raft;
@@ -515,7 +544,8 @@ impl Group {
         self.heard_at = now.mono_us;
     }
 
-    /// Appends a command to the leader's log; `None` when it can't now.
+    /// Appends a command to the leader's log. Returns its index and term, or `None` if the replica
+    /// cannot propose now.
     pub fn propose(&mut self, data: Bytes) -> Option<(u64, u64)> {
         if !self.may_propose() && !active(Mutant::CommitsDeposedCommand) {
             return None;
@@ -547,7 +577,7 @@ impl Group {
         Some((self.last_index(), self.term()))
     }
 
-    /// Applies a committed change of members; returns the new configuration.
+    /// Applies a committed membership change and returns the new configuration.
     pub fn apply_conf_change(
         &mut self,
         change: &ConfChangeV2,
@@ -555,7 +585,7 @@ impl Group {
     ) -> raft::Result<ConfState> {
         let before = self.turn();
         let mut state = self.raw.apply_conf_change(change)?;
-        // raft-rs keeps sets, whose order differs from replica to replica.
+        // raft-rs stores the ids in hash sets, whose order differs between replicas.
         for ids in [
             &mut state.voters,
             &mut state.voters_outgoing,
@@ -572,13 +602,13 @@ impl Group {
         Ok(state)
     }
 
-    /// Asks a majority whether this is still the leader; the answer comes in [`Work::reads`].
+    /// Starts a ReadIndex request. Its result arrives in [`Work::reads`].
     pub fn read_index(&mut self, context: u64) {
         self.resting = None;
         self.raw.read_index(context.to_be_bytes().to_vec());
     }
 
-    /// Hands leadership over; the lease is gone for the rest of the term.
+    /// Starts a leader transfer, and revokes the lease for the rest of the term.
     pub fn transfer(&mut self, to: ReplicaId) {
         if self.may_propose() && to != self.replica && self.members.contains_key(&to) {
             self.recall_loans();
@@ -594,8 +624,9 @@ impl Group {
             .report_snapshot(to.0, raft::SnapshotStatus::Failure);
     }
 
-    /// A snapshot was taken over whole by a replica that has not said so since: it is sent entries again, which shows what it has. Else
-    /// it would be waited for as long as this leader leads.
+    /// Reports that a replica has received a whole snapshot. If its Raft response has not arrived,
+    /// the leader resumes sending entries to learn its state. Otherwise the leader would wait for
+    /// that response for the rest of its term.
     pub fn snapshot_done(&mut self, to: ReplicaId) {
         let progress = self.raw.raft.prs().get(to.0);
         if progress.is_some_and(|progress| progress.state == raft::ProgressState::Snapshot) {
@@ -603,7 +634,8 @@ impl Group {
         }
     }
 
-    /// Takes what there is to do. `append` numbers the log append that will carry it, if it carries anything.
+    /// Takes the pending work. `append` is the number of the log append that will carry its writes,
+    /// if it has any.
     pub fn ready(&mut self, append: u64) -> Option<Work> {
         if self.installing || !self.raw.has_ready() {
             return None;
@@ -632,8 +664,10 @@ impl Group {
         if let Some(state) = ready.hs() {
             self.raw.mut_store().set_hard_state(state.clone());
         }
-        // A commit index alone is worth no write: it is learned again. But it goes with the next entries: who holds an entry that was made
-        // after a change of members must know on a restart that the change was committed, or it would campaign under the old members.
+        // A new commit index alone is not written, because it can be learned again. It is written
+        // with the next entries, though. A replica with an entry that follows a membership change
+        // must know after a restart that the change was committed, or it would campaign with the
+        // old membership.
         if work.sync || !work.entries.is_empty() {
             let state = self.raw.store().hard_state();
             if *state != self.written {
@@ -671,12 +705,13 @@ impl Group {
         Some(work)
     }
 
-    /// Takes no ready before [`Group::installed`]: the state that the group begins with is on its way to the engine.
+    /// Suspends readies until [`Group::installed`] is called, while the group's initial state is
+    /// written to the storage engine.
     pub fn await_installation(&mut self) {
         self.installing = true;
     }
 
-    /// The installation of a snapshot has ended; its append is numbered `append`.
+    /// Reports that a snapshot is installed. `append` is the number of its log append.
     pub fn installed(&mut self, append: u64) {
         self.installing = false;
         if let Some(last) = self.unsynced.back_mut() {
@@ -684,7 +719,8 @@ impl Group {
         }
     }
 
-    /// Appends up to this number are durable; returns the messages that waited for it.
+    /// Reports that the appends up to this number are durable. Returns the messages that were
+    /// waiting for them.
     pub fn persisted(&mut self, append: u64) -> Vec<Message> {
         let mut messages = Vec::new();
         while self
@@ -700,7 +736,7 @@ impl Group {
             let applied = self.raw.store().applied().0;
             let log = &self.raw.raft.raft_log;
             if applied > log.applied && applied <= log.persisted {
-                // A snapshot that is durable now, and not only what was appended before it came.
+                // The snapshot itself is now durable, not only the appends that preceded it.
                 self.raw.advance_apply_to(applied);
             }
             self.after(before);
@@ -709,12 +745,13 @@ impl Group {
         messages
     }
 
-    /// Whether [`Group::ready`] has something to give.
+    /// Whether [`Group::ready`] would return work.
     pub fn has_work(&self) -> bool {
         !self.installing && self.raw.has_ready()
     }
 
-    /// The voter, other than this one, that has most of the log; `None` if this is no leader, or alone, or handing over already.
+    /// Returns the other active voter with the longest log. Returns `None` if there is none, if
+    /// this replica is not the leader, or if a transfer is already in progress.
     pub fn best_successor(&self) -> Option<ReplicaId> {
         if !self.may_propose() {
             return None;
@@ -731,7 +768,7 @@ impl Group {
             .map(|(id, _)| ReplicaId(*id))
     }
 
-    /// Of these voters the one that has most of the log and lives.
+    /// Returns the reachable, caught-up voter in `among` that has the longest log.
     pub fn best_of(&self, among: &[ReplicaId], now: Now) -> Option<ReplicaId> {
         let close = among.iter().filter(|id| self.is_close(**id, now));
         close
@@ -742,24 +779,24 @@ impl Group {
             .copied()
     }
 
-    /// Where the replicas live, as a snapshot says.
+    /// Sets the node of each replica from a snapshot.
     pub fn set_members(&mut self, members: BTreeMap<ReplicaId, NodeId>) {
         self.members = members;
     }
 
-    /// A snapshot stands for everything up to `index`.
+    /// Records that a snapshot has applied all entries up to `index`.
     pub fn applied_by_snapshot(&mut self, index: u64, term: u64) {
         self.raw.mut_store().set_applied((index, term));
         self.replay_to = self.replay_to.max(index);
     }
 
-    /// Everything up to `index` is applied.
+    /// Records that all entries up to `index` are applied.
     pub fn applied(&mut self, index: u64, term: u64) {
         self.raw.mut_store().set_applied((index, term));
         self.raw.advance_apply_to(index);
     }
 
-    /// What goes with a message on its way: (`sent_at`, `echo`).
+    /// Returns the lease timestamps for an outgoing message: `sent_at` and `echo`.
     pub fn stamps(&self, message: &Message, now: Now) -> (u64, u64) {
         let (term, leader, at) = self.heard;
         let echo = if term == self.term() && leader.0 == message.to && message.term == term {
@@ -770,18 +807,20 @@ impl Group {
         (if self.is_leader() { now.mono_us } else { 0 }, echo)
     }
 
-    /// The node that a message goes to.
+    /// Returns the node that a message is addressed to.
     pub fn node_of(&self, message: &Message) -> Option<NodeId> {
         self.members.get(&ReplicaId(message.to)).copied()
     }
 
-    // ---- inside ----
+    // ---- Helpers ----
 
     fn turn(&self) -> (u64, StateRole) {
         (self.raw.raft.term, self.raw.raft.state)
     }
 
-    /// raft-rs draws timeouts from the thread's randomness whenever it resets; ours come from the seed.
+    /// Runs after each call into Raft. Wakes the group, handles a change of term or role, and
+    /// restores the seeded election timeout, which raft-rs redraws from a thread-local generator on
+    /// each reset.
     fn after(&mut self, before: (u64, StateRole)) {
         self.resting = None;
         if self.turn() != before {

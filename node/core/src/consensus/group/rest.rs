@@ -1,7 +1,8 @@
-//! A group in which nothing happens rests: raft is not asked at each tick, nor by each heartbeat, as long as it is known what it would do.
+//! Quiescence: an idle group skips Raft for ticks and heartbeats whose effect is known in advance.
 //!
-//! Its leader's heartbeats and their answers go on as ever, and so do leases and elections; only what they cost is less. Whatever happens to
-//! the group ends the rest, at this replica alone: a heartbeat then finds something else than it stands for, and raft takes it.
+//! Heartbeats, their responses, leases and elections work as usual, but cost less. Any event wakes
+//! only the local replica. A heartbeat that no longer matches the replica's state is then passed to
+//! Raft.
 
 use raft::{ProgressState, StateRole};
 
@@ -10,12 +11,12 @@ use crate::ids::{NodeId, ReplicaId};
 use crate::time::{HEARTBEAT_TICKS, Now, TICK_US};
 use crate::wire::Beat;
 
-/// A leader that rests has heard all others since so long, µs: two heartbeats.
+/// A leader quiesces only if all followers have responded within this time (two heartbeats), in µs.
 const ANSWERED_US: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_US;
-/// Ticks after a heartbeat that a follower sleeps through: the next has come by then.
+/// The ticks that a quiesced follower skips after a heartbeat. The next one is due by then.
 const SLEPT_TICKS: u64 = HEARTBEAT_TICKS as u64 + 1;
 
-/// A tick of the shard that a group is in.
+/// A tick of the reactor that owns a group.
 #[derive(Clone, Copy, Debug)]
 pub struct Tick {
     pub number: u64,
@@ -23,15 +24,17 @@ pub struct Tick {
 }
 
 impl Tick {
-    /// Whether leaders send heartbeats at it: all at once.
+    /// Whether this is a heartbeat tick. All leaders send their heartbeats on the same tick.
     pub fn is_due(self) -> bool {
         self.number.is_multiple_of(HEARTBEAT_TICKS as u64)
     }
 }
 
 impl Group {
-    /// A tick; `is_idle`: the group's state machine has nothing to do. True if the group rests; else raft has been asked. One that rests need
-    /// not get any but those that are due.
+    /// Ticks the group. Returns true if it is quiesced, or false if Raft was ticked.
+    ///
+    /// `is_idle` means that the group's state machine has nothing to do. A quiesced group needs
+    /// only the heartbeat ticks.
     pub fn tick_or_rest(&mut self, tick: Tick, is_idle: bool) -> bool {
         if self.is_leader() {
             self.settle_loans(tick.now);
@@ -55,7 +58,8 @@ impl Group {
         false
     }
 
-    /// Something happens to the group after so many ticks of its shard: a follower has waited for its leader for those that it slept through.
+    /// Wakes the group at reactor tick `ticks`. A follower counts the ticks that it skipped toward
+    /// its election timeout.
     pub fn rouse(&mut self, ticks: u64) {
         if let Some(since) = self.resting.take()
             && !self.is_leader()
@@ -64,7 +68,7 @@ impl Group {
         }
     }
 
-    /// Whether all replicas have all that there is, and were heard lately.
+    /// Whether all replicas have the whole log and have responded recently, and nothing is pending.
     fn stands_still(&self, now: Now) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
@@ -83,7 +87,7 @@ impl Group {
             })
     }
 
-    /// Whether something of it is still to be written, sent or installed.
+    /// Whether anything remains to be written, sent or installed.
     fn has_unfinished(&self) -> bool {
         self.installing || !self.unsynced.is_empty() || self.raw.has_ready()
     }
@@ -92,7 +96,7 @@ impl Group {
         self.resting.is_some()
     }
 
-    /// The heartbeats of a leader that rests, each with the node that it goes to.
+    /// Returns the heartbeats of a quiesced leader, each with its destination node.
     pub fn beats(&self) -> impl Iterator<Item = (NodeId, Beat)> + '_ {
         let others = self.raw.raft.prs().iter().map(|(id, _)| ReplicaId(*id));
         others.filter(|id| *id != self.replica).filter_map(|to| {
@@ -107,7 +111,8 @@ impl Group {
         })
     }
 
-    /// Takes a heartbeat that tells this follower nothing but that its leader lives; false: raft has to see it.
+    /// Handles a heartbeat that only confirms that the leader is alive. Returns false if the
+    /// heartbeat must be passed to Raft instead.
     pub fn take_beat(&mut self, beat: &Beat, sent_at: u64, is_idle: bool, tick: Tick) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
@@ -126,7 +131,8 @@ impl Group {
         true
     }
 
-    /// Takes the answer to a heartbeat of this leader, if it still rests; false: raft has to see it.
+    /// Handles a heartbeat response on a quiesced leader. Returns false if the response must be
+    /// passed to Raft instead.
     pub fn take_answer(&mut self, beat: &Beat, echo: u64, now: Now) -> bool {
         let stands = self.rests()
             && self.is_leader()
@@ -173,7 +179,7 @@ mod tests {
         }
     }
 
-    /// Hears its leader by a whole message in the first tick.
+    /// Returns a follower that received a full Raft heartbeat on the first tick.
     fn follower() -> Group {
         let conf = ConfState {
             voters: vec![1, 2, 3],
@@ -209,7 +215,7 @@ mod tests {
                     group.rouse(number - 1);
                 }
                 let tick = tick(*number);
-                // One that rests is asked only when heartbeats are due.
+                // A quiesced group gets only the heartbeat ticks.
                 if tick.is_due() || !group.rests() {
                     group.tick_or_rest(tick, true);
                 }
@@ -235,7 +241,7 @@ mod tests {
         assert!(!takes(&Beat { from, ..beat(0) }), "another leader");
         let mut group = follower();
         assert!(!group.take_answer(&beat(0), 1, at.now), "it leads nobody");
-        // A vote that is not written yet may be forgotten.
+        // A vote that has not been written yet could be lost.
         let message = beat(0).message(1, 0);
         let later = crate::wire::RaftMessage {
             message: raft::eraftpb::Message {

@@ -63,7 +63,7 @@ fn a_promise_to_a_leader_outlives_a_later_term() {
     let vote = MessageType::MsgRequestVote;
     let end = second + LEASE_US + DRIFT_US;
     assert_eq!(hear(3, vote, 7, b"", end - 1), (6, 0));
-    // Its leader hands over, and has no lease any more.
+    // The leader transfers its leadership, so it has given up its lease.
     assert_eq!(hear(2, vote, 7, CAMPAIGN_TRANSFER, end - 1), (7, 2));
     assert_eq!(hear(3, vote, 8, b"", end), (8, 3));
 }
@@ -168,7 +168,7 @@ fn entries_that_a_leader_counts_on_are_missed() {
     let log = GroupLog::new((0, 0), vec![entry(1), entry(2)], state, conf, (0, 0));
     let (id, replica, now) = (GroupId(5), ReplicaId(1), Now::default());
     let group = Group::new(id, replica, log, BTreeMap::new(), 7, true, now).unwrap();
-    // (term, commit index) of a heartbeat; one of the past says nothing.
+    // The term and commit index of a heartbeat. A heartbeat of an earlier term proves nothing.
     for (term, commit, forgotten) in [(2, 2, false), (2, 3, true), (3, 3, true), (1, 3, false)] {
         let mut heartbeat = Message {
             term,
@@ -193,7 +193,7 @@ fn appends_are_joined_only_where_one_begins_at_the_others_end() {
         joined,
         vec![append(1, 9, &[10, 11]), append(2, 4, &[5, 6, 7])]
     );
-    // After a refusal: entry 9 does not follow an append that stands behind 9.
+    // After a rejection: entry 9 must not be added to an append that starts after index 9.
     let apart = vec![append(1, 9, &[]), append(1, 8, &[9])];
     assert_eq!(join_appends(apart.clone()), apart);
 }
