@@ -538,7 +538,7 @@ pub enum Error {
     #[error("the conditional request failed")]
     ConditionFailed { item: Option<Bytes> },
     /// A transaction in progress has prepared the item. Nothing was written.
-    #[error("a transaction is under way for the item")]
+    #[error("a transaction is in progress for the item")]
     Conflict {
         /// The conflict is with another attempt that has the same client request token.
         same_token: bool,
@@ -554,13 +554,13 @@ pub enum Error {
     TableInUse(String),
     /// The policy does not have the expected revision. Nothing was changed. `current` is 0 if there
     /// is no policy.
-    #[error("the policy is of revision {current}")]
+    #[error("the current policy revision is {current}")]
     PolicyMismatch { current: u64 },
     /// The cluster is overloaded or low on space. Nothing was written. A later retry may succeed.
     #[error("throttled: {0}")]
     Throttled(String),
     /// Like [`Error::Throttled`], but the overloaded part of the table is known.
-    #[error("throttled: too much is written to the same {0:?}")]
+    #[error("throttled: too many writes to the same {0:?}")]
     Pressed(Pressed),
     /// The item collection has reached the size limit for tables with local indexes. Nothing was
     /// written. Writes that shrink the collection are still accepted.

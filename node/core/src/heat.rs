@@ -21,7 +21,7 @@ use crate::meta::splits::collection_start;
 /// larger error would leave one half overloaded.
 const ROWS_MAX: usize = 96;
 /// One in this many requests is sampled.
-const SAMPLE: u64 = 8;
+const SAMPLE_INTERVAL: u64 = 8;
 /// The time constant of the rates' exponential decay, in µs.
 const DECAY_US: u64 = 1_000_000;
 /// The minimum share of the load on each side of a split, in percent.
@@ -77,7 +77,7 @@ impl Meter {
 
     fn sample(&self, number: u64, row: &[u8]) {
         // Drop the sample if the lock is held, so that no request blocks on it.
-        if number.is_multiple_of(SAMPLE)
+        if number.is_multiple_of(SAMPLE_INTERVAL)
             && let Some(mut rows) = self.rows.try_lock()
         {
             rows.add(row, 1);
@@ -167,7 +167,7 @@ impl TopRows {
 /// Exponentially decayed rates, per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rates {
-    seen: [u64; 3],
+    last_totals: [u64; 3],
     at_us: u64,
     pub reads: f64,
     pub writes: f64,
@@ -178,25 +178,25 @@ impl Rates {
     /// Starts with zero rates, ignoring what the meter has counted so far.
     pub fn new(meter: &Meter, now_us: u64) -> Rates {
         Rates {
-            seen: meter.totals(),
+            last_totals: meter.totals(),
             at_us: now_us,
             ..Rates::default()
         }
     }
 
     pub fn update(&mut self, meter: &Meter, now_us: u64) {
-        let past_us = now_us.saturating_sub(self.at_us);
-        if past_us == 0 {
+        let elapsed_us = now_us.saturating_sub(self.at_us);
+        if elapsed_us == 0 {
             return;
         }
         let totals = meter.totals();
-        let weight = past_us as f64 / (past_us + DECAY_US) as f64;
+        let weight = elapsed_us as f64 / (elapsed_us + DECAY_US) as f64;
         let rates = [&mut self.reads, &mut self.writes, &mut self.bytes];
-        for ((rate, seen), total) in rates.into_iter().zip(self.seen).zip(totals) {
-            let now = total.saturating_sub(seen) as f64 * 1e6 / past_us as f64;
+        for ((rate, last), total) in rates.into_iter().zip(self.last_totals).zip(totals) {
+            let now = total.saturating_sub(last) as f64 * 1e6 / elapsed_us as f64;
             *rate += (now - *rate) * weight;
         }
-        (self.seen, self.at_us) = (totals, now_us);
+        (self.last_totals, self.at_us) = (totals, now_us);
     }
 
     /// Returns the load, in small requests per second.
@@ -220,11 +220,11 @@ pub struct Shape {
 
 /// Whether splitting at `at` leaves at least the minimum share of the load on each side.
 pub fn divides(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
-    let weigh = |is_left: bool| -> u64 {
+    let side_weight = |is_left: bool| -> u64 {
         let side = rows.iter().filter(|(row, _)| (row[..] < *at) == is_left);
         side.map(|(_, weight)| weight).sum()
     };
-    let (left, right) = (weigh(true), weigh(false));
+    let (left, right) = (side_weight(true), side_weight(false));
     let least = left.min(right);
     least > 0 && least * 100 >= (left + right) * PART_MIN_PERCENT
 }
@@ -241,22 +241,25 @@ impl Shape {
             *units.entry(unit(row)).or_default() += weight;
         }
         // Candidate split keys, each with the load to its right.
-        let mut cuts: Vec<(Bytes, u64)> = Vec::new();
+        let mut candidates: Vec<(Bytes, u64)> = Vec::new();
         let mut left = 0;
         for (unit, weight) in units {
             // Rows without a split key (`None`) sort first. They are at the start of the partition.
             let least = left.min(total - left);
             let divides = least > 0 && least * 100 >= total * PART_MIN_PERCENT;
-            cuts.extend(unit.filter(|_| divides).map(|at| (at, total - left)));
+            candidates.extend(unit.filter(|_| divides).map(|at| (at, total - left)));
             left += weight;
         }
-        let cut_off = |parts: u64| {
-            let off = |(_, right): &&(Bytes, u64)| (right * parts).abs_diff(total);
-            cuts.iter().min_by_key(off).map(|(at, _)| at.clone())
+        let best_split_key = |parts: u64| {
+            let deviation = |(_, right): &&(Bytes, u64)| (right * parts).abs_diff(total);
+            candidates
+                .iter()
+                .min_by_key(deviation)
+                .map(|(at, _)| at.clone())
         };
         Shape {
-            cut: cut_off(2),
-            third: cut_off(3),
+            cut: best_split_key(2),
+            third: best_split_key(3),
             top,
             hot: hot_key(rows, total),
         }
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_count_as_served_where_they_were() {
+    fn marks_only_the_serving_replica_as_served() {
         let (leader, follower) = (Meter::default(), Meter::default());
         follower.read(b"a", 10);
         leader.add_reads(&follower.take_reads());
@@ -296,17 +299,17 @@ mod tests {
     }
 
     #[test]
-    fn what_a_follower_has_served_counts_once_at_its_leader() {
+    fn counts_follower_reads_once_at_the_leader() {
         let (follower, leader) = (Meter::default(), Meter::default());
         (0..80).for_each(|_| follower.read(&row(1), 10));
         leader.add_reads(&follower.take_reads());
         leader.add_reads(&follower.take_reads());
         assert_eq!(leader.totals(), [80, 0, 800]);
-        assert_eq!(leader.rows(), [(row(1), 80 / SAMPLE)]);
+        assert_eq!(leader.rows(), [(row(1), 80 / SAMPLE_INTERVAL)]);
     }
 
     #[test]
-    fn a_steady_rate_is_found_and_forgotten() {
+    fn rates_converge_and_decay() {
         let meter = Meter::default();
         let mut rates = Rates::new(&meter, 0);
         for tick in 1..=100 {
@@ -324,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn even_load_is_cut_in_the_middle() {
+    fn splits_uniform_load_in_the_middle() {
         let meter = Meter::default();
         // The stride is coprime to the sampling interval, so that all rows are sampled.
         for n in 0..80_000_u32 {
@@ -340,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn one_key_is_set_apart_and_then_said_to_be_hot() {
+    fn detects_a_hot_key() {
         let rows = [(row(1), 5), (row(2), 90), (row(3), 5)];
         let shape = Shape::of(&rows, |row| Some(row.clone()));
         assert_eq!((shape.cut, shape.hot), (None, Some((row(2), 0.9))));
@@ -351,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rows_of_one_key_make_it_hot() {
+    fn sums_the_rows_of_a_hot_partition_key() {
         use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
         let row = |key: &str, sort: u8| {
             let key = partition_key(&[Part::S(key)]);
@@ -365,10 +368,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_divides_what_comes_later_unless_the_load_wanders() {
-        let divides_later = |row_at: fn(u32) -> u32| {
+    fn split_key_stays_valid_only_for_stationary_load() {
+        let stays_valid = |row_at: fn(u32) -> u32| {
             let meter = Meter::default();
-            let ask = |numbers: std::ops::Range<u32>| {
+            let write_rows = |numbers: std::ops::Range<u32>| {
                 for number in numbers {
                     meter.write(&row(row_at(number)), 1);
                     // Simulate 1,000 requests per second.
@@ -377,20 +380,20 @@ mod tests {
                     }
                 }
             };
-            ask(0..1000);
+            write_rows(0..1000);
             let cut = shape(&meter).cut.unwrap();
-            ask(1000..2500);
+            write_rows(1000..2500);
             divides(&meter.rows(), &cut)
         };
-        assert!(divides_later(|n| n.wrapping_mul(619) % 1000));
+        assert!(stays_valid(|n| n.wrapping_mul(619) % 1000));
         // Sequential writes or a scan.
-        assert!(!divides_later(|n| n));
-        assert!(!divides_later(|n| 9000 - n));
+        assert!(!stays_valid(|n| n));
+        assert!(!stays_valid(|n| 9000 - n));
         assert!(!divides(&[], b"m"));
     }
 
     #[test]
-    fn what_may_not_be_cut_stays_whole() {
+    fn keeps_indivisible_ranges_whole() {
         let rows = [(row(1), 30), (row(2), 30), (row(3), 40)];
         // Rows 2 and 3 are indivisible, and row 1 starts the partition.
         let unit = |r: &Bytes| (*r != row(1)).then(|| row(2));

@@ -17,7 +17,7 @@ use crate::partition::evaluate::placeholders;
 use crate::store::{self, KeyRange, Keyspace, Reader};
 
 /// An item fetched from the base table is charged in units of this size, rounded up.
-const FETCH_STEP_BYTES: u64 = 4096;
+const FETCH_UNIT_BYTES: u64 = 4096;
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
 const WORK_UNITS_MAX: usize = 8 << 20;
@@ -37,7 +37,7 @@ impl Paged {
     /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
     /// "Local secondary indexes").
     pub fn looked_at(&self) -> u64 {
-        self.bytes + self.fetched * FETCH_STEP_BYTES
+        self.bytes + self.fetched * FETCH_UNIT_BYTES
     }
 }
 
@@ -77,7 +77,7 @@ pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Err
 /// Returns the encoded item of a row, or `None` for a tombstone.
 fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, store::Error> {
     if record.intent || record.siblings {
-        return Err(corrupt(row, &"a record of a kind that this table has not"));
+        return Err(corrupt(row, &"unexpected intent or sibling record"));
     }
     Ok((!record.tombstone).then_some(record.payload))
 }
@@ -88,7 +88,7 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
 /// fails or a row is corrupt.
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error> {
-    let mut pager = Pager::of(page)?;
+    let mut pager = Pager::new(page)?;
     let range = KeyRange {
         keyspace: Keyspace::Data,
         start: page.start.clone(),
@@ -99,7 +99,7 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error
         &range,
         page.reverse,
         &mut |key, value| match pager.visit(reader, key, value) {
-            Ok(go_on) => go_on,
+            Ok(proceed) => proceed,
             Err(error) => {
                 failed = Some(error);
                 false
@@ -124,7 +124,7 @@ struct Pager<'p> {
 }
 
 impl<'p> Pager<'p> {
-    fn of(page: &'p Page) -> Result<Self, api::Error> {
+    fn new(page: &'p Page) -> Result<Self, api::Error> {
         let invalid =
             |error: kv_model::expression::Error| api::Error::Validation(error.to_string());
         let filter = match &page.filter {
@@ -171,11 +171,11 @@ impl<'p> Pager<'p> {
             // The item may be slightly newer than its index entry.
             if let Some(item) = base_item(reader, key)? {
                 let size = item::size(&item).map_err(|error| corrupt(key, &error))? as u64;
-                self.paged.fetched += size.div_ceil(FETCH_STEP_BYTES).max(1);
-                self.take(key, &item)?;
+                self.paged.fetched += size.div_ceil(FETCH_UNIT_BYTES).max(1);
+                self.add_item(key, &item)?;
             }
         } else {
-            self.take(key, encoded)?;
+            self.add_item(key, encoded)?;
         }
         let limited = self.page.limit > 0 && self.paged.scanned >= u64::from(self.page.limit);
         let is_expensive = self.units >= WORK_UNITS_MAX;
@@ -187,7 +187,7 @@ impl<'p> Pager<'p> {
     }
 
     /// Filters and projects an item, and adds it to the page.
-    fn take(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
+    fn add_item(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
         let projects = self.projection.is_some() && !self.page.count_only;
         if self.filter.is_none() && !projects {
             self.paged.count += 1;
@@ -196,10 +196,10 @@ impl<'p> Pager<'p> {
             }
             return Ok(());
         }
-        let whole = item::decode(encoded).map_err(|error| corrupt(key, &error))?;
+        let decoded = item::decode(encoded).map_err(|error| corrupt(key, &error))?;
         let work = Work::for_item(encoded.len());
         let matches = match &self.filter {
-            Some(filter) => filter.matches_within(Some(&whole), &work),
+            Some(filter) => filter.matches_within(Some(&decoded), &work),
             None => Ok(true),
         };
         self.units += self.units_per_item + work.units();
@@ -209,7 +209,7 @@ impl<'p> Pager<'p> {
         self.paged.count += 1;
         if !self.page.count_only {
             self.paged.items.push(match &self.projection {
-                Some(projection) => item::encode(&projection.apply(&whole)),
+                Some(projection) => item::encode(&projection.apply(&decoded)),
                 None => Bytes::copy_from_slice(encoded),
             });
         }
@@ -220,11 +220,11 @@ impl<'p> Pager<'p> {
 /// Reads the base table item of a local index entry.
 fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Bytes>, store::Error> {
     let row = IndexSchema::base_row(entry).map_err(|error| corrupt(entry, &error))?;
-    let of_row = Get {
+    let request = Get {
         row: row.into(),
         ..Default::default()
     };
-    Ok(get(reader, &of_row)?.item)
+    Ok(get(reader, &request)?.item)
 }
 
 /// Reads raw rows.
@@ -378,15 +378,15 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_item_is_none_with_a_version() {
-        let get_of = |sort| Get {
+    fn deleted_item_returns_only_its_version() {
+        let get_request = |sort| Get {
             table: 1,
             row: row(ITEM_INDEX, sort).into(),
             ..Default::default()
         };
-        let found = get(&rows(), &get_of("a")).unwrap();
+        let found = get(&rows(), &get_request("a")).unwrap();
         assert!(found.item.is_some() && found.version == 7);
-        let deleted = get(&rows(), &get_of("b")).unwrap();
+        let deleted = get(&rows(), &get_request("b")).unwrap();
         assert_eq!(
             deleted,
             Got {
@@ -394,14 +394,14 @@ mod tests {
                 version: 7
             }
         );
-        assert_eq!(get(&rows(), &get_of("z")).unwrap(), Got::default());
+        assert_eq!(get(&rows(), &get_request("z")).unwrap(), Got::default());
     }
 
     #[test]
     fn pages_cover_a_range_without_gaps_or_repeats() {
         for reverse in [false, true] {
             for (limit, max_bytes) in [(1, 1 << 20), (2, 1 << 20), (0, 1), (0, 1 << 20)] {
-                let mut page_of = Page {
+                let mut request = Page {
                     reverse,
                     limit,
                     max_bytes,
@@ -409,15 +409,15 @@ mod tests {
                 };
                 let mut found = Vec::new();
                 loop {
-                    let paged = page(&rows(), &page_of).unwrap();
+                    let paged = page(&rows(), &request).unwrap();
                     assert!(limit == 0 || paged.scanned <= u64::from(limit));
                     assert_eq!(paged.bytes, 2 * paged.scanned);
                     found.extend(paged.items);
                     let Some(last) = paged.last else { break };
                     if reverse {
-                        page_of.end = last;
+                        request.end = last;
                     } else {
-                        page_of.start = [&last[..], &[0]].concat().into();
+                        request.start = [&last[..], &[0]].concat().into();
                     }
                 }
                 if reverse {
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_see_all_and_keep_some() {
+    fn filter_counts_scanned_and_matching_items() {
         let values: Item = [(":c".to_owned(), AttributeValue::S("c".into()))].into();
         let filter = api::Expression {
             text: "b >= :c".into(),
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_record_are_corruption() {
+    fn reports_invalid_records_as_corruption() {
         let mut rows = rows();
         rows.0
             .insert(row(ITEM_INDEX, "a"), Bytes::from_static(b"\xff"));

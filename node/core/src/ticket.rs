@@ -32,9 +32,9 @@ pub struct Ticket {
     leader: AtomicU64,
     /// Strong reads must go through the reactor despite the lease, because the storage engine may
     /// lack writes that are visible elsewhere.
-    guarded: AtomicBool,
+    needs_reactor: AtomicBool,
     /// A global index may lack some of this partition's writes.
-    unfed: AtomicBool,
+    indexes_behind: AtomicBool,
     /// The load on the local replica.
     pub meter: Meter,
 }
@@ -49,25 +49,26 @@ impl Ticket {
     pub fn strong(&self, range_version: u64, now: Now) -> Option<Pass> {
         self.strong_reads.fetch_add(1, Ordering::Relaxed);
         let pass = Pass(self.generation.load(Ordering::Acquire));
-        // Check the guard last. The reactor sets it before the lease, and this thread may be
+        // Check `needs_reactor` last. The reactor sets it before the lease, and this thread may be
         // suspended between any two of these loads.
-        let may =
-            self.is_of(range_version) && self.leased(now) && !self.guarded.load(Ordering::Acquire);
-        may.then_some(pass)
+        let allowed = self.has_range_version(range_version)
+            && self.has_lease(now)
+            && !self.needs_reactor.load(Ordering::Acquire);
+        allowed.then_some(pass)
     }
 
     /// The range is set before the generation is incremented, so a reader that has loaded the new
     /// generation also sees the new range.
-    fn is_of(&self, range_version: u64) -> bool {
+    fn has_range_version(&self, range_version: u64) -> bool {
         self.range_version.load(Ordering::Acquire) == range_version
     }
 
     /// Whether the result of a read under `pass` is linearizable.
     pub fn still_strong(&self, pass: Pass, now: Now) -> bool {
-        self.leased(now) && self.generation.load(Ordering::Acquire) == pass.0
+        self.has_lease(now) && self.generation.load(Ordering::Acquire) == pass.0
     }
 
-    fn leased(&self, now: Now) -> bool {
+    fn has_lease(&self, now: Now) -> bool {
         let until = self.lease_until.load(Ordering::Acquire);
         now.mono_us < until || until > 0 && active(Mutant::ServesAfterLease)
     }
@@ -77,8 +78,10 @@ impl Ticket {
     pub fn eventual(&self, range_version: u64, now: Now) -> Option<Pass> {
         let pass = Pass(self.generation.load(Ordering::Acquire));
         let fresh = self.fresh_at.load(Ordering::Acquire);
-        (fresh > 0 && self.is_of(range_version) && now.mono_us < fresh.saturating_add(EVENTUAL_US))
-            .then_some(pass)
+        (fresh > 0
+            && self.has_range_version(range_version)
+            && now.mono_us < fresh.saturating_add(EVENTUAL_US))
+        .then_some(pass)
     }
 
     /// Whether the replica stayed unchanged during the read under `pass`.
@@ -89,7 +92,7 @@ impl Ticket {
     /// Whether the global indexes contain all of this partition's writes. Meaningful only on the
     /// leader.
     pub fn is_fed(&self) -> bool {
-        !self.unfed.load(Ordering::Acquire)
+        !self.indexes_behind.load(Ordering::Acquire)
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -118,12 +121,12 @@ impl Ticket {
         self.lease_until.store(until, Ordering::Release);
     }
 
-    pub(crate) fn set_guarded(&self, guarded: bool) {
-        self.guarded.store(guarded, Ordering::Release);
+    pub(crate) fn set_guarded(&self, needs_reactor: bool) {
+        self.needs_reactor.store(needs_reactor, Ordering::Release);
     }
 
-    pub(crate) fn set_unfed(&self, unfed: bool) {
-        self.unfed.store(unfed, Ordering::Release);
+    pub(crate) fn set_unfed(&self, indexes_behind: bool) {
+        self.indexes_behind.store(indexes_behind, Ordering::Release);
     }
 
     pub(crate) fn set_fresh(&self, at: u64) {

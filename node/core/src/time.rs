@@ -54,13 +54,16 @@ impl Hybrid {
     /// Advances the timestamp for `us` elapsed microseconds, more slowly than real time so that a
     /// wall clock that is behind can catch up.
     pub fn passed(self, us: u64) -> Hybrid {
-        Hybrid(self.0.saturating_add(us.saturating_mul(SLOW_PER_US)))
+        Hybrid(
+            self.0
+                .saturating_add(us.saturating_mul(CATCH_UP_UNITS_PER_US)),
+        )
     }
 }
 
 /// HLC units per microsecond while the HLC is ahead of the wall clock. This is about three quarters
 /// of the real-time rate of 65.536.
-const SLOW_PER_US: u64 = 49;
+const CATCH_UP_UNITS_PER_US: u64 = 49;
 
 /// The hybrid logical clock from which a partition's leader takes timestamps.
 ///
@@ -98,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hybrid_time_grows_while_the_wall_clock_stands_or_falls() {
+    fn timestamps_increase_when_the_wall_clock_does_not() {
         let first = Hybrid::default().after(1000);
         assert_eq!(first, Hybrid::from_wall(1000));
         let second = first.after(1000);
@@ -108,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_ahead_goes_on_until_the_wall_has_caught_up() {
+    fn clock_advances_slowly_while_ahead_of_the_wall_clock() {
         const HOUR_MS: u64 = 3_600_000;
         let mut clock = HybridClock::default();
         let mut at = |mono_ms: u64, wall_ms: u64| {
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_before_anyone_can_be_elected() {
+    fn lease_ends_before_the_election_timeout() {
         const { assert!(LEASE_US + DRIFT_US < TICK_US * ELECTION_TICKS as u64) };
     }
 }

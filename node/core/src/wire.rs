@@ -68,19 +68,19 @@ pub fn shard_of(group: GroupId, shards: u32) -> u32 {
 /// The reason that a frame cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a frame of {0} bytes is too short")]
+    #[error("truncated frame ({0} bytes)")]
     Short(usize),
-    #[error("a frame of format {0}; this node reads up to {WIRE_VERSION}")]
+    #[error("unsupported frame version {0}; this node reads versions up to {WIRE_VERSION}")]
     Version(u8),
-    #[error("a frame of unknown kind {0}")]
+    #[error("unknown frame kind {0}")]
     Kind(u8),
-    #[error("a frame without a body")]
+    #[error("the frame has no body")]
     Empty,
-    #[error("a message that can't be decoded")]
+    #[error("cannot decode a message")]
     Message(#[from] prost::DecodeError),
-    #[error("a raft message with groups, which it never has")]
+    #[error("a Raft message contains a protobuf group")]
     Group,
-    #[error("a raft message that can't be decoded")]
+    #[error("cannot decode a Raft message")]
     Raft(#[from] protobuf::ProtobufError),
 }
 
@@ -418,7 +418,7 @@ impl RaftFrame {
         self.0.resize(at + size as usize, 0);
         message
             .write_to_with_cached_sizes(&mut CodedOutputStream::bytes(&mut self.0[at..]))
-            .expect("a message has the size that it was measured to have");
+            .expect("the buffer has the computed size of the message");
     }
 
     pub fn len(&self) -> usize {
@@ -533,8 +533,9 @@ fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
     Ok((header, length))
 }
 
-/// Decodes a frame. Skips the Raft messages and heartbeats of groups for which `mine` is false.
-pub fn decode(frame: &Bytes, mine: impl Fn(GroupId) -> bool) -> Result<Frame, Error> {
+/// Decodes a frame. Skips the Raft messages and heartbeats of groups for which `is_wanted` is
+/// false.
+pub fn decode(frame: &Bytes, is_wanted: impl Fn(GroupId) -> bool) -> Result<Frame, Error> {
     let to = target(frame)?;
     let mut body = frame.slice(HEADER_BYTES..);
     if to != Target::Every {
@@ -547,7 +548,7 @@ pub fn decode(frame: &Bytes, mine: impl Fn(GroupId) -> bool) -> Result<Frame, Er
     }
     let wall_ms = (&frame[2..]).get_u64();
     if frame[1] == beats::KIND {
-        let beats = beats::decode(&body, mine)?;
+        let beats = beats::decode(&body, is_wanted)?;
         return Ok(Frame::Beats { wall_ms, beats });
     }
     let mut messages = Vec::new();
@@ -559,7 +560,7 @@ pub fn decode(frame: &Bytes, mine: impl Fn(GroupId) -> bool) -> Result<Frame, Er
             echo,
         } = header;
         let bytes = body.split_to(length);
-        if mine(group) {
+        if is_wanted(group) {
             let message = codec::message(&bytes)?;
             messages.push(RaftMessage {
                 group,
@@ -577,7 +578,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn raft_frames_come_back_and_each_shard_takes_its_own() {
+    fn raft_frames_round_trip_and_filter_by_group() {
         let mut message = eraftpb::Message {
             to: 7,
             ..Default::default()
@@ -599,13 +600,13 @@ mod tests {
         assert!(receivers(&bytes[..bytes.len() - 1], 4).is_err());
         let Frame::Raft {
             wall_ms: 77,
-            messages: mine,
+            messages,
         } = decode(&bytes, |g| g.0 == 5).unwrap()
         else {
-            panic!("not raft")
+            panic!("expected a Raft frame")
         };
         assert_eq!(
-            mine,
+            messages,
             vec![RaftMessage {
                 group: GroupId(5),
                 sent_at: 13,
@@ -616,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_named_without_decoding() {
+    fn names_frames_without_decoding() {
         let name = |kind| kind_name(&encode(1, Target::Shard(0), 5, kind));
         assert_eq!(name(Kind::Forward(Forward::default())), "request");
         assert_eq!(name(Kind::MetaEvents(Default::default())), "metadata-page");
@@ -626,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_frames_are_errors() {
+    fn rejects_truncated_and_newer_frames() {
         let ack = SnapshotAck {
             group: 1,
             transfer: 2,
@@ -649,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throttle_says_what_there_is_too_much_for() {
+    fn throttled_response_keeps_its_reason() {
         let reply = |pressed: Option<i32>| ForwardReply {
             message: "busy".into(),
             pressed,

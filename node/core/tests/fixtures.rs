@@ -22,7 +22,9 @@ const MESSAGES: &str = include_str!("../fixtures/messages-v1.tsv");
 
 fn lines() -> impl Iterator<Item = (&'static str, Bytes)> {
     MESSAGES.lines().map(|line| {
-        let (what, bytes) = line.split_once('\t').expect("a name, a tab, hex");
+        let (what, bytes) = line
+            .split_once('\t')
+            .expect("a line is a name, a tab and hex digits");
         (what, hex::decode(bytes).expect("hex").into())
     })
 }
@@ -32,22 +34,24 @@ fn bytes_of(what: &str) -> Bytes {
     found.unwrap_or_else(|| panic!("no line for {what}")).1
 }
 
-fn again<M: Message + Default>(bytes: &Bytes) -> Vec<u8> {
-    M::decode(bytes.clone()).expect("decodes").encode_to_vec()
+fn reencode<M: Message + Default>(bytes: &Bytes) -> Vec<u8> {
+    M::decode(bytes.clone())
+        .expect("the fixture decodes")
+        .encode_to_vec()
 }
 
 /// Decodes the bytes and encodes them again with this build.
-fn written_again(what: &str, bytes: &Bytes) -> Vec<u8> {
+fn reencode_fixture(what: &str, bytes: &Bytes) -> Vec<u8> {
     match what.split(' ').next() {
         Some("entry") => {
             let command = Command::decode_entry(bytes).expect(what);
             command.encode_entry().into()
         }
-        Some("replica") => again::<ReplicaState>(bytes),
-        Some("request") => again::<Remembered>(bytes),
-        Some("outcome") => again::<Outcome>(bytes),
-        Some("change") => again::<Change>(bytes),
-        Some("intent") => again::<Intent>(bytes),
+        Some("replica") => reencode::<ReplicaState>(bytes),
+        Some("request") => reencode::<Remembered>(bytes),
+        Some("outcome") => reencode::<Outcome>(bytes),
+        Some("change") => reencode::<Change>(bytes),
+        Some("intent") => reencode::<Intent>(bytes),
         Some("metadata") => {
             let key = Key::decode(&bytes[..9]).expect(what);
             let record = Record::decode(key, bytes.slice(9..)).expect(what);
@@ -56,20 +60,20 @@ fn written_again(what: &str, bytes: &Bytes) -> Vec<u8> {
         Some("frame") => {
             let target = wire::target(bytes).expect(what);
             let Ok(Frame::One { wall_ms, kind }) = wire::decode(bytes, |_| true) else {
-                panic!("{what}: another frame");
+                panic!("{what}: expected a single-message frame");
             };
             wire::encode(1, target, wall_ms, kind).into()
         }
-        _ => panic!("{what}: what is that?"),
+        _ => panic!("{what}: unknown kind of fixture"),
     }
 }
 
 #[test]
-fn messages_of_version_1() {
+fn v1_messages_round_trip() {
     assert_eq!(lines().count(), 62);
     for (what, bytes) in lines() {
-        let again = written_again(what, &bytes);
-        assert_eq!(hex::encode(again), hex::encode(&bytes), "{what}");
+        let encoded = reencode_fixture(what, &bytes);
+        assert_eq!(hex::encode(encoded), hex::encode(&bytes), "{what}");
     }
 }
 
@@ -79,7 +83,7 @@ fn text(bytes: &'static str) -> Bytes {
 
 /// Checks that no two fields have swapped their tags.
 #[test]
-fn what_is_on_disks_means_what_it_did() {
+fn v1_disk_fields_keep_their_meaning() {
     let id = |origin, number| RequestId { origin, number };
     let change = Change {
         format: 1,
@@ -135,7 +139,7 @@ fn what_is_on_disks_means_what_it_did() {
 
 /// This field was added after the fixture file was created.
 #[test]
-fn a_write_that_is_not_logged_says_so() {
+fn unlogged_flag_encoding() {
     let write = RowWrite {
         unlogged: true,
         ..RowWrite::default()
@@ -144,7 +148,7 @@ fn a_write_that_is_not_logged_says_so() {
 }
 
 #[test]
-fn a_replica_knows_itself_again() {
+fn v1_replica_state_fields_keep_their_meaning() {
     let state = ReplicaState::decode(bytes_of("replica")).unwrap();
     let place = |replica, node| Place { replica, node };
     let expected = ReplicaState {
@@ -183,7 +187,7 @@ fn a_replica_knows_itself_again() {
 }
 
 #[test]
-fn keys_of_version_1() {
+fn v1_key_encoding() {
     let group = GroupId(2);
     for (key, expected) in [
         (
@@ -202,7 +206,7 @@ fn keys_of_version_1() {
 }
 
 #[test]
-fn frames_of_raft_messages_of_version_1() {
+fn v1_raft_frame_encoding() {
     let entry = eraftpb::Entry {
         term: 9,
         index: 3,
@@ -237,7 +241,7 @@ fn frames_of_raft_messages_of_version_1() {
 }
 
 #[test]
-fn a_frame_of_beats() {
+fn v1_heartbeat_frame_encoding() {
     let frozen = concat!(
         "0103000000000000004d",             // version, kind, the sender's wall clock
         "000000000000000b0000000000000000", // sent, echoed

@@ -24,7 +24,7 @@ use crate::time::LEASE_US;
 pub struct Lease {
     term: u64,
     echoes: BTreeMap<ReplicaId, u64>,
-    void: bool,
+    revoked: bool,
 }
 
 impl Lease {
@@ -37,14 +37,14 @@ impl Lease {
     }
 
     /// Revokes the lease for the rest of the term.
-    pub fn void(&mut self) {
-        self.void = true;
+    pub fn revoke(&mut self) {
+        self.revoked = true;
     }
 
     /// Called when a leader transfer ends without a new leader. The lease stays revoked.
     pub fn transfer_aborted(&mut self) {
         if active(Mutant::LeaseAfterAbortedTransfer) {
-            self.void = false;
+            self.revoked = false;
         }
     }
 
@@ -58,18 +58,18 @@ impl Lease {
     /// Returns the end of the lease in this node's monotonic µs, or 0 if there is no lease. The
     /// lease of a sole voter never ends.
     pub fn until(&self, me: ReplicaId, voters: &ConfState) -> u64 {
-        if self.void {
+        if self.revoked {
             return 0;
         }
-        let incoming = self.majority(me, &voters.voters);
+        let incoming = self.majority_until(me, &voters.voters);
         if voters.voters_outgoing.is_empty() {
             incoming
         } else {
-            incoming.min(self.majority(me, &voters.voters_outgoing))
+            incoming.min(self.majority_until(me, &voters.voters_outgoing))
         }
     }
 
-    fn majority(&self, me: ReplicaId, voters: &[u64]) -> u64 {
+    fn majority_until(&self, me: ReplicaId, voters: &[u64]) -> u64 {
         let bound = |voter: u64| match self.echoes.get(&ReplicaId(voter)) {
             _ if voter == me.0 => u64::MAX,
             Some(sent_at) => sent_at + LEASE_US,
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_the_majority_of_both_configurations() {
+    fn requires_both_majorities_of_a_joint_configuration() {
         let me = ReplicaId(1);
         let mut lease = Lease::default();
         lease.begin(4);
@@ -109,9 +109,9 @@ mod tests {
         assert_eq!(
             lease.until(me, &voters(&[1, 2, 3], &[])),
             100 + LEASE_US,
-            "an echo of another term counts for nothing"
+            "an echo from another term is ignored"
         );
-        lease.void();
+        lease.revoke();
         assert_eq!(lease.until(me, &voters(&[1], &[])), 0);
         lease.begin(5);
         assert_eq!(lease.until(me, &voters(&[1], &[])), u64::MAX);

@@ -94,7 +94,7 @@ impl GroupLog {
     }
 
     /// Whether the log contains a membership change that has not been applied.
-    pub fn has_other_members(&self) -> bool {
+    pub fn has_unapplied_conf_change(&self) -> bool {
         let mut later = self.entries.iter().filter(|e| e.index > self.applied.0);
         later.any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
     }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_entries_are_bounded_by_number_and_bytes() {
+    fn suffix_is_limited_by_count_and_bytes() {
         let mut log = GroupLog::default();
         assert_eq!(log.before_last(9, 1000), 0);
         log.append(&[entry(1, 1), entry(2, 1), entry(3, 1), entry(4, 1)]);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn overwrites_a_tail_and_truncates_a_head() {
+    fn overwrites_a_suffix_and_truncates_a_prefix() {
         let mut log = GroupLog::default();
         log.append(&[entry(1, 1), entry(2, 1), entry(3, 1)]);
         log.append(&[entry(2, 2)]);

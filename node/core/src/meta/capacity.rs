@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::records::{Group, Node, NodeState};
-use super::state::{MetaState, Result, refuse};
+use super::state::{MetaState, Result, reject};
 use super::wire::MetaRefusal;
 
 /// The memory that a node must have for each replica, in bytes. An idle replica uses a small part
@@ -76,7 +76,7 @@ fn limit(node: &Node) -> Option<u64> {
 }
 
 fn limit_exceeded<T>(node: &Node, replicas: u64) -> Result<T> {
-    refuse(
+    reject(
         MetaRefusal::Limit,
         format!(
             "Node {} would hold {replicas} partition replicas, but its limit is {}. Add nodes, \
@@ -137,7 +137,7 @@ impl MetaState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::example::{apply, attribute, cluster_of_one, named};
+    use crate::meta::example::{apply, attribute, named, single_node_cluster};
     use crate::meta::records::Index;
     use crate::meta::state::token_row;
     use crate::meta::wire::{
@@ -145,7 +145,7 @@ mod tests {
     };
 
     fn cluster(replicas_max: u32) -> MetaState {
-        let mut state = cluster_of_one();
+        let mut state = single_node_cluster();
         let register = Register {
             node: 1,
             incarnation: 1,
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_follows_the_memory() {
+    fn limit_scales_with_memory() {
         let limits = [0, 512 << 20, 4 << 30, u64::MAX].map(replicas_for_memory);
         assert_eq!(limits, [1, 1024, 8192, REPLICAS_MAX]);
     }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_throughput_takes_a_small_part_of_the_limit() {
+    fn high_throughput_uses_a_fraction_of_the_limit() {
         for (replicas_max, partitions) in [(10_000, 8), (32, 4), (1, 1)] {
             let mut state = cluster(replicas_max);
             let huge = CreateTable {

@@ -10,9 +10,9 @@
 //! ([`FeedsChange::empty`](crate::partition::feeds::FeedsChange::empty)) but keep their change
 //! logs.
 
-use super::indexes::forget_parts;
+use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
-use super::state::{Edit, MetaState, Result, refuse};
+use super::state::{Edit, MetaState, Result, reject};
 use super::wire::{EndTable, MetaRefusal, TableName};
 
 /// The maximum number of deleted tables whose streams are kept. The oldest deletion is dropped
@@ -20,7 +20,7 @@ use super::wire::{EndTable, MetaRefusal, TableName};
 pub const DELETED_MAX: usize = 100;
 
 /// DynamoDB's error message for deleting a table while one of its indexes is changing.
-const INDEXES_CHANGE: &str = "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, \
+const INDEXES_IN_USE_MESSAGE: &str = "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, \
      updated, or deleted.";
 
 impl Table {
@@ -44,17 +44,17 @@ impl MetaState {
 
 impl Edit<'_> {
     pub(super) fn delete_table(&mut self, name: &TableName) -> Result<u64> {
-        let mut table = self.named(name)?;
+        let mut table = self.require_table(name)?;
         if table.state() != TableState::Active {
-            return refuse(MetaRefusal::InUse, table.name);
+            return reject(MetaRefusal::InUse, table.name);
         }
         // A table is active during a backfill, so check its indexes too.
-        let settled = |index: &Index| index.state() == TableState::Active;
-        if !table.indexes.iter().all(settled) {
-            return refuse(MetaRefusal::InUse, INDEXES_CHANGE);
+        let is_active = |index: &Index| index.state() == TableState::Active;
+        if !table.indexes.iter().all(is_active) {
+            return reject(MetaRefusal::InUse, INDEXES_IN_USE_MESSAGE);
         }
         if table.deletion_protection {
-            return refuse(MetaRefusal::Invalid, table.name);
+            return reject(MetaRefusal::Invalid, table.name);
         }
         table.set_state(TableState::Deleting);
         let id = table.id;
@@ -74,7 +74,7 @@ impl Edit<'_> {
             }
         }
         self.drop_indexes(&std::mem::take(&mut table.indexes));
-        forget_parts(&mut table);
+        prune_index_settings(&mut table);
         for stream in table.streams.iter_mut().filter(|s| s.ended_ms == 0) {
             stream.ended_ms = end.at_ms.max(1);
         }
@@ -85,8 +85,9 @@ impl Edit<'_> {
     }
 
     pub(super) fn drop_table(&mut self, id: u64) -> Result<u64> {
-        let goes = |t: &&Table| matches!(t.state(), TableState::Deleting | TableState::Deleted);
-        if let Some(table) = self.state.tables.get(&id).filter(goes) {
+        let is_droppable =
+            |t: &&Table| matches!(t.state(), TableState::Deleting | TableState::Deleted);
+        if let Some(table) = self.state.tables.get(&id).filter(is_droppable) {
             self.drop_indexes(&table.indexes.clone());
             self.drop_keyspace(id);
             self.unset(Key::table(id));
@@ -103,13 +104,13 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::example::{apply, attribute, cluster_of_one, named};
+    use super::super::example::{apply, attribute, named, single_node_cluster};
     use super::super::records::Stream;
     use super::super::wire::{Change, CreateTable};
     use super::*;
 
     /// Creates an active table with a global index and a stream, and returns its id.
-    fn make(state: &mut MetaState) -> u64 {
+    fn create_table(state: &mut MetaState) -> u64 {
         let index = Index {
             name: "g".into(),
             hash: vec![attribute("g")],
@@ -122,10 +123,10 @@ mod tests {
             stream: Some(Stream::default()),
             ..Default::default()
         };
-        let made = apply(state, Change::CreateTable(create));
-        assert_eq!(made.refusal(), MetaRefusal::None, "{}", made.message);
-        apply(state, Change::TableReady(made.value));
-        made.value
+        let created = apply(state, Change::CreateTable(create));
+        assert_eq!(created.refusal(), MetaRefusal::None, "{}", created.message);
+        apply(state, Change::TableReady(created.value));
+        created.value
     }
 
     fn delete(state: &mut MetaState, at_ms: u64) {
@@ -139,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_table_leaves_its_stream_and_frees_its_name() {
-        let mut state = cluster_of_one();
-        let old = make(&mut state);
+    fn deleted_table_keeps_its_stream_and_frees_its_name() {
+        let mut state = single_node_cluster();
+        let old = create_table(&mut state);
         let index = state.tables[&old].indexes[0].id;
         delete(&mut state, 500);
         assert_eq!(id_of_name(&state), None);
@@ -151,7 +152,7 @@ mod tests {
         assert_eq!(partitions, [1, 0]);
 
         // Repeated commands do not affect a new table with the same name.
-        let new = make(&mut state);
+        let new = create_table(&mut state);
         for table in [old, new] {
             apply(&mut state, Change::EndTable(EndTable { table, at_ms: 900 }));
         }
@@ -167,15 +168,15 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_the_one_goes_that_was_deleted_first() {
-        let mut state = cluster_of_one();
+    fn drops_the_oldest_deleted_table_at_the_limit() {
+        let mut state = single_node_cluster();
         let ids = Vec::from_iter((0..=DELETED_MAX as u64).map(|n| {
-            let id = make(&mut state);
+            let id = create_table(&mut state);
             delete(&mut state, if n == 7 { 10 } else { 20 + n });
             id
         }));
-        let gone = ids.iter().filter(|id| !state.tables.contains_key(id));
-        assert_eq!(Vec::from_iter(gone), [&ids[7]]);
+        let dropped = ids.iter().filter(|id| !state.tables.contains_key(id));
+        assert_eq!(Vec::from_iter(dropped), [&ids[7]]);
         assert_eq!(state.groups_of(ids[7]).count(), 0);
     }
 }

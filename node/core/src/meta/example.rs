@@ -8,7 +8,7 @@ use super::wire::{Change, MetaRequest, Outcome, TableName};
 use crate::wire::RequestId;
 
 /// Returns a cluster with one node, in which tables start with one partition.
-pub fn cluster_of_one() -> MetaState {
+pub fn single_node_cluster() -> MetaState {
     let node = Node {
         id: 1,
         weight: 1,

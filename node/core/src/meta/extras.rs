@@ -202,7 +202,7 @@ pub struct PolicyChange {
 
 /// A policy does not have the expected revision. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the policy is of revision {current}")]
+#[error("the current policy revision is {current}")]
 pub struct PolicyMismatch {
     /// The current revision, or 0 if there is no policy.
     pub current: u64,
@@ -254,7 +254,7 @@ impl Extras {
             self.encryption = key.clone().map(|key| Encryption { key });
         }
         for new in parts {
-            match self.place(&new.index) {
+            match self.find_part(&new.index) {
                 Ok(at) => {
                     let old = &mut self.parts[at];
                     old.insights = new.insights.or(old.insights);
@@ -268,20 +268,20 @@ impl Extras {
         Ok(())
     }
 
-    fn place(&self, index: &str) -> Result<usize, usize> {
+    fn find_part(&self, index: &str) -> Result<usize, usize> {
         self.parts
             .binary_search_by(|part| part.index.as_str().cmp(index))
     }
 
     /// Returns the settings of an index, or of the table if `index` is empty.
     pub fn part(&self, index: &str) -> Option<&Part> {
-        self.place(index).ok().map(|at| &self.parts[at])
+        self.find_part(index).ok().map(|at| &self.parts[at])
     }
 
     /// Drops the settings of indexes that no longer exist.
-    pub fn keep_parts(&mut self, is_there: impl Fn(&str) -> bool) {
+    pub fn keep_parts(&mut self, exists: impl Fn(&str) -> bool) {
         self.parts
-            .retain(|part| part.index.is_empty() || is_there(&part.index));
+            .retain(|part| part.index.is_empty() || exists(&part.index));
     }
 
     fn change_policy(&mut self, change: &PolicyChange) -> Result<(), PolicyMismatch> {
@@ -291,13 +291,16 @@ impl Extras {
             expected,
             revision,
         } = change;
-        let at = self.policies.iter().position(|one| one.stream == *stream);
+        let at = self
+            .policies
+            .iter()
+            .position(|policy| policy.stream == *stream);
         let current = at.map_or(0, |at| self.policies[at].revision);
         if expected.is_some_and(|expected| expected != current) {
             return Err(PolicyMismatch { current });
         }
         let Some(document) = document else {
-            self.policies.retain(|one| one.stream != *stream);
+            self.policies.retain(|policy| policy.stream != *stream);
             return Ok(());
         };
         if at.is_some_and(|at| self.policies[at].document == *document) {
@@ -318,13 +321,13 @@ impl Extras {
 
     /// Returns the policy of a stream, or of the table if `stream` is 0.
     pub fn policy(&self, stream: u64) -> Option<&Policy> {
-        self.policies.iter().find(|one| one.stream == stream)
+        self.policies.iter().find(|policy| policy.stream == stream)
     }
 
     /// Drops the policies of streams that no longer exist.
-    pub fn keep_policies(&mut self, is_there: impl Fn(u64) -> bool) {
+    pub fn retain_policies(&mut self, exists: impl Fn(u64) -> bool) {
         self.policies
-            .retain(|one| one.stream == 0 || is_there(one.stream));
+            .retain(|policy| policy.stream == 0 || exists(policy.stream));
     }
 
     /// Whether the table class was ever set.
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_leaves_out_stays() {
+    fn omitted_settings_stay_unchanged() {
         let warm = Warm {
             read_units: 5,
             write_units: 6,
@@ -386,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_changed_apart_and_go_with_their_index() {
+    fn index_settings_are_independent_and_dropped_with_the_index() {
         let insights = |enabled| Insights {
             enabled,
             throttled_only: false,
@@ -435,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_encryption_is_set_changed_and_taken_away() {
+    fn sets_changes_and_removes_the_encryption_key() {
         let mut extras = Extras::default();
         for key in [Some("a"), Some("b"), None] {
             let key = key.map(str::to_owned);
@@ -466,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_is_changed_only_from_the_revision_that_is_expected() {
+    fn policy_change_requires_the_expected_revision() {
         let mut extras = Extras::default();
         let none = PolicyMismatch { current: 0 };
         let first = PolicyMismatch { current: 10 };
@@ -490,21 +493,21 @@ mod tests {
     }
 
     #[test]
-    fn policies_of_streams_are_apart_and_go_with_them() {
+    fn stream_policies_are_independent_and_dropped_with_the_stream() {
         let mut extras = Extras::default();
         for stream in [0, 5, 6] {
             let mut change = policy(Some("a"), Some(0), 10);
             change.policy.as_mut().unwrap().stream = stream;
             assert_eq!(extras.apply(&change), Ok(()));
         }
-        extras.keep_policies(|stream| stream == 6);
-        let left: Vec<u64> = extras.policies.iter().map(|one| one.stream).collect();
+        extras.retain_policies(|stream| stream == 6);
+        let left: Vec<u64> = extras.policies.iter().map(|policy| policy.stream).collect();
         assert_eq!(left, [0, 6]);
         assert_eq!(revision(&extras), Some(10));
     }
 
     #[test]
-    fn of_two_commands_that_expect_the_same_one_is_refused() {
+    fn rejects_the_second_of_two_conflicting_policy_changes() {
         use crate::meta::MetaState;
         use crate::meta::records::{Key, Record, Table, TableState};
         use crate::meta::wire::{Change, MetaRefusal, MetaRequest, TableName, UpdateTable};
@@ -537,9 +540,9 @@ mod tests {
             state.apply(&request).0
         };
         assert_eq!(put(10, "a").refusal(), MetaRefusal::None);
-        let refused = put(11, "b");
-        assert_eq!(refused.refusal(), MetaRefusal::Stale);
-        assert_eq!(refused.value, 10);
+        let rejected = put(11, "b");
+        assert_eq!(rejected.refusal(), MetaRefusal::Stale);
+        assert_eq!(rejected.value, 10);
         let extras = state.tables[&1].extras.as_ref().unwrap();
         assert_eq!(extras.policy(0).unwrap().document, "a");
     }

@@ -14,7 +14,7 @@ use kv_model::schema::{KeyAttribute, KeyKind, TableSchema};
 use kv_model::vector::{Distance, SearchElement, VECTORS_MAX, VectorSchema};
 
 use super::records::{self, Cluster, Index, ProjectionKind, Record, Stream, Table, TableState};
-use super::state::{Edit, MetaState, Result, refuse};
+use super::state::{Edit, MetaState, Result, reject};
 use super::wire::{IndexChange, IndexId, MetaRefusal, StreamChange};
 
 /// The maximum number of disabled streams that a table keeps. The oldest is dropped first.
@@ -96,7 +96,7 @@ impl Table {
     }
 
     /// Whether each item collection must stay in one partition.
-    pub fn keeps_collections(&self) -> bool {
+    pub fn keeps_collections_whole(&self) -> bool {
         self.indexes.iter().any(|index| index.local)
     }
 }
@@ -124,7 +124,7 @@ impl MetaState {
     pub fn splits_collections(&self, keyspace: u64) -> bool {
         self.tables
             .get(&keyspace)
-            .is_none_or(|table| !table.keeps_collections())
+            .is_none_or(|table| !table.keeps_collections_whole())
     }
 }
 
@@ -133,19 +133,22 @@ impl Edit<'_> {
     pub(super) fn new_indexes(
         &mut self,
         cluster: &mut Cluster,
-        asked: &[Index],
+        requested: &[Index],
     ) -> Result<Vec<Index>> {
-        let locals = asked.iter().filter(|index| index.local).count();
-        let vectors = asked.iter().filter(|index| index.vector.is_some()).count();
+        let locals = requested.iter().filter(|index| index.local).count();
+        let vectors = requested
+            .iter()
+            .filter(|index| index.vector.is_some())
+            .count();
         if locals > LOCAL_MAX
             || vectors > VECTORS_MAX
-            || asked.len().saturating_sub(locals + vectors) > GLOBAL_MAX
+            || requested.len().saturating_sub(locals + vectors) > GLOBAL_MAX
         {
-            return refuse(MetaRefusal::Limit, "too many indexes");
+            return reject(MetaRefusal::Limit, "too many indexes");
         }
         let mut local = 0;
-        let mut indexes = Vec::with_capacity(asked.len());
-        for index in asked {
+        let mut indexes = Vec::with_capacity(requested.len());
+        for index in requested {
             let mut index = index.clone();
             index.set_state(TableState::Creating);
             if index.local {
@@ -155,20 +158,20 @@ impl Edit<'_> {
                 index.id = cluster.next_table;
                 cluster.next_table += 1;
                 let partitions = cluster.partitions_per_table;
-                self.make_keyspace(cluster, index.id, partitions)?;
+                self.create_keyspace(cluster, index.id, partitions)?;
             }
             indexes.push(index);
         }
         Ok(indexes)
     }
 
-    pub(super) fn new_stream(&mut self, cluster: &mut Cluster, asked: &Stream) -> Stream {
+    pub(super) fn new_stream(&mut self, cluster: &mut Cluster, requested: &Stream) -> Stream {
         let id = cluster.next_table;
         cluster.next_table += 1;
         Stream {
             id,
             ended_ms: 0,
-            ..asked.clone()
+            ..requested.clone()
         }
     }
 
@@ -178,36 +181,43 @@ impl Edit<'_> {
         if (change.create.is_some() || !change.delete.is_empty())
             && table.indexes.iter().any(changes)
         {
-            return refuse(MetaRefusal::Limit, "another index comes or goes");
+            return reject(
+                MetaRefusal::Limit,
+                "another index is being created or deleted",
+            );
         }
-        if let Some(asked) = &change.create {
-            let vector = asked.vector.is_some();
-            let alike = |index: &&Index| !index.local && index.vector.is_some() == vector;
-            let there = table.indexes.iter().filter(alike).count();
-            let most = if vector { VECTORS_MAX } else { GLOBAL_MAX };
-            if table.indexes.iter().any(|index| index.name == asked.name) {
-                return refuse(
+        if let Some(requested) = &change.create {
+            let vector = requested.vector.is_some();
+            let is_same_kind = |index: &&Index| !index.local && index.vector.is_some() == vector;
+            let count = table.indexes.iter().filter(is_same_kind).count();
+            let limit = if vector { VECTORS_MAX } else { GLOBAL_MAX };
+            if table
+                .indexes
+                .iter()
+                .any(|index| index.name == requested.name)
+            {
+                return reject(
                     MetaRefusal::Invalid,
                     format!(
                         "Attempting to create an index which already exists: {}",
-                        asked.name
+                        requested.name
                     ),
                 );
             }
-            if there >= most {
-                return refuse(MetaRefusal::Limit, "too many indexes");
+            if count >= limit {
+                return reject(MetaRefusal::Limit, "too many indexes");
             }
             let mut cluster = self.state.cluster.clone();
-            let asked = Index {
+            let requested = Index {
                 local: false,
                 backfilling: true,
                 allocating: true,
-                ..asked.clone()
+                ..requested.clone()
             };
-            let made = self.new_indexes(&mut cluster, &[asked])?;
+            let created = self.new_indexes(&mut cluster, &[requested])?;
             self.state
                 .check_new_partitions(self.state.cluster.next_group)?;
-            table.indexes.extend(made);
+            table.indexes.extend(created);
             self.set(Record::Cluster(cluster));
         }
         if !change.delete.is_empty() {
@@ -216,7 +226,7 @@ impl Edit<'_> {
                 .iter_mut()
                 .find(|index| index.name == change.delete && !index.local);
             let Some(index) = found else {
-                return refuse(
+                return reject(
                     MetaRefusal::NotFound,
                     format!(
                         "Requested resource not found: Index: {} not found",
@@ -242,23 +252,23 @@ impl Edit<'_> {
     pub(super) fn change_stream(&mut self, table: &mut Table, change: &StreamChange) -> Result<()> {
         match &change.begin {
             Some(_) if table.stream().is_some() => {
-                return refuse(MetaRefusal::Invalid, "Table already has an enabled stream");
+                return reject(MetaRefusal::Invalid, "Table already has an enabled stream");
             }
-            Some(asked) => {
+            Some(requested) => {
                 let mut cluster = self.state.cluster.clone();
-                let stream = self.new_stream(&mut cluster, asked);
+                let stream = self.new_stream(&mut cluster, requested);
                 table.streams.push(stream);
                 while table.streams.len() > ENDED_STREAMS_MAX + 1 {
                     table.streams.remove(0);
                 }
-                forget_policies(table);
+                prune_stream_policies(table);
                 self.set(Record::Cluster(cluster));
                 table.set_state(TableState::Updating);
             }
             None => {
-                let running = table.streams.iter_mut().find(|stream| stream.ended_ms == 0);
-                let Some(stream) = running else {
-                    return refuse(MetaRefusal::Invalid, "Table has no stream to disable");
+                let enabled = table.streams.iter_mut().find(|stream| stream.ended_ms == 0);
+                let Some(stream) = enabled else {
+                    return reject(MetaRefusal::Invalid, "Table has no stream to disable");
                 };
                 stream.ended_ms = change.end_ms.max(1);
             }
@@ -269,11 +279,11 @@ impl Edit<'_> {
     /// Marks an index as active after its backfill.
     pub(super) fn index_ready(&mut self, id: &IndexId) -> Result<u64> {
         self.edit_table(id.table, |table| {
-            let making = table
+            let found = table
                 .indexes
                 .iter_mut()
                 .find(|index| index.id == id.index && !index.local);
-            if let Some(index) = making.filter(|index| index.state() == TableState::Creating) {
+            if let Some(index) = found.filter(|index| index.state() == TableState::Creating) {
                 index.set_state(TableState::Active);
                 (index.backfilling, index.allocating) = (false, false);
             }
@@ -284,8 +294,8 @@ impl Edit<'_> {
     pub(super) fn index_allocated(&mut self, id: &IndexId) -> Result<u64> {
         self.edit_table(id.table, |table| {
             let mut indexes = table.indexes.iter_mut();
-            let made = indexes.find(|index| index.id == id.index && !index.local);
-            if let Some(index) = made {
+            let created = indexes.find(|index| index.id == id.index && !index.local);
+            if let Some(index) = created {
                 index.allocating = false;
             }
         })
@@ -293,15 +303,15 @@ impl Edit<'_> {
 
     /// Removes an index that is being deleted, and its partitions.
     pub(super) fn drop_index(&mut self, id: &IndexId) -> Result<u64> {
-        let going = |index: &Index| {
+        let is_deleting = |index: &Index| {
             index.id == id.index && !index.local && index.state() == TableState::Deleting
         };
         let table = self.state.tables.get(&id.table);
-        if table.is_some_and(|table| table.indexes.iter().any(going)) {
+        if table.is_some_and(|table| table.indexes.iter().any(is_deleting)) {
             self.drop_keyspace(id.index);
             return self.edit_table(id.table, |table| {
-                table.indexes.retain(|index| !going(index));
-                forget_parts(table);
+                table.indexes.retain(|index| !is_deleting(index));
+                prune_index_settings(table);
             });
         }
         Ok(id.table)
@@ -313,7 +323,7 @@ impl Edit<'_> {
             table
                 .streams
                 .retain(|stream| stream.id != id.index || stream.ended_ms == 0);
-            forget_policies(table);
+            prune_stream_policies(table);
         })
     }
 
@@ -330,7 +340,7 @@ impl Edit<'_> {
 }
 
 /// Drops the settings of indexes that no longer exist.
-pub(super) fn forget_parts(table: &mut Table) {
+pub(super) fn prune_index_settings(table: &mut Table) {
     let indexes = &table.indexes;
     if let Some(extras) = &mut table.extras {
         extras.keep_parts(|name| indexes.iter().any(|index| index.name == name));
@@ -338,16 +348,16 @@ pub(super) fn forget_parts(table: &mut Table) {
 }
 
 /// Drops the policies of streams that no longer exist.
-fn forget_policies(table: &mut Table) {
+fn prune_stream_policies(table: &mut Table) {
     if let Some(extras) = &mut table.extras {
         let streams = &table.streams;
-        extras.keep_policies(|id| streams.iter().any(|stream| stream.id == id));
+        extras.retain_policies(|id| streams.iter().any(|stream| stream.id == id));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::example::{apply, attribute, cluster_of_one, named};
+    use super::super::example::{apply, attribute, named, single_node_cluster};
     use super::super::records::{SearchElement, Vector};
     use super::super::wire::{Change, CreateTable, StreamChange, UpdateTable};
     use super::*;
@@ -379,8 +389,8 @@ mod tests {
 
     /// Returns a one-node cluster with an active table that has these indexes.
     fn with_table(indexes: Vec<Index>) -> MetaState {
-        let mut state = cluster_of_one();
-        let made = apply(
+        let mut state = single_node_cluster();
+        let created = apply(
             &mut state,
             Change::CreateTable(CreateTable {
                 table: named(),
@@ -389,8 +399,8 @@ mod tests {
                 ..Default::default()
             }),
         );
-        assert_eq!(made.refusal(), MetaRefusal::None, "{}", made.message);
-        apply(&mut state, Change::TableReady(made.value));
+        assert_eq!(created.refusal(), MetaRefusal::None, "{}", created.message);
+        apply(&mut state, Change::TableReady(created.value));
         state
     }
 
@@ -425,7 +435,7 @@ mod tests {
         apply(state, Change::DeleteTable(named())).refusal()
     }
 
-    fn of(state: &MetaState, index: &str) -> IndexId {
+    fn index_id(state: &MetaState, index: &str) -> IndexId {
         let table = table(state);
         let found = table.indexes.iter().find(|one| one.name == index);
         IndexId {
@@ -435,20 +445,22 @@ mod tests {
     }
 
     #[test]
-    fn a_vector_index_is_allocated_then_filled_while_its_table_is_active() {
+    fn vector_index_backfills_while_its_table_is_active() {
         let mut state = with_table(Vec::new());
         assert_eq!(change(&mut state, create(vector("vix"))), MetaRefusal::None);
-        let made = table(&state);
-        assert_eq!(made.state(), TableState::Updating);
-        assert!(made.indexes[0].allocating && made.indexes[0].backfilling);
-        assert!(!made.indexes[0].fills_aside());
-        let id = of(&state, "vix");
+        let created = table(&state);
+        assert_eq!(created.state(), TableState::Updating);
+        assert!(created.indexes[0].allocating && created.indexes[0].backfilling);
+        assert!(!created.indexes[0].fills_aside());
+        let id = index_id(&state, "vix");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
-        let filling = table(&state);
-        assert_eq!(filling.state(), TableState::Active);
-        assert_eq!(filling.indexes[0].state(), TableState::Creating);
-        assert!(filling.indexes[0].fills_aside() && filling.indexes[0].backfilling);
+        let backfilling_table = table(&state);
+        assert_eq!(backfilling_table.state(), TableState::Active);
+        assert_eq!(backfilling_table.indexes[0].state(), TableState::Creating);
+        assert!(
+            backfilling_table.indexes[0].fills_aside() && backfilling_table.indexes[0].backfilling
+        );
         // During the backfill, no other index can be created and the table cannot be deleted.
         assert_eq!(
             change(&mut state, create(vector("two"))),
@@ -478,12 +490,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_an_index_that_was_cancelled() {
+    fn cancelled_index_leaves_no_partitions() {
         let mut state = with_table(vec![vector("first")]);
         assert_eq!(table(&state).indexes[0].state(), TableState::Active);
         let before = state.groups.len();
         assert_eq!(change(&mut state, create(vector("vix"))), MetaRefusal::None);
-        let id = of(&state, "vix");
+        let id = index_id(&state, "vix");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
         assert!(state.groups_of(id.index).next().is_some());
@@ -498,18 +510,20 @@ mod tests {
     }
 
     #[test]
-    fn a_global_index_is_allocated_then_filled_while_its_table_is_active() {
+    fn global_index_backfills_while_its_table_is_active() {
         let mut state = with_table(Vec::new());
         assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
-        let made = table(&state);
-        assert_eq!(made.state(), TableState::Updating);
-        assert!(made.indexes[0].allocating && !made.indexes[0].fills_aside());
-        let id = of(&state, "gsi");
+        let created = table(&state);
+        assert_eq!(created.state(), TableState::Updating);
+        assert!(created.indexes[0].allocating && !created.indexes[0].fills_aside());
+        let id = index_id(&state, "gsi");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
-        let filling = table(&state);
-        assert_eq!(filling.state(), TableState::Active);
-        assert!(filling.indexes[0].fills_aside() && filling.indexes[0].backfilling);
+        let backfilling_table = table(&state);
+        assert_eq!(backfilling_table.state(), TableState::Active);
+        assert!(
+            backfilling_table.indexes[0].fills_aside() && backfilling_table.indexes[0].backfilling
+        );
         apply(&mut state, Change::IndexReady(id));
         let ready = table(&state);
         assert_eq!(ready.state(), TableState::Active);
@@ -518,11 +532,11 @@ mod tests {
     }
 
     #[test]
-    fn a_table_stays_until_an_index_that_was_cancelled_is_gone() {
+    fn table_deletion_waits_for_a_cancelled_index() {
         let mut state = with_table(Vec::new());
         let before = state.groups.len();
         assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
-        let id = of(&state, "gsi");
+        let id = index_id(&state, "gsi");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
         assert_eq!(delete_table(&mut state), MetaRefusal::InUse);
@@ -537,10 +551,10 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_ready_twice_makes_no_unfilled_index_active() {
+    fn duplicate_table_ready_does_not_activate_an_index() {
         let mut state = with_table(Vec::new());
         assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
-        let id = of(&state, "gsi");
+        let id = index_id(&state, "gsi");
         // The first command is a late duplicate of the one in `with_table`.
         for _ in 0..2 {
             apply(&mut state, Change::TableReady(id.table));
@@ -551,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn vector_indexes_have_a_limit_of_their_own() {
+    fn vector_indexes_have_a_separate_limit() {
         let all = (0..VECTORS_MAX).map(|n| vector(&format!("vix{n}")));
         let mut state = with_table(all.collect());
         assert_eq!(
@@ -562,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn the_model_sees_what_is_recorded() {
+    fn converts_an_index_record_to_its_schema() {
         let index = Index {
             id: 9,
             ..vector("vix")

@@ -4,24 +4,24 @@ use bytes::Bytes;
 use kv_ring::{Token, partition_position};
 
 use super::records::{Cluster, Group, Key, Member, Node, NodeState, Record, Role};
-use super::state::{Edit, MetaState, Result, refuse, table_end, table_start, token_row};
+use super::state::{Edit, MetaState, Result, reject, table_end, table_start, token_row};
 use super::wire::MetaRefusal;
 
 impl MetaState {
     /// Adds nodes to a new partition while the ring has too few. This happens when a node is
     /// draining and its replacement has no tokens yet. Prefers nodes that are up, then nodes in
     /// unused zones.
-    fn add_newcomers(&self, nodes: &mut Vec<u64>, replicas: usize) {
+    fn add_fallback_nodes(&self, nodes: &mut Vec<u64>, replicas: usize) {
         while nodes.len() < replicas {
             let zone = |id: &u64| self.nodes.get(id).map(|node| &node.zone);
-            let is_new = |node: &&Node| {
+            let is_candidate = |node: &&Node| {
                 matches!(node.state(), NodeState::Up | NodeState::Down)
                     && !node.zone.is_empty()
                     && !nodes.contains(&node.id)
             };
-            let shares = |node: &Node| nodes.iter().any(|id| zone(id) == Some(&node.zone));
-            let Some(next) = { self.nodes.values().filter(is_new) }
-                .min_by_key(|node| (node.state() != NodeState::Up, shares(node), node.id))
+            let shares_zone = |node: &Node| nodes.iter().any(|id| zone(id) == Some(&node.zone));
+            let Some(next) = { self.nodes.values().filter(is_candidate) }
+                .min_by_key(|node| (node.state() != NodeState::Up, shares_zone(node), node.id))
             else {
                 return;
             };
@@ -33,7 +33,7 @@ impl MetaState {
 
 impl Edit<'_> {
     /// Creates the partitions of a keyspace, spread evenly over the ring.
-    pub(super) fn make_keyspace(
+    pub(super) fn create_keyspace(
         &mut self,
         cluster: &mut Cluster,
         id: u64,
@@ -42,9 +42,9 @@ impl Edit<'_> {
         let ring = match self.state.ring() {
             Ok(ring) => ring,
             Err(error) => {
-                return refuse(
+                return reject(
                     MetaRefusal::Invalid,
-                    format!("the ring can't place anything: {error}"),
+                    format!("cannot place partitions on the ring: {error}"),
                 );
             }
         };
@@ -56,9 +56,9 @@ impl Edit<'_> {
                 .map(|node| node.0)
                 .collect();
             if nodes.is_empty() {
-                return refuse(MetaRefusal::Invalid, "no node takes data");
+                return reject(MetaRefusal::Invalid, "no node can hold replicas");
             }
-            self.state.add_newcomers(&mut nodes, replicas);
+            self.state.add_fallback_nodes(&mut nodes, replicas);
             let mut members = Vec::with_capacity(nodes.len());
             for node in nodes {
                 members.push(Member {
@@ -115,30 +115,30 @@ mod tests {
     }
 
     #[test]
-    fn a_table_made_while_a_node_is_replaced_has_all_its_copies() {
-        let state = |newcomers: &[Node]| {
+    fn new_table_gets_all_replicas_during_node_replacement() {
+        let state = |new_nodes: &[Node]| {
             let mut state = MetaState::default();
             let old = [
                 node(1, NodeState::Up, "a", true),
                 node(2, NodeState::Up, "b", true),
                 node(3, NodeState::Draining, "c", true),
             ];
-            for node in old.iter().chain(newcomers) {
+            for node in old.iter().chain(new_nodes) {
                 state.nodes.insert(node.id, node.clone());
             }
             state
         };
-        let placed = |newcomers: &[Node]| {
+        let placed = |new_nodes: &[Node]| {
             let mut nodes = vec![2, 1];
-            state(newcomers).add_newcomers(&mut nodes, 3);
+            state(new_nodes).add_fallback_nodes(&mut nodes, 3);
             nodes
         };
-        assert_eq!(placed(&[]), [2, 1], "nobody else is there");
+        assert_eq!(placed(&[]), [2, 1], "there is no other node");
         let near = node(4, NodeState::Up, "a", false);
         let down = node(5, NodeState::Down, "c", false);
-        let joins = node(6, NodeState::Joining, "c", false);
-        assert_eq!(placed(&[down.clone(), joins.clone()]), [2, 1, 5]);
-        assert_eq!(placed(&[near.clone(), down.clone(), joins]), [2, 1, 4]);
+        let joining = node(6, NodeState::Joining, "c", false);
+        assert_eq!(placed(&[down.clone(), joining.clone()]), [2, 1, 5]);
+        assert_eq!(placed(&[near.clone(), down.clone(), joining]), [2, 1, 4]);
         let far = node(7, NodeState::Up, "c", false);
         assert_eq!(placed(&[near, down, far]), [2, 1, 7]);
     }

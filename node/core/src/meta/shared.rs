@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_leaves_clones_intact_and_copies_no_other_record() {
+    fn change_copies_only_the_changed_record() {
         let mut map = SharedMap::default();
         map.insert(1, "one".to_owned());
         map.insert(2, "two".to_owned());

@@ -12,7 +12,7 @@ use kv_model::encoding::key::RowKey;
 use kv_ring::{Token, partition_position};
 
 use super::records::{Group, Member, Record, Split, TableState};
-use super::state::{Edit, MetaState, Result, refuse};
+use super::state::{Edit, MetaState, Result, reject};
 use super::topology::is_ahead;
 use super::wire::{BeginSplit, GroupReport, MetaRefusal};
 use crate::ids::{GroupId, ReplicaId};
@@ -62,10 +62,12 @@ impl MetaState {
 
     /// Returns the group that has this replica, or will have it after a pending move or split.
     pub fn group_with(&self, replica: ReplicaId) -> Option<GroupId> {
-        let names = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
+        let contains_replica = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
         self.groups.values().find_map(|group| match &group.split {
-            _ if names(&group.members) || names(&group.target) => Some(group.group()),
-            Some(split) if names(&split.members) => Some(GroupId(split.child)),
+            _ if contains_replica(&group.members) || contains_replica(&group.target) => {
+                Some(group.group())
+            }
+            Some(split) if contains_replica(&split.members) => Some(GroupId(split.child)),
             _ => None,
         })
     }
@@ -101,33 +103,41 @@ fn is_split(group: &Group, range_version: u64) -> bool {
 }
 
 impl Edit<'_> {
-    pub(super) fn begin_split(&mut self, wanted: &BeginSplit) -> Result<u64> {
-        let Some(group) = self.state.groups.get(&wanted.group).filter(|g| g.table > 0) else {
-            return refuse(
+    pub(super) fn begin_split(&mut self, request: &BeginSplit) -> Result<u64> {
+        let Some(group) = self
+            .state
+            .groups
+            .get(&request.group)
+            .filter(|g| g.table > 0)
+        else {
+            return reject(
                 MetaRefusal::NotFound,
-                format!("there is no partition {}", wanted.group),
+                format!("there is no partition {}", request.group),
             );
         };
-        if wanted.range_version > 0
-            && (wanted.range_version, wanted.member_version)
+        if request.range_version > 0
+            && (request.range_version, request.member_version)
                 != (group.range_version, group.member_version)
         {
-            return refuse(
+            return reject(
                 MetaRefusal::Stale,
-                format!("partition {} has changed since", group.id),
+                format!(
+                    "partition {} has changed since the split was planned",
+                    group.id
+                ),
             );
         }
         if let Some(split) = &group.split {
-            if split.at == wanted.at {
+            if split.at == request.at {
                 return Ok(split.child);
             }
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("partition {} is being split", group.id),
             );
         }
-        let Some(at) = self.state.split_point(group, &wanted.at) else {
-            return refuse(
+        let Some(at) = self.state.split_point(group, &request.at) else {
+            return reject(
                 MetaRefusal::Invalid,
                 format!(
                     "partition {} can't be split there: one side would have no rows (a table with local indexes is split only between partition keys)",
@@ -136,19 +146,19 @@ impl Edit<'_> {
             );
         };
         let table = self.state.table_of_keyspace(group.table);
-        let lives = |state| matches!(state, TableState::Active | TableState::Updating);
-        if !table.is_some_and(|table| lives(table.state())) {
-            return refuse(MetaRefusal::InUse, "the table is being made or deleted");
+        let is_live = |state| matches!(state, TableState::Active | TableState::Updating);
+        if !table.is_some_and(|table| is_live(table.state())) {
+            return reject(MetaRefusal::InUse, "the table is being created or deleted");
         }
         if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
                 format!("a table has at most {PARTITIONS_MAX} partitions"),
             );
         }
         let nodes: BTreeSet<u64> = group.members.iter().map(|m| m.node).collect();
         if nodes.len() != group.members.len() {
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("members of partition {} are being changed", group.id),
             );
@@ -166,10 +176,10 @@ impl Edit<'_> {
             }
         });
         let members = members.collect();
-        let position = match wanted.position.len() {
-            16 => wanted.position.clone(),
+        let position = match request.position.len() {
+            16 => request.position.clone(),
             // A leader on an older build sets no token. All builds derive the same one here.
-            _ => position_of(group.table, &at),
+            _ => default_placement_token(group.table, &at),
         };
         group.split = Some(Split {
             at,
@@ -186,7 +196,7 @@ impl Edit<'_> {
 
     /// Splits a group's record if a report from the group or its child shows that the split was
     /// applied.
-    pub(super) fn follow_split(&mut self, report: &GroupReport) {
+    pub(super) fn complete_split(&mut self, report: &GroupReport) {
         let parent = match self.state.groups.get(&report.group) {
             Some(group) => Some(group),
             None => self.state.parent_of(report.group),
@@ -218,7 +228,7 @@ impl Edit<'_> {
 }
 
 /// Returns the default placement token of a partition that starts at row `at`.
-fn position_of(table: u64, at: &[u8]) -> Bytes {
+fn default_placement_token(table: u64, at: &[u8]) -> Bytes {
     let mut token = [0; 16];
     for (digit, byte) in token.iter_mut().zip(at.iter().skip(8)) {
         *digit = *byte;
@@ -308,16 +318,16 @@ mod tests {
         }
     }
 
-    fn follow(state: &mut MetaState, report: GroupReport) {
+    fn apply_report(state: &mut MetaState, report: GroupReport) {
         let groups = vec![report];
         apply(state, Change::Follow(Follow { groups }));
     }
 
     #[test]
-    fn an_intent_names_a_child_on_each_node_and_is_made_once() {
+    fn begin_split_allocates_replicas_and_is_idempotent() {
         let mut state = state();
-        let made = apply(&mut state, begin(row("m")));
-        assert_eq!(made.value, 8);
+        let outcome = apply(&mut state, begin(row("m")));
+        assert_eq!(outcome.value, 8);
         let split = state.groups[&7].split.clone().unwrap();
         let nodes: Vec<u64> = split.members.iter().map(|m| m.node).collect();
         assert_eq!(nodes, [1, 2, 3]);
@@ -325,38 +335,38 @@ mod tests {
         assert_eq!(
             apply(&mut state, begin(row("m"))).value,
             8,
-            "the same again"
+            "the command is idempotent"
         );
         assert_eq!(
             apply(&mut state, begin(row("n"))).refusal(),
             MetaRefusal::InUse
         );
-        assert!(!state.groups.contains_key(&8), "it is only wanted");
+        assert!(!state.groups.contains_key(&8), "the split is only pending");
     }
 
     #[test]
-    fn a_replica_is_found_before_its_group_has_it() {
+    fn finds_the_group_of_a_pending_replica() {
         let mut state = state();
-        let made = apply(&mut state, begin(row("m")));
+        let outcome = apply(&mut state, begin(row("m")));
         let group = state.groups.get_mut(&7).unwrap();
         group.target = vec![Member {
             node: 4,
             replica: 14,
             role: Role::Voter as i32,
         }];
-        let of_child = group.split.as_ref().unwrap().members[0].replica;
-        let found = [13, 14, of_child, 99].map(|replica| state.group_with(ReplicaId(replica)));
-        let child = Some(GroupId(made.value));
+        let child_replica = group.split.as_ref().unwrap().members[0].replica;
+        let found = [13, 14, child_replica, 99].map(|replica| state.group_with(ReplicaId(replica)));
+        let child = Some(GroupId(outcome.value));
         assert_eq!(found, [Some(GroupId(7)), Some(GroupId(7)), child, None]);
     }
 
     #[test]
-    fn parts_of_one_item_collection_have_places_of_their_own() {
+    fn splits_within_a_collection_get_distinct_tokens() {
         let key = partition_key(&[Part::S("m")]);
         let position = |sort: &[u8]| {
             let at = row_key(1, 1 << 127, &key, ITEM_INDEX, sort).into();
             let Change::BeginSplit(split) = begin(at) else {
-                panic!("it is a split");
+                panic!("expected a split");
             };
             let mut state = state();
             apply(&mut state, Change::BeginSplit(split.placed()));
@@ -371,12 +381,12 @@ mod tests {
     }
 
     #[test]
-    fn either_side_tells_that_the_split_was_applied() {
-        for teller in [7, 8] {
+    fn report_from_parent_or_child_completes_a_split() {
+        for reporter in [7, 8] {
             let mut state = state();
             apply(&mut state, begin(row("m")));
-            assert!(state.is_news(&report(teller, 2, 4)));
-            follow(&mut state, report(teller, 2, 4));
+            assert!(state.is_news(&report(reporter, 2, 4)));
+            apply_report(&mut state, report(reporter, 2, 4));
             let (parent, child) = (&state.groups[&7], &state.groups[&8]);
             assert_eq!(
                 (parent.end.clone(), child.start.clone()),
@@ -384,17 +394,21 @@ mod tests {
             );
             assert_eq!((parent.range_version, child.range_version), (2, 2));
             assert!(parent.split.is_none());
-            assert_eq!(child.members.len(), 3, "members of before are not followed");
+            assert_eq!(
+                child.members.len(),
+                3,
+                "the members of an older report are ignored"
+            );
         }
     }
 
     #[test]
-    fn an_intent_of_another_epoch_is_void() {
+    fn epoch_change_invalidates_a_pending_split() {
         let mut state = state();
         apply(&mut state, begin(row("m")));
-        follow(&mut state, report(7, 1, 5));
+        apply_report(&mut state, report(7, 1, 5));
         assert!(state.groups[&7].split.is_none());
-        follow(&mut state, report(8, 2, 4));
+        apply_report(&mut state, report(8, 2, 4));
         assert!(!state.groups.contains_key(&8));
         let stale = Change::BeginSplit(BeginSplit {
             group: 7,
@@ -407,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn collections_are_cut_only_where_no_local_index_needs_them_whole() {
+    fn local_indexes_keep_collections_whole() {
         let mut state = state();
         let group = state.groups[&7].clone();
         assert_eq!(state.split_point(&group, &row("m")), Some(row("m")));

@@ -13,7 +13,7 @@ use kv_ring::{Member as RingMember, MemberState, Ring, Token};
 use prost::Message;
 
 use super::extras::{Extras, ExtrasChange};
-use super::indexes::forget_parts;
+use super::indexes::prune_index_settings;
 use super::records::{
     Cluster, Group, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
@@ -47,7 +47,7 @@ pub struct MetaState {
     replies: SharedMap<Reply>,
     /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
-    answered: Arc<BTreeMap<RequestId, u64>>,
+    reply_numbers: Arc<BTreeMap<RequestId, u64>>,
     /// Maps the keyspace of a global index to the id of its table.
     keyspaces: Arc<BTreeMap<u64, u64>>,
     /// The deleted tables whose streams remain.
@@ -56,7 +56,7 @@ pub struct MetaState {
 
 pub(super) type Result<T> = std::result::Result<T, Outcome>;
 
-pub(super) fn refuse<T>(refusal: MetaRefusal, message: impl Into<String>) -> Result<T> {
+pub(super) fn reject<T>(refusal: MetaRefusal, message: impl Into<String>) -> Result<T> {
     Err(Outcome {
         refusal: refusal as i32,
         message: message.into(),
@@ -281,7 +281,7 @@ impl MetaState {
                 self.groups.insert(group.id, group);
             }
             Record::Reply(number, reply) => {
-                Arc::make_mut(&mut self.answered).insert(reply.id, number);
+                Arc::make_mut(&mut self.reply_numbers).insert(reply.id, number);
                 self.replies.insert(number, reply);
             }
         }
@@ -321,7 +321,7 @@ impl MetaState {
             b'g' => drop(self.groups.remove(&key.id)),
             b'r' => {
                 if let Some(reply) = self.replies.remove(&key.id) {
-                    Arc::make_mut(&mut self.answered).remove(&reply.id);
+                    Arc::make_mut(&mut self.reply_numbers).remove(&reply.id);
                 }
             }
             _ => {}
@@ -331,7 +331,7 @@ impl MetaState {
     /// Applies a command. Returns its outcome and the rows that it changed.
     pub fn apply(&mut self, request: &MetaRequest) -> (Outcome, Vec<Row>) {
         if let Some(reply) = self
-            .answered
+            .reply_numbers
             .get(&request.id)
             .and_then(|n| self.replies.get(n))
         {
@@ -360,15 +360,15 @@ impl MetaState {
             Some(Change::ChangeRing(c)) => edit.change_ring(c),
             Some(Change::NodeChange(c)) => edit.change_node(c),
             Some(Change::Configure(c)) => edit.configure(c),
-            Some(Change::Aim(c)) => edit.aim(c),
-            Some(Change::Follow(c)) => edit.follow(c),
-            Some(Change::TakePermit(c)) => edit.take_permit(c),
-            Some(Change::ReturnPermit(c)) => edit.return_permit(c),
+            Some(Change::Aim(c)) => edit.set_targets(c),
+            Some(Change::Follow(c)) => edit.apply_reports(c),
+            Some(Change::TakePermit(c)) => edit.acquire_restart_lock(c),
+            Some(Change::ReturnPermit(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
-            None => refuse(
+            None => reject(
                 MetaRefusal::Invalid,
-                "a command that this version does not know",
+                "this version does not support the command",
             ),
         };
         let mut outcome = match result {
@@ -389,7 +389,7 @@ impl MetaState {
             cluster.changed_by = request.proposed_by;
         }
         outcome.revision = cluster.revision;
-        edit.remember(request.id, &outcome, &mut cluster);
+        edit.store_reply(request.id, &outcome, &mut cluster);
         edit.set(Record::Cluster(cluster));
         let rows = edit.changed;
         (outcome, rows)
@@ -444,7 +444,7 @@ impl Edit<'_> {
         })
     }
 
-    fn remember(&mut self, id: RequestId, outcome: &Outcome, cluster: &mut Cluster) {
+    fn store_reply(&mut self, id: RequestId, outcome: &Outcome, cluster: &mut Cluster) {
         let number = cluster.next_reply;
         cluster.next_reply += 1;
         self.set(Record::Reply(
@@ -467,9 +467,9 @@ impl Edit<'_> {
             return Ok(node.id);
         }
         if self.state.nodes.len() >= kv_ring::ring::MAX_MEMBERS {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
-                "the cluster has as many nodes as it can",
+                "the cluster has reached the maximum number of nodes",
             );
         }
         let mut cluster = self.state.cluster.clone();
@@ -492,10 +492,10 @@ impl Edit<'_> {
                 n.state() != NodeState::Removed && (!n.lost || self.state.is_missed(n.id))
             })
         else {
-            return refuse(
+            return reject(
                 MetaRefusal::UnknownNode,
                 format!(
-                    "node {} is not a member of this cluster any more: it was removed or given up for lost, and its partitions live on other nodes; keep its disk until you are sure that nothing is missed, then delete it",
+                    "node {} is not a member of this cluster any more: it was removed or marked failed, and its partitions are on other nodes; keep its disk until you are sure that no data is missing, then delete it",
                     start.node
                 ),
             );
@@ -503,10 +503,10 @@ impl Edit<'_> {
         if start.incarnation < node.incarnation
             || start.incarnation == node.incarnation && start.nonce != node.nonce
         {
-            return refuse(
+            return reject(
                 MetaRefusal::RolledBack,
                 format!(
-                    "node {} has started {} times, but its disk knows of {} only: it is an old copy",
+                    "node {} has started {} times, but its disk records only {} starts: it is an old copy",
                     node.id, node.incarnation, start.incarnation
                 ),
             );
@@ -516,7 +516,7 @@ impl Edit<'_> {
         }
         let version_max = start.version_max.max(version::FIRST);
         if version_max < self.state.cluster.cluster_version {
-            return refuse(
+            return reject(
                 MetaRefusal::OldBuild,
                 version::too_old(self.state.cluster.cluster_version, version_max),
             );
@@ -537,25 +537,27 @@ impl Edit<'_> {
 
     fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
         if let Some(table) = self.state.table_named(&new.table.account, &new.table.name) {
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("Table already exists: {}", table.name),
             );
         }
         if self.state.table_count() >= TABLES_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
-                "Subscriber limit exceeded: the cluster has as many tables as it can",
+                "Subscriber limit exceeded: the cluster has reached the maximum number of tables",
             );
         }
         let partitions = match new.partitions {
             0 => self.partitions_for(new),
-            asked => asked,
+            requested => requested,
         };
         if partitions > PARTITIONS_PER_TABLE_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Invalid,
-                format!("a table is made with at most {PARTITIONS_PER_TABLE_MAX} partitions"),
+                format!(
+                    "a table can be created with at most {PARTITIONS_PER_TABLE_MAX} partitions"
+                ),
             );
         }
         let extras = new.extras.as_ref().map(|change| {
@@ -566,7 +568,7 @@ impl Edit<'_> {
         let mut cluster = self.state.cluster.clone();
         let id = cluster.next_table;
         cluster.next_table += 1;
-        self.make_keyspace(&mut cluster, id, partitions)?;
+        self.create_keyspace(&mut cluster, id, partitions)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
         // Transactions on existing tables must keep working at the limit.
         if new.table.account != crate::transactions::ACCOUNT {
@@ -605,27 +607,27 @@ impl Edit<'_> {
         let reads = new.read_units.div_ceil(READ_UNITS_PER_PARTITION);
         let writes = new.write_units.div_ceil(WRITE_UNITS_PER_PARTITION);
         let useful = self.state.initial_partitions_max();
-        let most = useful.min(u64::from(PARTITIONS_PER_TABLE_MAX));
-        let wanted = reads.max(writes).min(most) as u32;
+        let limit = useful.min(u64::from(PARTITIONS_PER_TABLE_MAX));
+        let wanted = reads.max(writes).min(limit) as u32;
         wanted.max(self.state.cluster.partitions_per_table)
     }
 
-    pub(super) fn named(&self, name: &TableName) -> Result<Table> {
+    pub(super) fn require_table(&self, name: &TableName) -> Result<Table> {
         match self.state.table_named(&name.account, &name.name) {
             Some(table) => Ok(table.clone()),
-            None => refuse(MetaRefusal::NotFound, name.name.clone()),
+            None => reject(MetaRefusal::NotFound, name.name.clone()),
         }
     }
 
     fn update_table(&mut self, change: &UpdateTable) -> Result<u64> {
-        let mut table = self.named(&change.table)?;
+        let mut table = self.require_table(&change.table)?;
         // Settings that are only stored may also change while an index is being created or deleted.
-        let is_kept_only =
+        let is_settings_only =
             change.billing.is_none() && change.index.is_none() && change.stream.is_none();
         match table.state() {
             TableState::Active => {}
-            TableState::Updating if is_kept_only => {}
-            _ => return refuse(MetaRefusal::InUse, table.name),
+            TableState::Updating if is_settings_only => {}
+            _ => return reject(MetaRefusal::InUse, table.name),
         }
         if let Some(NewBilling {
             read_units,
@@ -662,7 +664,7 @@ impl Edit<'_> {
             self.change_stream(&mut table, stream)?;
         }
         // The requester may not know yet that an index was deleted.
-        forget_parts(&mut table);
+        prune_index_settings(&mut table);
         let id = table.id;
         self.set(Record::Table(table));
         Ok(id)
@@ -676,13 +678,13 @@ impl Edit<'_> {
             .filter(|t| matches!(t.state(), TableState::Creating | TableState::Updating))
         {
             let mut table = table.clone();
-            let made = table.state() == TableState::Creating;
+            let is_new_table = table.state() == TableState::Creating;
             table.set_state(TableState::Active);
             for index in &mut table.indexes {
                 index.allocating = false;
                 // Only `IndexReady` activates an index that was added later. `TableReady` may be
                 // duplicated, and the duplicate may arrive after the index was added.
-                if made {
+                if is_new_table {
                     index.set_state(TableState::Active);
                     index.backfilling = false;
                 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::records::{Group, Member, Node, NodeState, Permit, Record, Role};
-use super::state::{Edit, MetaState, Result, refuse};
+use super::state::{Edit, MetaState, Result, reject};
 use super::wire::{
     Aims, ChangeRing, Configure, Follow, GroupReport, MetaRefusal, NodeChange, NodeEvent,
     ReturnPermit, TakePermit,
@@ -15,7 +15,7 @@ use crate::version;
 impl MetaState {
     /// Checks that the other nodes can hold this node's replicas. There must be enough nodes and,
     /// unless `leaves_zone` is set, no fewer zones for the replicas than before.
-    fn may_leave(&self, node: &Node, leaves_zone: bool) -> Result<()> {
+    fn check_can_leave(&self, node: &Node, leaves_zone: bool) -> Result<()> {
         let stays =
             |n: &&Node| n.id != node.id && matches!(n.state(), NodeState::Up | NodeState::Down);
         let rf = self.cluster.replication_factor as usize;
@@ -28,7 +28,7 @@ impl MetaState {
         };
         let left = self.nodes.values().filter(stays).count();
         if left < rf {
-            return refuse(
+            return reject(
                 MetaRefusal::Refused,
                 format!(
                     "without node {} there would be {left} nodes for {rf} replicas: add a node first, or lower the replication factor",
@@ -40,7 +40,7 @@ impl MetaState {
         let before = zones(&mut self.nodes.values().filter(all));
         let after = zones(&mut self.nodes.values().filter(stays));
         if after < before && !leaves_zone && !node.tokens.is_empty() {
-            return refuse(
+            return reject(
                 MetaRefusal::Refused,
                 format!(
                     "without node {} replicas would share a zone: add a node in zone {} first",
@@ -53,20 +53,20 @@ impl MetaState {
 
     /// Whether the other nodes could take over if this node were marked failed.
     pub fn may_lose(&self, node: &Node) -> bool {
-        self.may_leave(node, false).is_ok()
+        self.check_can_leave(node, false).is_ok()
     }
 
     /// Whether this node has a voter of a group that has no quorum of live nodes. If so, it may
     /// hold the only replica of some data.
     pub fn is_missed(&self, node: u64) -> bool {
-        let is_left = |m: &&Member| {
+        let is_live = |m: &&Member| {
             let node = self.nodes.get(&m.node);
             node.is_some_and(|n| n.state() != NodeState::Removed && n.down_since_ms == 0)
         };
         self.groups.values().any(|group| {
             let voters = || group.members.iter().filter(|m| m.role() == Role::Voter);
             voters().any(|m| m.node == node)
-                && voters().filter(is_left).count() <= voters().count() / 2
+                && voters().filter(is_live).count() <= voters().count() / 2
         })
     }
 }
@@ -75,7 +75,7 @@ impl Edit<'_> {
     fn node(&self, id: u64) -> Result<Node> {
         match self.state.nodes.get(&id) {
             Some(node) if node.state() != NodeState::Removed => Ok(node.clone()),
-            _ => refuse(
+            _ => reject(
                 MetaRefusal::UnknownNode,
                 format!("node {id} is unknown, or was removed"),
             ),
@@ -100,10 +100,10 @@ impl Edit<'_> {
     pub(super) fn change_ring(&mut self, change: &ChangeRing) -> Result<u64> {
         let epoch = self.state.cluster.ring_epoch;
         if change.expected_epoch != epoch {
-            return refuse(
+            return reject(
                 MetaRefusal::Stale,
                 format!(
-                    "planned at epoch {} of the ring, which is at {epoch}",
+                    "the change was planned at ring epoch {}, but the current epoch is {epoch}",
                     change.expected_epoch
                 ),
             );
@@ -112,7 +112,7 @@ impl Edit<'_> {
         for new in &change.nodes {
             let mut node = self.node(new.node)?;
             if new.tokens.iter().any(|t| t.len() != 16) {
-                return refuse(MetaRefusal::Invalid, "a token is 16 bytes");
+                return reject(MetaRefusal::Invalid, "a token must be 16 bytes long");
             }
             node.tokens.clone_from(&new.tokens);
             if new.weight > 0 {
@@ -121,7 +121,7 @@ impl Edit<'_> {
             after.nodes.insert(node.id, node);
         }
         if let Err(error) = after.ring() {
-            return refuse(MetaRefusal::Invalid, error.to_string());
+            return reject(MetaRefusal::Invalid, error.to_string());
         }
         for new in &change.positions {
             match after.groups.get_mut(&new.group) {
@@ -129,9 +129,12 @@ impl Edit<'_> {
                     group.position = new.position.clone();
                 }
                 _ => {
-                    return refuse(
+                    return reject(
                         MetaRefusal::Invalid,
-                        format!("partition {} has no such position", new.group),
+                        format!(
+                            "partition {} does not exist, or its placement token is not 16 bytes long",
+                            new.group
+                        ),
                     );
                 }
             }
@@ -168,12 +171,12 @@ impl Edit<'_> {
             (NodeEvent::Heard, _) if node.down_since_ms > 0 && !node.lost => node.returned(),
             (NodeEvent::Overdue, _) if node.down_since_ms > 0 => node.overdue = true,
             (NodeEvent::Drain, NodeState::Joining | NodeState::Up | NodeState::Down) => {
-                self.state.may_leave(&node, change.leaves_zone)?;
+                self.state.check_can_leave(&node, change.leaves_zone)?;
                 node.set_state(NodeState::Draining);
             }
             (NodeEvent::Lose, state) if !node.lost => {
                 if state != NodeState::Draining {
-                    self.state.may_leave(&node, change.leaves_zone)?;
+                    self.state.check_can_leave(&node, change.leaves_zone)?;
                 }
                 node.set_state(NodeState::Draining);
                 node.lost = true;
@@ -184,13 +187,16 @@ impl Edit<'_> {
                 node.set_state(if down { NodeState::Down } else { NodeState::Up });
             }
             (NodeEvent::UndoDrain, NodeState::Draining) => {
-                return refuse(
+                return reject(
                     MetaRefusal::Refused,
-                    format!("node {} was given up for lost: it can't come back", node.id),
+                    format!(
+                        "node {} was marked failed, so its drain cannot be undone",
+                        node.id
+                    ),
                 );
             }
             (NodeEvent::Remove, state) => {
-                self.is_empty(&node, state)?;
+                self.check_removable(&node, state)?;
                 node.set_state(NodeState::Removed);
                 node.tokens.clear();
                 let mut cluster = self.state.cluster.clone();
@@ -204,9 +210,9 @@ impl Edit<'_> {
         Ok(id)
     }
 
-    fn is_empty(&self, node: &Node, state: NodeState) -> Result<()> {
+    fn check_removable(&self, node: &Node, state: NodeState) -> Result<()> {
         if !matches!(state, NodeState::Draining | NodeState::Joining) {
-            return refuse(
+            return reject(
                 MetaRefusal::Refused,
                 format!("node {} is not draining: drain it first", node.id),
             );
@@ -214,9 +220,9 @@ impl Edit<'_> {
         let holds = |g: &&Group| g.members.iter().chain(&g.target).any(|m| m.node == node.id);
         let groups = self.state.groups.values().filter(holds).count();
         if groups > 0 {
-            return refuse(
+            return reject(
                 MetaRefusal::Refused,
-                format!("node {} still holds {groups} copies", node.id),
+                format!("node {} still holds {groups} replicas", node.id),
             );
         }
         Ok(())
@@ -227,14 +233,15 @@ impl Edit<'_> {
         if new.replication_factor > 0 {
             let rf = new.replication_factor as usize;
             let nodes = self.state.nodes.values();
-            let there = nodes
+            let node_count = nodes
                 .filter(|n| matches!(n.state(), NodeState::Up | NodeState::Down))
                 .count();
-            if rf > kv_ring::MAX_REPLICAS || rf > there && rf > cluster.replication_factor as usize
+            if rf > kv_ring::MAX_REPLICAS
+                || rf > node_count && rf > cluster.replication_factor as usize
             {
-                return refuse(
+                return reject(
                     MetaRefusal::Refused,
-                    format!("{rf} replicas need as many nodes; there are {there}"),
+                    format!("replication factor {rf} needs {rf} nodes, but there are {node_count}"),
                 );
             }
             cluster.replication_factor = new.replication_factor;
@@ -246,7 +253,7 @@ impl Edit<'_> {
         Ok(0)
     }
 
-    pub(super) fn aim(&mut self, aims: &Aims) -> Result<u64> {
+    pub(super) fn set_targets(&mut self, aims: &Aims) -> Result<u64> {
         let mut set = 0;
         for aim in &aims.aims {
             let Some(group) = self.state.groups.get(&aim.group) else {
@@ -285,7 +292,7 @@ impl Edit<'_> {
                     }
                 })
                 .collect();
-            group.target = if same(&group.members, &target) {
+            group.target = if matches_target(&group.members, &target) {
                 Vec::new()
             } else {
                 target
@@ -297,9 +304,9 @@ impl Edit<'_> {
         Ok(set)
     }
 
-    pub(super) fn follow(&mut self, follow: &Follow) -> Result<u64> {
+    pub(super) fn apply_reports(&mut self, follow: &Follow) -> Result<u64> {
         for report in &follow.groups {
-            self.follow_split(report);
+            self.complete_split(report);
             let Some(group) = self.state.groups.get(&report.group) else {
                 continue;
             };
@@ -310,45 +317,49 @@ impl Edit<'_> {
                 continue;
             }
             let mut group = group.clone();
-            follow_members(&mut group, report);
+            update_members(&mut group, report);
             self.set(Record::Group(group));
         }
         Ok(0)
     }
 
-    pub(super) fn take_permit(&mut self, ask: &TakePermit) -> Result<u64> {
-        let node = self.node(ask.permit.node)?;
-        if let Some(out) = &self.state.cluster.permit {
-            let same = (out.node, out.incarnation) == (ask.permit.node, ask.permit.incarnation);
-            if !same && out.expires_ms > ask.now_ms {
-                return refuse(
+    pub(super) fn acquire_restart_lock(&mut self, request: &TakePermit) -> Result<u64> {
+        let node = self.node(request.permit.node)?;
+        if let Some(holder) = &self.state.cluster.permit {
+            let is_holder = (holder.node, holder.incarnation)
+                == (request.permit.node, request.permit.incarnation);
+            if !is_holder && holder.expires_ms > request.now_ms {
+                return reject(
                     MetaRefusal::Refused,
-                    format!("node {} has the permit: {}", out.node, out.reason),
+                    format!(
+                        "node {} holds the restart lock: {}",
+                        holder.node, holder.reason
+                    ),
                 );
             }
         }
-        if node.incarnation != ask.permit.incarnation {
-            return refuse(
+        if node.incarnation != request.permit.incarnation {
+            return reject(
                 MetaRefusal::Stale,
                 format!(
-                    "node {} has started again since: it is at start {}",
+                    "node {} has restarted in the meantime: its incarnation is now {}",
                     node.id, node.incarnation
                 ),
             );
         }
-        self.put_permit(Some(ask.permit.clone()));
+        self.set_restart_lock(Some(request.permit.clone()));
         Ok(node.id)
     }
 
-    pub(super) fn return_permit(&mut self, back: &ReturnPermit) -> Result<u64> {
-        let out = self.state.cluster.permit.as_ref();
-        if out.is_some_and(|p| (p.node, p.incarnation) == (back.node, back.incarnation)) {
-            self.put_permit(None);
+    pub(super) fn release_restart_lock(&mut self, request: &ReturnPermit) -> Result<u64> {
+        let holder = self.state.cluster.permit.as_ref();
+        if holder.is_some_and(|p| (p.node, p.incarnation) == (request.node, request.incarnation)) {
+            self.set_restart_lock(None);
         }
-        Ok(back.node)
+        Ok(request.node)
     }
 
-    fn put_permit(&mut self, permit: Option<Permit>) {
+    fn set_restart_lock(&mut self, permit: Option<Permit>) {
         let mut cluster = self.state.cluster.clone();
         if cluster.permit != permit {
             cluster.permit = permit;
@@ -359,13 +370,16 @@ impl Edit<'_> {
     pub(super) fn raise_version(&mut self, version: u32) -> Result<u64> {
         let mut cluster = self.state.cluster.clone();
         if version > cluster.cluster_version + 1 {
-            return refuse(
+            return reject(
                 MetaRefusal::Refused,
-                format!("version {} comes first", cluster.cluster_version + 1),
+                format!(
+                    "raise the cluster to version {} first",
+                    cluster.cluster_version + 1
+                ),
             );
         }
         if version == cluster.cluster_version + 1 {
-            self.can_all_write(version)?;
+            self.check_version_supported(version)?;
             cluster.cluster_version = version;
             self.set(Record::Cluster(cluster));
         }
@@ -374,14 +388,14 @@ impl Edit<'_> {
 
     /// Checks that every node that has ever started can write a version. A node that has not
     /// started holds no data, and is checked when it registers.
-    fn can_all_write(&self, version: u32) -> Result<()> {
-        let cannot = |n: &&Node| {
+    fn check_version_supported(&self, version: u32) -> Result<()> {
+        let is_too_old = |n: &&Node| {
             n.state() != NodeState::Removed
                 && n.incarnation > 0
                 && n.version_max.max(version::FIRST) < version
         };
-        match self.state.nodes.values().find(cannot) {
-            Some(node) => refuse(
+        match self.state.nodes.values().find(is_too_old) {
+            Some(node) => reject(
                 MetaRefusal::Refused,
                 format!(
                     "node {} can write version {} at most: upgrade or remove it first",
@@ -397,19 +411,20 @@ impl Edit<'_> {
 /// Whether a report is newer than the group's record: it has a higher member version, or the change
 /// that produced the recorded version has completed.
 pub(super) fn is_ahead(group: &Group, report: &GroupReport) -> bool {
-    let has_arrived =
-        || !report.joint && !group.target.is_empty() && same(&report.members, &group.target);
+    let has_completed = || {
+        !report.joint && !group.target.is_empty() && matches_target(&report.members, &group.target)
+    };
     report.member_version > group.member_version
-        || report.member_version == group.member_version && has_arrived()
+        || report.member_version == group.member_version && has_completed()
 }
 
 /// Updates a group's record from a newer report of its membership.
-fn follow_members(group: &mut Group, report: &GroupReport) {
+fn update_members(group: &mut Group, report: &GroupReport) {
     // A target is unreachable if it includes a replica that has left.
     let has_left = |m: &Member| !report.members.iter().any(|now| now.replica == m.replica);
-    let wants_back = group.target.iter().any(|wanted| {
-        let was_here = || group.members.iter().any(|m| m.replica == wanted.replica);
-        has_left(wanted) && (wanted.replica <= report.newest || was_here())
+    let includes_removed = group.target.iter().any(|wanted| {
+        let was_member = || group.members.iter().any(|m| m.replica == wanted.replica);
+        has_left(wanted) && (wanted.replica <= report.newest || was_member())
     });
     // It is also unreachable if another replica already votes on one of its nodes, which the
     // metadata did not know at planning time. This holds even if the group has added the target
@@ -418,7 +433,7 @@ fn follow_members(group: &mut Group, report: &GroupReport) {
         let mut voters = report.members.iter().filter(|m| m.role() == Role::Voter);
         voters.any(|voter| voter.node == wanted.node && voter.replica != wanted.replica)
     });
-    if wants_back || is_taken {
+    if includes_removed || is_taken {
         group.target.clear();
     }
     group.members.clone_from(&report.members);
@@ -427,13 +442,13 @@ fn follow_members(group: &mut Group, report: &GroupReport) {
     if group.valid_split().is_none() {
         group.split = None;
     }
-    if !report.joint && same(&group.members, &group.target) {
+    if !report.joint && matches_target(&group.members, &group.target) {
         group.target.clear();
     }
 }
 
 /// Whether the members are exactly the target replicas, and all are voters.
-fn same(members: &[Member], target: &[Member]) -> bool {
+fn matches_target(members: &[Member], target: &[Member]) -> bool {
     let voters: BTreeSet<u64> = target.iter().map(|m| m.replica).collect();
     members.len() == voters.len()
         && members
@@ -478,15 +493,15 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_raised_once_all_that_started_can_write_it() {
+    fn raises_the_version_once_all_nodes_support_it() {
         let mut state = cluster(3);
         for node in 1..=3 {
             register(&mut state, node, 1, 2);
         }
         register(&mut state, 3, 2, 0);
-        let refused = apply(&mut state, Change::RaiseVersion(2));
-        assert_eq!(refused.refusal(), MetaRefusal::Refused);
-        assert!(refused.message.contains("node 3 can write version 1"));
+        let rejected = apply(&mut state, Change::RaiseVersion(2));
+        assert_eq!(rejected.refusal(), MetaRefusal::Refused);
+        assert!(rejected.message.contains("node 3 can write version 1"));
         // A node that is down still counts, because it may return with its old build.
         let silent = NodeChange {
             node: 3,
@@ -497,16 +512,27 @@ mod tests {
         apply(&mut state, Change::NodeChange(silent));
         assert_eq!(raise(&mut state, 2), MetaRefusal::Refused);
         register(&mut state, 3, 3, 2);
-        assert_eq!(raise(&mut state, 3), MetaRefusal::Refused, "2 comes first");
+        assert_eq!(
+            raise(&mut state, 3),
+            MetaRefusal::Refused,
+            "version 2 is skipped"
+        );
         assert_eq!(raise(&mut state, 2), MetaRefusal::None);
         assert_eq!(state.cluster.cluster_version, 2);
-        assert_eq!(raise(&mut state, 2), MetaRefusal::None, "the same again");
+        assert_eq!(
+            raise(&mut state, 2),
+            MetaRefusal::None,
+            "the command is idempotent"
+        );
         assert_eq!(raise(&mut state, 1), MetaRefusal::None);
-        assert_eq!(state.cluster.cluster_version, 2, "it only grows");
+        assert_eq!(
+            state.cluster.cluster_version, 2,
+            "the version never decreases"
+        );
     }
 
     #[test]
-    fn who_was_removed_or_has_not_begun_holds_nothing_up() {
+    fn removed_and_unstarted_nodes_do_not_block_a_version() {
         let mut state = cluster(3);
         for node in 1..=3 {
             register(&mut state, node, 1, 1 + u32::from(node < 3));
@@ -520,9 +546,9 @@ mod tests {
         let name = "c-4".to_owned();
         let reserved = apply(&mut state, Change::ReserveNode(ReserveNode { name })).value;
         assert_eq!(raise(&mut state, 2), MetaRefusal::None);
-        let refused = register(&mut state, reserved, 1, 1);
-        assert_eq!(refused.refusal(), MetaRefusal::OldBuild);
-        assert!(refused.message.contains("can write version 1 at most"));
+        let rejected = register(&mut state, reserved, 1, 1);
+        assert_eq!(rejected.refusal(), MetaRefusal::OldBuild);
+        assert!(rejected.message.contains("can write version 1 at most"));
         assert_eq!(state.nodes[&reserved].incarnation, 0);
         assert_eq!(
             register(&mut state, 1, 2, 0).refusal(),
@@ -542,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_given_up_comes_back_only_while_a_group_has_no_quorum_without_it() {
+    fn failed_node_rejoins_only_to_restore_a_quorum() {
         let mut state = cluster(5);
         state.cluster.replication_factor = 3;
         for node in 1..=5 {
@@ -571,17 +597,17 @@ mod tests {
         assert_eq!(
             (state.nodes[&4].lost, state.nodes[&4].state()),
             (false, NodeState::Draining),
-            "it gives its data away"
+            "the node keeps draining"
         );
         // Two of three replicas are back, so the third can be rebuilt.
-        let refused = register(&mut state, 5, 2, 1);
-        assert_eq!(refused.refusal(), MetaRefusal::UnknownNode);
+        let rejected = register(&mut state, 5, 2, 1);
+        assert_eq!(rejected.refusal(), MetaRefusal::UnknownNode);
         change(&mut state, 4, NodeEvent::Silent, false);
         assert_eq!(register(&mut state, 5, 2, 1).refusal(), MetaRefusal::None);
     }
 
     #[test]
-    fn the_last_node_of_a_zone_goes_only_with_its_zone() {
+    fn draining_the_last_node_of_a_zone_requires_leaves_zone() {
         let mut state = cluster(3);
         state.cluster.replication_factor = 2;
         for node in 1..=3 {
@@ -594,8 +620,8 @@ mod tests {
         );
         change(&mut state, 3, NodeEvent::UndoDrain, false);
         state.nodes.get_mut(&2).unwrap().zone = "z1".into();
-        let refused = change(&mut state, 3, NodeEvent::Drain, false);
-        assert!(refused.message.contains("add a node in zone z3 first"));
+        let rejected = change(&mut state, 3, NodeEvent::Drain, false);
+        assert!(rejected.message.contains("add a node in zone z3 first"));
         assert_eq!(
             change(&mut state, 3, NodeEvent::Drain, true).refusal(),
             MetaRefusal::None
@@ -610,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_dropped_when_another_replica_has_come_to_its_node() {
+    fn drops_an_unreachable_target() {
         let member = |node, replica| Member {
             node,
             replica,
@@ -630,7 +656,7 @@ mod tests {
             ..Default::default()
         };
         let mut late = planned(vec![member(1, 11), member(2, 12), member(4, 15)]);
-        follow_members(&mut late, &report);
+        update_members(&mut late, &report);
         assert_eq!((late.target, late.member_version), (vec![], 4));
         // The leader has already added the replica as a learner, but can never promote it.
         let mut stuck = planned(vec![member(1, 11), member(2, 12), member(4, 15)]);
@@ -639,11 +665,11 @@ mod tests {
             role: Role::Learner as i32,
             ..member(4, 15)
         });
-        follow_members(&mut stuck, &both);
+        update_members(&mut stuck, &both);
         assert_eq!(stuck.target, vec![]);
         let elsewhere = vec![member(1, 11), member(4, 14), member(5, 15)];
         let mut good = planned(elsewhere.clone());
-        follow_members(&mut good, &report);
+        update_members(&mut good, &report);
         assert_eq!(good.target, elsewhere);
         // Replica 15 was added and removed between two reports.
         let gone = GroupReport {
@@ -651,12 +677,12 @@ mod tests {
             newest: 15,
             ..report
         };
-        follow_members(&mut good, &gone);
+        update_members(&mut good, &gone);
         assert_eq!(good.target, vec![]);
     }
 
     #[test]
-    fn a_target_is_dropped_once_the_change_that_reached_it_is_over() {
+    fn clears_the_target_after_the_joint_configuration() {
         let mut state = cluster(2);
         let mut group = state.groups[&1].clone();
         let member = |replica| Member {
@@ -689,10 +715,10 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_that_was_called_off_is_not_wanted_again() {
+    fn does_not_reuse_the_id_of_a_cancelled_learner() {
         let mut state = cluster(4);
         let mut group = state.groups[&1].clone();
-        let called_off = state.cluster.next_replica - 1;
+        let cancelled = state.cluster.next_replica - 1;
         group.target.clear();
         group.members = vec![
             Member {
@@ -702,7 +728,7 @@ mod tests {
             },
             Member {
                 node: 4,
-                replica: called_off,
+                replica: cancelled,
                 role: Role::Learner as i32,
             },
         ];
@@ -716,11 +742,11 @@ mod tests {
         state.groups.insert(1, group);
         apply(&mut state, Change::Aim(aims));
         let wanted: Vec<u64> = state.groups[&1].target.iter().map(|m| m.replica).collect();
-        assert_eq!(wanted, [1, called_off + 1]);
+        assert_eq!(wanted, [1, cancelled + 1]);
     }
 
     #[test]
-    fn a_build_that_says_nothing_is_of_the_first_version() {
+    fn unreported_version_defaults_to_the_first() {
         let mut state = cluster(1);
         register(&mut state, 1, 1, 0);
         assert_eq!(state.nodes[&1].version_max, 1);
@@ -729,7 +755,7 @@ mod tests {
 
     #[cfg(feature = "next")]
     #[test]
-    fn what_came_with_the_next_version_is_written_from_then_on() {
+    fn writes_new_fields_only_after_the_version_is_raised() {
         let mut state = cluster(1);
         register(&mut state, 1, 1, 2);
         let signed = |state: &mut MetaState, number| {

@@ -9,8 +9,8 @@ use crate::ids::{GroupId, ReplicaId};
 
 /// The frame kind of coalesced heartbeats.
 pub(super) const KIND: u8 = 3;
-const STAMPS_BYTES: usize = 16;
-const BEAT_BYTES: usize = 40;
+const TIMESTAMPS_BYTES: usize = 16;
+const HEARTBEAT_BYTES: usize = 40;
 
 /// A heartbeat or a heartbeat response. It is expanded into a Raft message if the receiving replica
 /// cannot handle it while quiesced.
@@ -81,7 +81,7 @@ impl BeatFrame {
     }
 
     pub fn push(&mut self, beat: &Beat) {
-        self.0.reserve(BEAT_BYTES);
+        self.0.reserve(HEARTBEAT_BYTES);
         self.0.put_u64(beat.group.0);
         self.0.put_u64(beat.from.0);
         self.0.put_u64(beat.to.0);
@@ -94,7 +94,7 @@ impl BeatFrame {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.len() == HEADER_BYTES + STAMPS_BYTES
+        self.0.len() == HEADER_BYTES + TIMESTAMPS_BYTES
     }
 
     /// Returns the encoded frame, labelled with the given version.
@@ -106,18 +106,18 @@ impl BeatFrame {
 
 /// Returns the groups that a frame body has heartbeats for.
 pub(super) fn groups(body: &[u8]) -> Result<impl Iterator<Item = GroupId> + '_, Error> {
-    let beats = beats_of(body)?;
+    let beats = heartbeat_chunks(body)?;
     Ok(beats.map(|mut beat| GroupId(beat.get_u64())))
 }
 
-/// Decodes a frame body. Skips the groups for which `mine` is false.
-pub(super) fn decode(body: &[u8], mine: impl Fn(GroupId) -> bool) -> Result<Beats, Error> {
-    let all = beats_of(body)?;
+/// Decodes a frame body. Skips the groups for which `is_wanted` is false.
+pub(super) fn decode(body: &[u8], is_wanted: impl Fn(GroupId) -> bool) -> Result<Beats, Error> {
+    let all = heartbeat_chunks(body)?;
     // Almost always, all heartbeats are for this reactor.
     let mut beats = Vec::with_capacity(all.len());
     for mut beat in all {
         let group = GroupId(beat.get_u64());
-        if mine(group) {
+        if is_wanted(group) {
             beats.push(Beat {
                 group,
                 from: ReplicaId(beat.get_u64()),
@@ -127,17 +127,19 @@ pub(super) fn decode(body: &[u8], mine: impl Fn(GroupId) -> bool) -> Result<Beat
             });
         }
     }
-    let mut stamps = body;
+    let mut timestamps = body;
     Ok(Beats {
-        sent_at: stamps.get_u64(),
-        echo: stamps.get_u64(),
+        sent_at: timestamps.get_u64(),
+        echo: timestamps.get_u64(),
         beats,
     })
 }
 
-fn beats_of(body: &[u8]) -> Result<impl ExactSizeIterator<Item = &[u8]>, Error> {
-    match body.get(STAMPS_BYTES..) {
-        Some(beats) if beats.len().is_multiple_of(BEAT_BYTES) => Ok(beats.chunks_exact(BEAT_BYTES)),
+fn heartbeat_chunks(body: &[u8]) -> Result<impl ExactSizeIterator<Item = &[u8]>, Error> {
+    match body.get(TIMESTAMPS_BYTES..) {
+        Some(beats) if beats.len().is_multiple_of(HEARTBEAT_BYTES) => {
+            Ok(beats.chunks_exact(HEARTBEAT_BYTES))
+        }
         _ => Err(Error::Short(body.len())),
     }
 }
@@ -148,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beats_come_back_and_each_shard_takes_its_own() {
+    fn heartbeats_round_trip_and_filter_by_group() {
         let beat = |group| Beat {
             group: GroupId(group),
             from: ReplicaId(2),
@@ -172,8 +174,8 @@ mod tests {
         assert_eq!(read, Frame::Beats { wall_ms: 77, beats });
         for cut in 0..bytes.len() {
             // Truncating between two heartbeats leaves a valid frame.
-            let is_whole = cut >= HEADER_BYTES + STAMPS_BYTES
-                && (cut - HEADER_BYTES - STAMPS_BYTES).is_multiple_of(BEAT_BYTES);
+            let is_whole = cut >= HEADER_BYTES + TIMESTAMPS_BYTES
+                && (cut - HEADER_BYTES - TIMESTAMPS_BYTES).is_multiple_of(HEARTBEAT_BYTES);
             let cut = bytes.slice(..cut);
             assert_eq!(super::super::decode(&cut, |_| true).is_ok(), is_whole);
             assert_eq!(receivers(&cut, 4).is_ok(), is_whole);
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beat_and_its_answer_are_raft_messages() {
+    fn heartbeats_expand_to_raft_messages() {
         let beat = Beat {
             group: GroupId(4),
             from: ReplicaId(2),
@@ -189,12 +191,12 @@ mod tests {
             term: 4,
             commit: 5,
         };
-        let said = beat.message(11, 0);
-        assert_eq!(said.message.get_msg_type(), MessageType::MsgHeartbeat);
-        assert_eq!((said.message.from, said.message.commit), (2, 5));
-        let answer = beat.answer().message(0, 11);
+        let heartbeat = beat.message(11, 0);
+        assert_eq!(heartbeat.message.get_msg_type(), MessageType::MsgHeartbeat);
+        assert_eq!((heartbeat.message.from, heartbeat.message.commit), (2, 5));
+        let response = beat.answer().message(0, 11);
         let kind = MessageType::MsgHeartbeatResponse;
-        assert_eq!(answer.message.get_msg_type(), kind);
-        assert_eq!((answer.message.from, answer.echo), (3, 11));
+        assert_eq!(response.message.get_msg_type(), kind);
+        assert_eq!((response.message.from, response.echo), (3, 11));
     }
 }

@@ -29,14 +29,14 @@ pub fn conf_change(bytes: &Bytes) -> Result<ConfChangeV2, Error> {
 }
 
 fn decode<M: protobuf::Message>(bytes: &Bytes, shape: &Shape) -> Result<M, Error> {
-    refuse_groups(bytes, shape)?;
+    reject_groups(bytes, shape)?;
     let mut message = M::new();
     let mut input = CodedInputStream::from_carllerche_bytes(bytes);
     message.merge_from(&mut input)?;
     Ok(message)
 }
 
-fn refuse_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
+fn reject_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
     while !bytes.is_empty() {
         let (field, wire_type) = decode_key(&mut bytes)?;
         let length = match wire_type {
@@ -51,7 +51,7 @@ fn refuse_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
         let value = value.ok_or(Error::Short(bytes.len()))?;
         let inner = shape.0.iter().find(|(message, _)| *message == field);
         if let Some((_, inner)) = inner.filter(|_| wire_type == WireType::LengthDelimited) {
-            refuse_groups(value, inner)?;
+            reject_groups(value, inner)?;
         }
         bytes.advance(value.len());
     }
@@ -66,26 +66,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_raft_sends_is_read() {
+    fn decodes_raft_messages() {
         let mut snapshot = Snapshot::default();
         snapshot.mut_metadata().set_conf_state(ConfState {
             voters: vec![1, 2, 300],
             ..Default::default()
         });
-        let mut said = Message {
+        let mut sent = Message {
             to: 7,
             reject: true,
             priority: -1,
             context: Bytes::from_static(&[0x0b; 9]),
             ..Default::default()
         };
-        said.set_snapshot(snapshot);
-        said.entries.push(Entry {
+        sent.set_snapshot(snapshot);
+        sent.entries.push(Entry {
             data: Bytes::from_static(&[0x0b; 9]),
             ..Default::default()
         });
-        let bytes = Bytes::from(said.write_to_bytes().unwrap());
-        assert_eq!(message(&bytes).unwrap(), said);
+        let bytes = Bytes::from(sent.write_to_bytes().unwrap());
+        assert_eq!(message(&bytes).unwrap(), sent);
         for cut in 0..bytes.len() {
             let _ = message(&bytes.slice(..cut));
         }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_refused_wherever_the_codec_would_look_at_them() {
+    fn rejects_protobuf_groups_at_every_depth() {
         // A million nested groups.
         let deep = [0xa3, 0x01].repeat(1_000_000);
         let within = |fields: &[u8]| {
@@ -108,12 +108,12 @@ mod tests {
             })
         };
         for fields in [&[][..], &[7], &[9], &[9, 2], &[9, 2, 1]] {
-            let refused = message(&within(fields).into());
-            assert!(matches!(refused, Err(Error::Group)), "{fields:?}");
+            let result = message(&within(fields).into());
+            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
         }
         for fields in [&[][..], &[2]] {
-            let refused = conf_change(&within(fields).into());
-            assert!(matches!(refused, Err(Error::Group)), "{fields:?}");
+            let result = conf_change(&within(fields).into());
+            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
         }
     }
 }

@@ -37,26 +37,26 @@ pub const LOAN_US: u64 = 5 * TICK_US / 2;
 /// The follower leases that a leader has granted. They outlive the term, because the replica must
 /// not vote until all of them have expired.
 #[derive(Debug, Default)]
-pub(super) struct Lent {
+pub(super) struct GrantedLeases {
     /// The last log index at which leases were granted.
     index: u64,
     /// The expiry time of each follower's lease, in monotonic µs.
     until: BTreeMap<ReplicaId, u64>,
     /// The append response with the highest index from each replica that is withheld from Raft.
-    held: BTreeMap<ReplicaId, Message>,
+    withheld: BTreeMap<ReplicaId, Message>,
 }
 
 /// The lease that a follower has requested, and the one that it holds.
 #[derive(Debug, Default)]
-pub(super) struct Borrowed {
+pub(super) struct HeldLease {
     /// The latest request and the time at which it was sent, in monotonic µs.
-    asked: Option<(Question, u64)>,
+    requested: Option<(LeaseRequest, u64)>,
     /// The latest granted request and the end of its lease, in monotonic µs.
-    got: Option<(Question, u64)>,
+    granted: Option<(LeaseRequest, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct LeaseRequest {
     /// Random, so that a response to a request from before a restart does not match.
     number: u64,
     term: u64,
@@ -73,18 +73,18 @@ impl Group {
         if !self.has_applied_all() {
             return None;
         }
-        let question = Question {
+        let request = LeaseRequest {
             number: next_random(&mut self.random),
             term: self.term(),
             index: self.last_index(),
         };
-        self.borrowed.asked = Some((question, now.mono_us));
+        self.held_lease.requested = Some((request, now.mono_us));
         let borrow = Borrow {
             group: self.id.0,
             replica: self.replica.0,
-            number: question.number,
-            term: question.term,
-            index: question.index,
+            number: request.number,
+            term: request.term,
+            index: request.index,
             served: None,
         };
         Some((leader, borrow))
@@ -93,17 +93,19 @@ impl Group {
     /// Accepts a lease from the leader. It counts from when the request was sent, and is shortened
     /// to allow for clock drift.
     pub fn take_loan(&mut self, loan: &Loan) {
-        let asked = self.borrowed.asked;
-        if let Some((question, at_us)) = asked.filter(|(asked, _)| asked.number == loan.number) {
+        let requested = self.held_lease.requested;
+        if let Some((request, at_us)) =
+            requested.filter(|(requested, _)| requested.number == loan.number)
+        {
             let for_us = loan.for_us.min(LOAN_US);
             let drift_us = (for_us * DRIFT_US).div_ceil(TICK_US * ELECTION_TICKS as u64);
-            self.borrowed.got = Some((question, at_us + for_us - drift_us));
+            self.held_lease.granted = Some((request, at_us + for_us - drift_us));
         }
     }
 
     /// Returns the end of this follower's lease in monotonic µs, or 0 if it has none.
     pub fn borrowed_until(&self) -> u64 {
-        match self.borrowed.got {
+        match self.held_lease.granted {
             Some((loan, until)) if (loan.term, loan.index) == (self.term(), self.last_index()) => {
                 until
             }
@@ -113,8 +115,8 @@ impl Group {
 
     /// Whether the leader's writes may still have to wait for this replica's lease.
     pub fn may_owe(&self, now: Now) -> bool {
-        let asked = self.borrowed.asked;
-        asked.is_some_and(|(_, at_us)| now.mono_us < at_us + LOAN_US)
+        let requested = self.held_lease.requested;
+        requested.is_some_and(|(_, at_us)| now.mono_us < at_us + LOAN_US)
     }
 
     // ---- Leader side ----
@@ -123,19 +125,19 @@ impl Group {
     /// which the leader itself may serve strong reads, in monotonic µs.
     pub fn lend(&mut self, borrow: &Borrow, lease_until: u64, now: Now) -> Option<Loan> {
         let for_us = lease_until.saturating_sub(now.mono_us).min(LOAN_US);
-        let may = for_us > 0
+        let allowed = for_us > 0
             && self.may_propose()
             && (borrow.term, borrow.index) == (self.term(), self.last_index())
             && self.has_applied_all()
             && !self.is_changing()
             && borrow.replica != self.replica.0
             && self.voters().contains(&borrow.replica);
-        if !may {
+        if !allowed {
             return None;
         }
         // Leases at an earlier index have ended, or this index would not be committed.
-        self.lent.index = borrow.index;
-        let until = self.lent.until.entry(ReplicaId(borrow.replica));
+        self.granted_leases.index = borrow.index;
+        let until = self.granted_leases.until.entry(ReplicaId(borrow.replica));
         let until = until.or_default();
         *until = (now.mono_us + for_us).max(*until);
         Some(Loan {
@@ -146,53 +148,62 @@ impl Group {
     }
 
     /// Returns the time at which the last lease granted by this replica ends, in monotonic µs.
-    pub(super) fn lent_until(&self) -> u64 {
-        self.lent.until.values().copied().max().unwrap_or(0)
+    pub(super) fn granted_leases_until(&self) -> u64 {
+        self.granted_leases
+            .until
+            .values()
+            .copied()
+            .max()
+            .unwrap_or(0)
     }
 
     /// Withholds a response that could commit an entry after the index of an outstanding lease.
     /// Returns any other message.
-    pub(super) fn hold_for_loans(&mut self, message: Message) -> Option<Message> {
-        let is_behind = !self.lent.until.is_empty()
+    pub(super) fn withhold_for_leases(&mut self, message: Message) -> Option<Message> {
+        let is_past_leases = !self.granted_leases.until.is_empty()
             && self.is_leader()
             && message.get_msg_type() == MessageType::MsgAppendResponse
             && !message.reject
             && message.term == self.term()
-            && message.index > self.lent.index;
-        if !is_behind || active(Mutant::CommitsPastLoans) {
+            && message.index > self.granted_leases.index;
+        if !is_past_leases || active(Mutant::CommitsPastLoans) {
             return Some(message);
         }
         let from = ReplicaId(message.from);
-        self.lent.until.remove(&from);
-        let held = self.lent.held.get(&from);
-        if self.progress(from).is_some() && held.is_none_or(|held| held.index < message.index) {
-            self.lent.held.insert(from, message);
+        self.granted_leases.until.remove(&from);
+        let withheld = self.granted_leases.withheld.get(&from);
+        if self.progress(from).is_some()
+            && withheld.is_none_or(|withheld| withheld.index < message.index)
+        {
+            self.granted_leases.withheld.insert(from, message);
         }
         None
     }
 
     /// Removes expired leases. Once none is left, passes the withheld responses to Raft.
-    pub(super) fn settle_loans(&mut self, now: Now) {
-        if self.lent.until.is_empty() && self.lent.held.is_empty() {
+    pub(super) fn expire_follower_leases(&mut self, now: Now) {
+        if self.granted_leases.until.is_empty() && self.granted_leases.withheld.is_empty() {
             return;
         }
-        self.lent.until.retain(|_, until| now.mono_us < *until);
-        if !self.lent.until.is_empty() {
+        self.granted_leases
+            .until
+            .retain(|_, until| now.mono_us < *until);
+        if !self.granted_leases.until.is_empty() {
             return;
         }
-        for message in std::mem::take(&mut self.lent.held).into_values() {
-            let before = self.turn();
+        for message in std::mem::take(&mut self.granted_leases.withheld).into_values() {
+            let before = self.term_and_role();
             // If the term has ended in the meantime, Raft rejects the response like any stale
             // message.
             let _ = self.raw.step(message);
-            self.after(before);
+            self.after_step(before);
         }
     }
 
     /// Revokes the follower leases before a leader transfer, by appending an empty entry. Raft
     /// tells the successor to campaign only once it has the whole log, including that entry.
-    pub(super) fn recall_loans(&mut self) {
-        if !self.lent.until.is_empty() && !active(Mutant::HandsOverWithLoans) {
+    pub(super) fn revoke_follower_leases(&mut self) {
+        if !self.granted_leases.until.is_empty() && !active(Mutant::HandsOverWithLoans) {
             // This fails only if many entries are uncommitted, and those revoke the leases too.
             let _ = self.propose(Bytes::new());
         }
@@ -214,14 +225,14 @@ mod tests {
     use crate::wire::RaftMessage;
 
     /// Three replicas. The first is the leader, and the third can be isolated.
-    struct Three {
+    struct Cluster {
         groups: Vec<Group>,
         now: Now,
-        is_cut: bool,
+        is_isolated: bool,
     }
 
-    impl Three {
-        fn new() -> Three {
+    impl Cluster {
+        fn new() -> Cluster {
             let now = Now {
                 mono_us: 10_000_000,
                 wall_ms: 0,
@@ -235,28 +246,28 @@ mod tests {
                 let members = (1..=3).map(|n| (ReplicaId(n), NodeId(n))).collect();
                 Group::new(GroupId(5), ReplicaId(replica), log, members, 7, false, now).unwrap()
             };
-            let mut three = Three {
+            let mut cluster = Cluster {
                 groups: (1..=3).map(group).collect(),
                 now,
-                is_cut: false,
+                is_isolated: false,
             };
-            three.groups[0].campaign(now);
-            three.talk();
-            three
+            cluster.groups[0].campaign(now);
+            cluster.deliver_all();
+            cluster
         }
 
         /// Delivers messages until there are none left.
-        fn talk(&mut self) {
+        fn deliver_all(&mut self) {
             while let Some(group) = self.groups.iter_mut().find(|group| group.has_work()) {
                 let work = group.ready(1).unwrap();
                 if let Some(last) = work.committed.last() {
                     group.applied(last.index, last.term);
                 }
                 let messages = [work.messages, group.persisted(1)].concat();
-                let stamped = messages
+                let timestamped = messages
                     .into_iter()
                     .map(|m| (group.stamps(&m, self.now), m));
-                for (stamps, message) in stamped.collect::<Vec<_>>() {
+                for (stamps, message) in timestamped.collect::<Vec<_>>() {
                     self.deliver(stamps, message);
                 }
             }
@@ -270,7 +281,7 @@ mod tests {
                 echo,
                 message,
             };
-            if !self.is_cut || from != 3 && to != 3 {
+            if !self.is_isolated || from != 3 && to != 3 {
                 self.groups[to as usize - 1].step(NodeId(from), incoming, self.now);
             }
         }
@@ -286,80 +297,80 @@ mod tests {
 
         fn write(&mut self) -> u64 {
             let (index, _) = self.groups[0].propose(Bytes::from_static(b"x")).unwrap();
-            self.talk();
+            self.deliver_all();
             index
         }
 
         /// Advances the time by `us` and ticks the leader.
-        fn pass(&mut self, us: u64) {
+        fn advance(&mut self, us: u64) {
             self.now.mono_us += us;
             let now = self.now;
             self.groups[0].tick_or_rest(Tick { number: 1, now }, false);
-            self.talk();
+            self.deliver_all();
         }
     }
 
     #[test]
-    fn a_write_ends_a_loan_and_takes_no_time_for_that() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        let until = three.now.mono_us + LOAN_US * 9 / 10;
-        assert_eq!(three.groups[2].borrowed_until(), until);
-        let index = three.write();
-        assert_eq!(three.groups[0].committed(), index);
-        assert_eq!(three.groups[2].borrowed_until(), 0);
+    fn write_revokes_a_lease_without_delay() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        let until = cluster.now.mono_us + LOAN_US * 9 / 10;
+        assert_eq!(cluster.groups[2].borrowed_until(), until);
+        let index = cluster.write();
+        assert_eq!(cluster.groups[0].committed(), index);
+        assert_eq!(cluster.groups[2].borrowed_until(), 0);
     }
 
     #[test]
-    fn a_write_waits_for_a_borrower_that_is_away_until_its_loan_has_run_out() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        three.is_cut = true;
-        let index = three.write();
-        three.pass(LOAN_US - 1);
-        assert_eq!(three.groups[0].committed(), index - 1);
-        assert!(three.borrow().is_none(), "its log ends before the write");
-        three.pass(1);
-        assert_eq!(three.groups[0].committed(), index);
+    fn write_waits_until_an_unreachable_lease_expires() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        cluster.is_isolated = true;
+        let index = cluster.write();
+        cluster.advance(LOAN_US - 1);
+        assert_eq!(cluster.groups[0].committed(), index - 1);
+        assert!(cluster.borrow().is_none(), "the log lacks the write");
+        cluster.advance(1);
+        assert_eq!(cluster.groups[0].committed(), index);
     }
 
     #[test]
-    fn a_hand_over_waits_likewise() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        three.is_cut = true;
-        three.groups[0].transfer(ReplicaId(2));
-        three.pass(LOAN_US - 1);
-        assert!(three.groups[0].is_leader());
-        three.pass(1);
-        assert!(three.groups[1].is_leader());
+    fn leader_transfer_waits_for_follower_leases() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        cluster.is_isolated = true;
+        cluster.groups[0].transfer(ReplicaId(2));
+        cluster.advance(LOAN_US - 1);
+        assert!(cluster.groups[0].is_leader());
+        cluster.advance(1);
+        assert!(cluster.groups[1].is_leader());
     }
 
     #[test]
-    fn a_loan_ends_within_the_lease() {
-        let mut three = Three::new();
-        three.now.mono_us += LEASE_US - 1000;
-        assert_eq!(three.borrow().unwrap().for_us, 1000);
-        three.now.mono_us += 1000;
-        assert!(three.borrow().is_none());
+    fn follower_lease_ends_within_the_leader_lease() {
+        let mut cluster = Cluster::new();
+        cluster.now.mono_us += LEASE_US - 1000;
+        assert_eq!(cluster.borrow().unwrap().for_us, 1000);
+        cluster.now.mono_us += 1000;
+        assert!(cluster.borrow().is_none());
     }
 
     #[test]
-    fn the_answer_to_an_earlier_question_is_no_loan() {
-        let mut three = Three::new();
-        let late = three.borrow().unwrap();
-        let until = three.groups[2].borrowed_until();
-        three.now.mono_us += TICK_US;
-        three.groups[2].borrow(three.now).unwrap();
-        three.groups[2].take_loan(&late);
-        assert_eq!(three.groups[2].borrowed_until(), until);
+    fn ignores_the_response_to_an_earlier_request() {
+        let mut cluster = Cluster::new();
+        let late = cluster.borrow().unwrap();
+        let until = cluster.groups[2].borrowed_until();
+        cluster.now.mono_us += TICK_US;
+        cluster.groups[2].borrow(cluster.now).unwrap();
+        cluster.groups[2].take_loan(&late);
+        assert_eq!(cluster.groups[2].borrowed_until(), until);
     }
 
     #[test]
-    fn a_lender_that_is_deposed_grants_no_vote_until_its_loans_have_run_out() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        let hear = |three: &mut Three, kind, term| {
+    fn deposed_leader_withholds_its_vote_until_leases_expire() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        let receive = |cluster: &mut Cluster, kind, term| {
             let mut message = Message {
                 from: 2,
                 to: 1,
@@ -369,13 +380,25 @@ mod tests {
                 ..Default::default()
             };
             message.set_msg_type(kind);
-            three.deliver((0, 0), message);
-            (three.groups[0].term(), three.groups[0].hard_state().vote)
+            cluster.deliver((0, 0), message);
+            (
+                cluster.groups[0].term(),
+                cluster.groups[0].hard_state().vote,
+            )
         };
-        assert_eq!(hear(&mut three, MessageType::MsgAppendResponse, 2), (2, 0));
-        three.now.mono_us += LOAN_US - 1;
-        assert_eq!(hear(&mut three, MessageType::MsgRequestVote, 3), (2, 0));
-        three.now.mono_us += 1;
-        assert_eq!(hear(&mut three, MessageType::MsgRequestVote, 3), (3, 2));
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgAppendResponse, 2),
+            (2, 0)
+        );
+        cluster.now.mono_us += LOAN_US - 1;
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgRequestVote, 3),
+            (2, 0)
+        );
+        cluster.now.mono_us += 1;
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgRequestVote, 3),
+            (3, 2)
+        );
     }
 }

@@ -21,18 +21,18 @@ pub fn is_hand_over(message: &Message) -> bool {
 
 /// Whether a message contains no membership change. Raft decodes such a change when it is proposed,
 /// and peers never need to propose one.
-pub(super) fn is_plain(message: &Message) -> bool {
+pub(super) fn has_only_normal_entries(message: &Message) -> bool {
     let mut entries = message.entries.iter();
     entries.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
 }
 
 /// Merges consecutive appends to the same peer, so that the proposals of one step are sent as one
 /// message.
-pub(super) fn join_appends(messages: Vec<Message>) -> Vec<Message> {
-    let mut joined: Vec<(Message, usize)> = Vec::with_capacity(messages.len());
+pub(super) fn merge_appends(messages: Vec<Message>) -> Vec<Message> {
+    let mut merged: Vec<(Message, usize)> = Vec::with_capacity(messages.len());
     for message in messages {
         let bytes: usize = message.entries.iter().map(|e| e.data.len()).sum();
-        let before = joined.iter_mut().rev().find(|(m, _)| m.to == message.to);
+        let before = merged.iter_mut().rev().find(|(m, _)| m.to == message.to);
         match before {
             Some((first, size))
                 if continues(first, &message) && *size + bytes <= APPEND_BYTES_MAX as usize =>
@@ -41,10 +41,10 @@ pub(super) fn join_appends(messages: Vec<Message>) -> Vec<Message> {
                 first.commit = first.commit.max(message.commit);
                 first.entries.extend(message.entries);
             }
-            _ => joined.push((message, bytes)),
+            _ => merged.push((message, bytes)),
         }
     }
-    joined.into_iter().map(|(message, _)| message).collect()
+    merged.into_iter().map(|(message, _)| message).collect()
 }
 
 /// Whether `next` is an append that begins where the append `first` ends.

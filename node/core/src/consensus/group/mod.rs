@@ -14,9 +14,9 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Progress, RawNode, StateRole};
 
-use self::loans::{Borrowed, Lent};
+use self::loans::{GrantedLeases, HeldLease};
+use self::messages::{has_only_normal_entries, merge_appends};
 pub use self::messages::{is_hand_over, is_vote};
-use self::messages::{is_plain, join_appends};
 pub use self::rest::Tick;
 use super::lease::Lease;
 use super::log::GroupLog;
@@ -30,9 +30,9 @@ const APPENDS_IN_FLIGHT: usize = 256;
 const UNCOMMITTED_BYTES_MAX: u64 = 32 << 20;
 const APPLY_BYTES_MAX: u64 = 8 << 20;
 /// A peer is considered unreachable after this long without a message, in µs.
-const CLOSE_US: u64 = 2 * TICK_US * ELECTION_TICKS as u64;
+const PEER_TIMEOUT_US: u64 = 2 * TICK_US * ELECTION_TICKS as u64;
 /// The maximum number of entries by which a replica may lag and still count as caught up.
-const CLOSE_ENTRIES: u64 = 256;
+const CAUGHT_UP_LAG_MAX: u64 = 256;
 
 /// The work that a replica needs done after it was stepped.
 #[derive(Debug, Default)]
@@ -72,11 +72,11 @@ pub struct Group {
     random: u64,
     timeout: usize,
     lease: Lease,
-    lent: Lent,
-    borrowed: Borrowed,
+    granted_leases: GrantedLeases,
+    held_lease: HeldLease,
     /// The term and id of the latest leader, and the greatest `sent_at` received from it.
-    heard: (u64, ReplicaId, u64),
-    heard_at: u64,
+    leader_contact: (u64, ReplicaId, u64),
+    leader_contact_at: u64,
     /// The last time at which this replica received a message as leader, in monotonic µs. 0 if
     /// never.
     led_at: u64,
@@ -84,11 +84,11 @@ pub struct Group {
     /// in monotonic µs.
     fresh_at: u64,
     /// The first commit index announced since then that was not yet applied, and its arrival time.
-    told: Option<(u64, u64)>,
+    unapplied_commit: Option<(u64, u64)>,
     /// The time of the last message from each peer, in monotonic µs.
-    peers_heard: BTreeMap<ReplicaId, u64>,
+    peer_contact_at: BTreeMap<ReplicaId, u64>,
     /// No vote is granted before this time, because a promise from before a restart may still hold.
-    silent_until: u64,
+    no_vote_until: u64,
     /// The replica does not campaign until it has replayed its log up to this index.
     replay_to: u64,
     unsynced: VecDeque<Unsynced>,
@@ -99,7 +99,7 @@ pub struct Group {
     transferring: bool,
     /// The reactor tick at which a heartbeat last found the group idle. `None` if it has woken
     /// since.
-    resting: Option<u64>,
+    quiesced_at: Option<u64>,
 }
 
 impl std::fmt::Debug for Group {
@@ -151,21 +151,22 @@ impl Group {
             pre_vote: true,
             // raft-rs adds entries to an unsent append without checking that they are contiguous.
             // After a rejection, an empty append at index 9 may get entry 9, and its receiver
-            // responds as if it had entry 10. `join_appends` batches with that check.
+            // responds as if it had entry 10. `merge_appends` batches with that check.
             batch_append: false,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             ..Default::default()
         };
         // The storage engine may lag behind the log, so its membership may be out of date.
-        let lone = log.conf_state().voters == [replica.0]
+        let is_sole_voter = log.conf_state().voters == [replica.0]
             && log.conf_state().voters_outgoing.is_empty()
-            && !log.has_other_members();
+            && !log.has_unapplied_conf_change();
         let replay_to = log.applied().0;
         let written = log.hard_state().clone();
         let raw = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
         let replay_to = replay_to.max(raw.raft.raft_log.committed);
-        let silent = restarted && !lone && !active(Mutant::VotesWithinLeaseAfterRestart);
+        let withholds_vote =
+            restarted && !is_sole_voter && !active(Mutant::VotesWithinLeaseAfterRestart);
         let mut group = Group {
             id,
             replica,
@@ -174,15 +175,15 @@ impl Group {
             random: seed ^ replica.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
             timeout: 0,
             lease: Lease::default(),
-            lent: Lent::default(),
-            borrowed: Borrowed::default(),
-            heard: (0, ReplicaId(0), 0),
-            heard_at: 0,
+            granted_leases: GrantedLeases::default(),
+            held_lease: HeldLease::default(),
+            leader_contact: (0, ReplicaId(0), 0),
+            leader_contact_at: 0,
             led_at: 0,
             fresh_at: 0,
-            told: None,
-            peers_heard: BTreeMap::new(),
-            silent_until: if silent {
+            unapplied_commit: None,
+            peer_contact_at: BTreeMap::new(),
+            no_vote_until: if withholds_vote {
                 now.mono_us + TICK_US * ELECTION_TICKS as u64 + DRIFT_US
             } else {
                 0
@@ -192,7 +193,7 @@ impl Group {
             written,
             installing: false,
             transferring: false,
-            resting: None,
+            quiesced_at: None,
         };
         next_random(&mut group.random);
         group.draw_timeout();
@@ -253,9 +254,9 @@ impl Group {
     /// which every leader transfer has. It also ignores replicas that are not members, because a
     /// leader need not contact them.
     pub fn misses_leader(&self, now: Now) -> bool {
-        let last = self.heard_at.max(self.led_at);
-        let had_one_lately = last > 0 && now.mono_us < last + CLOSE_US;
-        self.leader().is_none() && self.progress(self.replica).is_some() && !had_one_lately
+        let last = self.leader_contact_at.max(self.led_at);
+        let had_leader_recently = last > 0 && now.mono_us < last + PEER_TIMEOUT_US;
+        self.leader().is_none() && self.progress(self.replica).is_some() && !had_leader_recently
     }
 
     /// Returns the time of the last message from the leader, in monotonic µs. A leader returns the
@@ -264,7 +265,7 @@ impl Group {
         if self.is_leader() {
             now.mono_us.max(self.lease_until())
         } else {
-            self.heard_at
+            self.leader_contact_at
         }
     }
 
@@ -279,21 +280,24 @@ impl Group {
         if self.is_leader() {
             return self.heard_at(now);
         }
-        match self.told {
+        match self.unapplied_commit {
             Some((index, at)) if index <= self.log().applied().0 => at,
             _ => self.fresh_at,
         }
     }
 
     /// Records that the leader has committed all entries up to `index`.
-    fn hear_commit(&mut self, index: u64, now: Now) {
+    fn record_leader_commit(&mut self, index: u64, now: Now) {
         let applied = self.log().applied().0;
-        if let Some((_, at)) = self.told.filter(|(told, _)| *told <= applied) {
-            (self.fresh_at, self.told) = (at, None);
+        if let Some((_, at)) = self
+            .unapplied_commit
+            .filter(|(commit, _)| *commit <= applied)
+        {
+            (self.fresh_at, self.unapplied_commit) = (at, None);
         }
         match index <= applied {
-            true => (self.fresh_at, self.told) = (now.mono_us, None),
-            false => _ = self.told.get_or_insert((index, now.mono_us)),
+            true => (self.fresh_at, self.unapplied_commit) = (now.mono_us, None),
+            false => _ = self.unapplied_commit.get_or_insert((index, now.mono_us)),
         }
     }
 
@@ -306,7 +310,7 @@ impl Group {
     /// Whether the replica withholds its vote because promises from before a restart may still
     /// hold.
     pub fn is_silent(&self, now: Now) -> bool {
-        now.mono_us < self.silent_until
+        now.mono_us < self.no_vote_until
     }
 
     /// Returns the time until which this replica must not vote, in monotonic µs. The lease of its
@@ -316,11 +320,11 @@ impl Group {
     /// message of a later term clears that: for example, a candidate's rejection that a slow disk
     /// delayed for seconds.
     fn promised_until(&self) -> u64 {
-        let to_leader = match self.heard.0 > 0 && !self.is_leader() {
-            true => self.heard_at + LEASE_US + DRIFT_US,
+        let to_leader = match self.leader_contact.0 > 0 && !self.is_leader() {
+            true => self.leader_contact_at + LEASE_US + DRIFT_US,
             false => 0,
         };
-        to_leader.max(self.lent_until())
+        to_leader.max(self.granted_leases_until())
     }
 
     /// Returns the in-memory term, vote and commit index.
@@ -331,7 +335,7 @@ impl Group {
     /// Whether a leader's lease may depend on a promise of this replica, including one made before
     /// a restart.
     pub fn has_promised(&self, now: Now) -> bool {
-        self.heard.0 > 0 || self.is_silent(now)
+        self.leader_contact.0 > 0 || self.is_silent(now)
     }
 
     /// Returns the hard state with a commit index that covers all applied entries. The caller must
@@ -358,9 +362,9 @@ impl Group {
 
     /// Returns the lowest match index among the voters and learners that are not excluded. Returns
     /// `None` if this replica is not the leader.
-    pub fn matched_by_all(&self, is_left_out: impl Fn(ReplicaId) -> bool) -> Option<u64> {
+    pub fn matched_by_all(&self, is_excluded: impl Fn(ReplicaId) -> bool) -> Option<u64> {
         let all = self.raw.raft.prs().iter();
-        let counted = all.filter(|(id, _)| !is_left_out(ReplicaId(**id)));
+        let counted = all.filter(|(id, _)| !is_excluded(ReplicaId(**id)));
         let least = counted.map(|(_, progress)| progress.matched).min();
         self.is_leader().then(|| least.unwrap_or(0))
     }
@@ -373,13 +377,13 @@ impl Group {
     /// Builds an append from entries that are applied and may have been truncated from the log.
     /// `kept` has one append per entry, with the index and term of the preceding entry.
     pub fn append_kept(&self, to: ReplicaId, kept: Vec<Message>) -> Option<Message> {
-        let joined = join_appends(kept).into_iter().next()?;
+        let merged = merge_appends(kept).into_iter().next()?;
         Some(Message {
             from: self.replica.0,
             to: to.0,
             term: self.term(),
             commit: self.committed(),
-            ..joined
+            ..merged
         })
     }
 
@@ -392,31 +396,32 @@ impl Group {
         if replica == self.replica {
             return true;
         }
-        let heard = self.peers_heard.get(&replica).copied().unwrap_or(0);
+        let contact_at = self.peer_contact_at.get(&replica).copied().unwrap_or(0);
         let raft = &self.raw.raft;
         let matched = raft.prs().get(replica.0).map_or(0, |p| p.matched);
-        heard > 0
-            && now.mono_us < heard + CLOSE_US
+        contact_at > 0
+            && now.mono_us < contact_at + PEER_TIMEOUT_US
             && matched > 0
-            && matched + CLOSE_ENTRIES >= raft.raft_log.committed
+            && matched + CAUGHT_UP_LAG_MAX >= raft.raft_log.committed
     }
 
     /// Whether a message from `replica` arrived recently, by the monotonic clock.
     pub fn hears(&self, replica: ReplicaId, now: Now) -> bool {
-        let at = self.peers_heard.get(&replica);
-        at.is_some_and(|at| now.mono_us < at + CLOSE_US)
+        let at = self.peer_contact_at.get(&replica);
+        at.is_some_and(|at| now.mono_us < at + PEER_TIMEOUT_US)
     }
 
     /// Whether this replica is the leader and has recently received messages from a majority of the
     /// voters (both majorities in a joint configuration). If so, it is unlikely to be deposed. The
     /// role alone is not enough: a leader that was paused keeps it until it learns of a later term.
     pub fn hears_majority(&self, now: Now) -> bool {
-        let heard = |id: &u64| *id == self.replica.0 || self.hears(ReplicaId(*id), now);
-        let most = |voters: &[u64]| {
-            voters.is_empty() || voters.iter().filter(|id| heard(id)).count() * 2 > voters.len()
+        let is_reachable = |id: &u64| *id == self.replica.0 || self.hears(ReplicaId(*id), now);
+        let has_majority = |voters: &[u64]| {
+            voters.is_empty()
+                || voters.iter().filter(|id| is_reachable(id)).count() * 2 > voters.len()
         };
         let conf = self.log().conf_state();
-        self.is_leader() && most(&conf.voters) && most(&conf.voters_outgoing)
+        self.is_leader() && has_majority(&conf.voters) && has_majority(&conf.voters_outgoing)
     }
 
     /// Whether a membership change is in progress.
@@ -438,12 +443,12 @@ impl Group {
     // ---- Inputs ----
 
     fn tick(&mut self, now: Now) {
-        let before = self.turn();
-        let held = now.mono_us < self.silent_until
+        let before = self.term_and_role();
+        let must_wait = now.mono_us < self.no_vote_until
             || self.log().applied().0 < self.replay_to
             || self.is_restoring();
         // A replica that may not vote must not campaign either. Its other timers keep running.
-        if held && !self.is_leader() {
+        if must_wait && !self.is_leader() {
             self.raw.raft.election_elapsed = self
                 .raw
                 .raft
@@ -451,7 +456,7 @@ impl Group {
                 .min(self.timeout.saturating_sub(2));
         }
         self.raw.tick();
-        self.after(before);
+        self.after_step(before);
         if self.transferring && self.raw.raft.lead_transferee.is_none() {
             self.transferring = false;
             self.lease.transfer_aborted();
@@ -463,10 +468,10 @@ impl Group {
     pub fn campaign(&mut self, now: Now) {
         let may_vote = now.mono_us >= self.promised_until() && !self.is_restoring();
         if self.log().applied().0 >= self.replay_to && !self.is_leader() && may_vote {
-            let before = self.turn();
+            let before = self.term_and_role();
             // An error means that this replica is not a voter. Another one will campaign.
             let _ = self.raw.campaign();
-            self.after(before);
+            self.after_step(before);
         }
     }
 
@@ -489,7 +494,8 @@ impl Group {
         let peer = ReplicaId(message.from);
         if message.to != self.replica.0
             || raft::raw_node::is_local_msg(kind)
-            || kind == MessageType::MsgPropose && !(self.is_leader() && is_plain(&message))
+            || kind == MessageType::MsgPropose
+                && !(self.is_leader() && has_only_normal_entries(&message))
             || kind == MessageType::MsgTimeoutNow && self.is_restoring()
         {
             return;
@@ -500,7 +506,7 @@ impl Group {
             return;
         }
         self.members.entry(peer).or_insert(from);
-        self.peers_heard.insert(peer, now.mono_us);
+        self.peer_contact_at.insert(peer, now.mono_us);
         if self.is_leader() {
             self.led_at = now.mono_us;
         }
@@ -511,8 +517,8 @@ impl Group {
             MessageType::MsgHeartbeat => Some(message.index),
             _ => None,
         };
-        let before = self.turn();
-        if let Some(message) = self.hold_for_loans(message) {
+        let before = self.term_and_role();
+        if let Some(message) = self.withhold_for_leases(message) {
             // Errors are caused by stale or misdirected messages. Raft peers retry.
             let _ = self.raw.step(message);
         }
@@ -522,26 +528,26 @@ impl Group {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
         );
         if from_leader && term == raft.term && raft.leader_id == peer.0 {
-            self.hear_leader(term, peer, sent_at, now);
+            self.record_leader_contact(term, peer, sent_at, now);
             if let Some(index) = committed {
-                self.hear_commit(index, now);
+                self.record_leader_commit(index, now);
             }
         }
-        self.after(before);
+        self.after_step(before);
         if self.is_leader() && term == self.term() {
             self.lease.echo(term, peer, echo);
         }
-        self.settle_loans(now);
+        self.expire_follower_leases(now);
     }
 
-    fn hear_leader(&mut self, term: u64, leader: ReplicaId, sent_at: u64, now: Now) {
-        let (heard_term, heard_from, at) = self.heard;
-        let at = match (heard_term, heard_from) == (term, leader) {
+    fn record_leader_contact(&mut self, term: u64, leader: ReplicaId, sent_at: u64, now: Now) {
+        let (last_term, last_leader, at) = self.leader_contact;
+        let at = match (last_term, last_leader) == (term, leader) {
             true => at.max(sent_at),
             false => sent_at,
         };
-        self.heard = (term, leader, at);
-        self.heard_at = now.mono_us;
+        self.leader_contact = (term, leader, at);
+        self.leader_contact_at = now.mono_us;
     }
 
     /// Appends a command to the leader's log. Returns its index and term, or `None` if the replica
@@ -558,9 +564,9 @@ impl Group {
             ..Default::default()
         }]
         .into();
-        let before = self.turn();
+        let before = self.term_and_role();
         let result = self.raw.raft.step(message);
-        self.after(before);
+        self.after_step(before);
         result.ok()?;
         Some((self.last_index(), self.term()))
     }
@@ -583,7 +589,7 @@ impl Group {
         change: &ConfChangeV2,
         members: BTreeMap<ReplicaId, NodeId>,
     ) -> raft::Result<ConfState> {
-        let before = self.turn();
+        let before = self.term_and_role();
         let mut state = self.raw.apply_conf_change(change)?;
         // raft-rs stores the ids in hash sets, whose order differs between replicas.
         for ids in [
@@ -594,26 +600,26 @@ impl Group {
         ] {
             ids.sort_unstable();
         }
-        self.after(before);
+        self.after_step(before);
         self.raw.mut_store().set_conf_state(state.clone());
         self.members = members;
-        self.peers_heard
+        self.peer_contact_at
             .retain(|id, _| self.members.contains_key(id));
         Ok(state)
     }
 
     /// Starts a ReadIndex request. Its result arrives in [`Work::reads`].
     pub fn read_index(&mut self, context: u64) {
-        self.resting = None;
+        self.quiesced_at = None;
         self.raw.read_index(context.to_be_bytes().to_vec());
     }
 
     /// Starts a leader transfer, and revokes the lease for the rest of the term.
     pub fn transfer(&mut self, to: ReplicaId) {
         if self.may_propose() && to != self.replica && self.members.contains_key(&to) {
-            self.recall_loans();
-            self.resting = None;
-            self.lease.void();
+            self.revoke_follower_leases();
+            self.quiesced_at = None;
+            self.lease.revoke();
             self.transferring = true;
             self.raw.transfer_leader(to.0);
         }
@@ -643,7 +649,7 @@ impl Group {
         let mut ready = self.raw.ready();
         let number = ready.number();
         let mut work = Work {
-            messages: join_appends(ready.take_messages()),
+            messages: merge_appends(ready.take_messages()),
             entries: ready.take_entries(),
             hard_state: None,
             sync: ready.must_sync(),
@@ -731,7 +737,7 @@ impl Group {
             let Some(done) = self.unsynced.pop_front() else {
                 break;
             };
-            let before = self.turn();
+            let before = self.term_and_role();
             self.raw.on_persist_ready(done.ready);
             let applied = self.raw.store().applied().0;
             let log = &self.raw.raft.raft_log;
@@ -739,7 +745,7 @@ impl Group {
                 // The snapshot itself is now durable, not only the appends that preceded it.
                 self.raw.advance_apply_to(applied);
             }
-            self.after(before);
+            self.after_step(before);
             messages.extend(done.messages);
         }
         messages
@@ -770,8 +776,8 @@ impl Group {
 
     /// Returns the reachable, caught-up voter in `among` that has the longest log.
     pub fn best_of(&self, among: &[ReplicaId], now: Now) -> Option<ReplicaId> {
-        let close = among.iter().filter(|id| self.is_close(**id, now));
-        close
+        let caught_up = among.iter().filter(|id| self.is_close(**id, now));
+        caught_up
             .max_by_key(|id| {
                 let matched = self.raw.raft.prs().get(id.0).map_or(0, |p| p.matched);
                 (matched, std::cmp::Reverse(**id))
@@ -798,7 +804,7 @@ impl Group {
 
     /// Returns the lease timestamps for an outgoing message: `sent_at` and `echo`.
     pub fn stamps(&self, message: &Message, now: Now) -> (u64, u64) {
-        let (term, leader, at) = self.heard;
+        let (term, leader, at) = self.leader_contact;
         let echo = if term == self.term() && leader.0 == message.to && message.term == term {
             at
         } else {
@@ -814,16 +820,16 @@ impl Group {
 
     // ---- Helpers ----
 
-    fn turn(&self) -> (u64, StateRole) {
+    fn term_and_role(&self) -> (u64, StateRole) {
         (self.raw.raft.term, self.raw.raft.state)
     }
 
     /// Runs after each call into Raft. Wakes the group, handles a change of term or role, and
     /// restores the seeded election timeout, which raft-rs redraws from a thread-local generator on
     /// each reset.
-    fn after(&mut self, before: (u64, StateRole)) {
-        self.resting = None;
-        if self.turn() != before {
+    fn after_step(&mut self, before: (u64, StateRole)) {
+        self.quiesced_at = None;
+        if self.term_and_role() != before {
             if self.is_leader() {
                 let term = self.term();
                 self.lease.begin(term);

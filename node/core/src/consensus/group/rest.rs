@@ -12,9 +12,9 @@ use crate::time::{HEARTBEAT_TICKS, Now, TICK_US};
 use crate::wire::Beat;
 
 /// A leader quiesces only if all followers have responded within this time (two heartbeats), in µs.
-const ANSWERED_US: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_US;
+const RESPONSE_AGE_MAX_US: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_US;
 /// The ticks that a quiesced follower skips after a heartbeat. The next one is due by then.
-const SLEPT_TICKS: u64 = HEARTBEAT_TICKS as u64 + 1;
+const SKIPPED_TICKS: u64 = HEARTBEAT_TICKS as u64 + 1;
 
 /// A tick of the reactor that owns a group.
 #[derive(Clone, Copy, Debug)]
@@ -37,10 +37,10 @@ impl Group {
     /// only the heartbeat ticks.
     pub fn tick_or_rest(&mut self, tick: Tick, is_idle: bool) -> bool {
         if self.is_leader() {
-            self.settle_loans(tick.now);
+            self.expire_follower_leases(tick.now);
             if tick.is_due() {
-                let rests = is_idle && self.stands_still(tick.now);
-                self.resting = rests.then_some(tick.number);
+                let quiesces = is_idle && self.can_quiesce(tick.now);
+                self.quiesced_at = quiesces.then_some(tick.number);
             }
             if self.rests() {
                 return true;
@@ -48,8 +48,8 @@ impl Group {
             if tick.is_due() {
                 self.raw.ping();
             }
-        } else if let Some(since) = self.resting {
-            if tick.number < since + SLEPT_TICKS {
+        } else if let Some(since) = self.quiesced_at {
+            if tick.number < since + SKIPPED_TICKS {
                 return true;
             }
             self.rouse(tick.number - 1);
@@ -61,7 +61,7 @@ impl Group {
     /// Wakes the group at reactor tick `ticks`. A follower counts the ticks that it skipped toward
     /// its election timeout.
     pub fn rouse(&mut self, ticks: u64) {
-        if let Some(since) = self.resting.take()
+        if let Some(since) = self.quiesced_at.take()
             && !self.is_leader()
         {
             self.raw.raft.election_elapsed = ticks.saturating_sub(since) as usize;
@@ -69,13 +69,18 @@ impl Group {
     }
 
     /// Whether all replicas have the whole log and have responded recently, and nothing is pending.
-    fn stands_still(&self, now: Now) -> bool {
+    fn can_quiesce(&self, now: Now) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
         let last = log.last_index();
-        let heard = |id: u64| self.peers_heard.get(&ReplicaId(id)).copied().unwrap_or(0);
+        let contact_at = |id: u64| {
+            self.peer_contact_at
+                .get(&ReplicaId(id))
+                .copied()
+                .unwrap_or(0)
+        };
         let mut others = raft.prs().iter().filter(|(id, _)| **id != self.replica.0);
-        !self.has_unfinished()
+        !self.has_pending_work()
             && (log.committed, log.applied) == (last, last)
             && raft.lead_transferee.is_none()
             && raft.pending_read_count() == 0
@@ -83,17 +88,17 @@ impl Group {
             && others.all(|(id, progress)| {
                 progress.state == ProgressState::Replicate
                     && progress.matched == last
-                    && now.mono_us < heard(*id) + ANSWERED_US
+                    && now.mono_us < contact_at(*id) + RESPONSE_AGE_MAX_US
             })
     }
 
     /// Whether anything remains to be written, sent or installed.
-    fn has_unfinished(&self) -> bool {
+    fn has_pending_work(&self) -> bool {
         self.installing || !self.unsynced.is_empty() || self.raw.has_ready()
     }
 
     pub fn rests(&self) -> bool {
-        self.resting.is_some()
+        self.quiesced_at.is_some()
     }
 
     /// Returns the heartbeats of a quiesced leader, each with its destination node.
@@ -116,34 +121,35 @@ impl Group {
     pub fn take_beat(&mut self, beat: &Beat, sent_at: u64, is_idle: bool, tick: Tick) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
-        let stands = (beat.to, beat.from.0, beat.term) == (self.replica, raft.leader_id, raft.term)
+        let is_unchanged = (beat.to, beat.from.0, beat.term)
+            == (self.replica, raft.leader_id, raft.term)
             && raft.state == StateRole::Follower
             && (log.committed, log.last_index()) == (beat.commit, beat.commit)
-            && !self.has_unfinished();
-        if !stands {
+            && !self.has_pending_work();
+        if !is_unchanged {
             return false;
         }
         self.raw.raft.election_elapsed = 0;
-        self.peers_heard.insert(beat.from, tick.now.mono_us);
-        self.hear_leader(beat.term, beat.from, sent_at, tick.now);
-        self.hear_commit(beat.commit, tick.now);
-        self.resting = is_idle.then_some(tick.number);
+        self.peer_contact_at.insert(beat.from, tick.now.mono_us);
+        self.record_leader_contact(beat.term, beat.from, sent_at, tick.now);
+        self.record_leader_commit(beat.commit, tick.now);
+        self.quiesced_at = is_idle.then_some(tick.number);
         true
     }
 
     /// Handles a heartbeat response on a quiesced leader. Returns false if the response must be
     /// passed to Raft instead.
     pub fn take_answer(&mut self, beat: &Beat, echo: u64, now: Now) -> bool {
-        let stands = self.rests()
+        let is_unchanged = self.rests()
             && self.is_leader()
             && (beat.to, beat.term, beat.commit) == (self.replica, self.term(), self.last_index());
         let raft = &mut self.raw.raft;
-        let progress = raft.mut_prs().get_mut(beat.from.0).filter(|_| stands);
+        let progress = raft.mut_prs().get_mut(beat.from.0).filter(|_| is_unchanged);
         let Some(progress) = progress else {
             return false;
         };
         progress.recent_active = true;
-        self.peers_heard.insert(beat.from, now.mono_us);
+        self.peer_contact_at.insert(beat.from, now.mono_us);
         self.lease.echo(beat.term, beat.from, echo);
         true
     }
@@ -189,11 +195,11 @@ mod tests {
         let (id, replica) = (GroupId(5), ReplicaId(1));
         let now = tick(0).now;
         let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now).unwrap();
-        hear(&mut group, tick(1));
+        receive_heartbeat(&mut group, tick(1));
         group
     }
 
-    fn hear(group: &mut Group, tick: Tick) {
+    fn receive_heartbeat(group: &mut Group, tick: Tick) {
         let heartbeat = beat(0).message(tick.now.mono_us, 0);
         group.step(NodeId(2), heartbeat, tick.now);
         while group.ready(1).is_some() {
@@ -202,13 +208,13 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_campaigns_when_it_would_have_had_it_not_rested() {
-        let campaigns_at = |rests: bool, wakes_at: u64| {
+    fn quiescence_does_not_change_the_election_timeout() {
+        let campaigns_at = |quiesces: bool, wakes_at: u64| {
             let mut group = follower();
             let last = tick(6);
-            match rests {
+            match quiesces {
                 true => assert!(group.take_beat(&beat(0), last.now.mono_us, true, last)),
-                false => hear(&mut group, last),
+                false => receive_heartbeat(&mut group, last),
             }
             let ticks = (7..).find(|number| {
                 if *number == wakes_at {
@@ -223,24 +229,24 @@ mod tests {
             });
             ticks.unwrap()
         };
-        let ordinary = campaigns_at(false, 0);
-        assert!((16..23).contains(&ordinary), "{ordinary}");
+        let baseline = campaigns_at(false, 0);
+        assert!((16..23).contains(&baseline), "{baseline}");
         for wakes_at in [0, 7, 9, 12] {
-            assert_eq!(campaigns_at(true, wakes_at), ordinary, "{wakes_at}");
+            assert_eq!(campaigns_at(true, wakes_at), baseline, "{wakes_at}");
         }
     }
 
     #[test]
-    fn only_rest_is_taken_for_rest() {
+    fn passes_mismatched_heartbeats_to_raft() {
         let at = tick(6);
-        let takes = |beat: &Beat| follower().take_beat(beat, 1, true, at);
-        assert!(takes(&beat(0)));
-        assert!(!takes(&beat(1)), "it lacks an entry");
+        let handles = |beat: &Beat| follower().take_beat(beat, 1, true, at);
+        assert!(handles(&beat(0)));
+        assert!(!handles(&beat(1)), "an entry is missing");
         let (term, from) = (6, ReplicaId(3));
-        assert!(!takes(&Beat { term, ..beat(0) }), "a later term");
-        assert!(!takes(&Beat { from, ..beat(0) }), "another leader");
+        assert!(!handles(&Beat { term, ..beat(0) }), "a later term");
+        assert!(!handles(&Beat { from, ..beat(0) }), "another leader");
         let mut group = follower();
-        assert!(!group.take_answer(&beat(0), 1, at.now), "it leads nobody");
+        assert!(!group.take_answer(&beat(0), 1, at.now), "not the leader");
         // A vote that has not been written yet could be lost.
         let message = beat(0).message(1, 0);
         let later = crate::wire::RaftMessage {

@@ -25,7 +25,7 @@ fn append(to: u64, index: u64, entries: &[u64]) -> Message {
 }
 
 #[test]
-fn a_promise_to_a_leader_outlives_a_later_term() {
+fn lease_promise_survives_a_later_term() {
     let conf = ConfState {
         voters: vec![1, 2, 3],
         ..Default::default()
@@ -37,7 +37,7 @@ fn a_promise_to_a_leader_outlives_a_later_term() {
     };
     let (id, replica) = (GroupId(5), ReplicaId(1));
     let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap();
-    let mut hear = |from: u64, kind, term, context: &'static [u8], mono_us| {
+    let mut receive = |from: u64, kind, term, context: &'static [u8], mono_us| {
         let mut message = Message {
             from,
             to: 1,
@@ -57,25 +57,28 @@ fn a_promise_to_a_leader_outlives_a_later_term() {
         (group.term(), group.hard_state().vote)
     };
     let second = 1_000_000;
-    assert_eq!(hear(2, MessageType::MsgHeartbeat, 5, b"", second), (5, 0));
-    let refusal = MessageType::MsgRequestPreVoteResponse;
-    assert_eq!(hear(3, refusal, 6, b"", second + 1), (6, 0));
+    assert_eq!(
+        receive(2, MessageType::MsgHeartbeat, 5, b"", second),
+        (5, 0)
+    );
+    let rejection = MessageType::MsgRequestPreVoteResponse;
+    assert_eq!(receive(3, rejection, 6, b"", second + 1), (6, 0));
     let vote = MessageType::MsgRequestVote;
     let end = second + LEASE_US + DRIFT_US;
-    assert_eq!(hear(3, vote, 7, b"", end - 1), (6, 0));
+    assert_eq!(receive(3, vote, 7, b"", end - 1), (6, 0));
     // The leader transfers its leadership, so it has given up its lease.
-    assert_eq!(hear(2, vote, 7, CAMPAIGN_TRANSFER, end - 1), (7, 2));
-    assert_eq!(hear(3, vote, 8, b"", end), (8, 3));
+    assert_eq!(receive(2, vote, 7, CAMPAIGN_TRANSFER, end - 1), (7, 2));
+    assert_eq!(receive(3, vote, 8, b"", end), (8, 3));
 }
 
 #[test]
-fn a_leader_is_missed_by_members_and_not_while_it_hands_over() {
+fn only_members_report_a_missing_leader_after_a_delay() {
     let at = |mono_us| Now {
         mono_us,
         wall_ms: 0,
     };
     let (id, replica) = (GroupId(5), ReplicaId(1));
-    let among = |voters| {
+    let group_of = |voters| {
         let conf = ConfState {
             voters,
             ..Default::default()
@@ -83,7 +86,7 @@ fn a_leader_is_missed_by_members_and_not_while_it_hands_over() {
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
         Group::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap()
     };
-    let hear = |group: &mut Group, kind, term| {
+    let receive = |group: &mut Group, kind, term| {
         let mut message = Message {
             from: 2,
             to: 1,
@@ -100,22 +103,22 @@ fn a_leader_is_missed_by_members_and_not_while_it_hands_over() {
         };
         group.step(NodeId(2), incoming, at(1));
     };
-    assert!(!among(vec![]).misses_leader(at(1)), "a newcomer");
-    assert!(!among(vec![2, 3, 4]).misses_leader(at(1)), "removed");
-    let (mut follower, mut leader) = (among(vec![1, 2, 3]), among(vec![1]));
-    assert!(follower.misses_leader(at(1)), "it never had one");
-    hear(&mut follower, MessageType::MsgHeartbeat, 1);
+    assert!(!group_of(vec![]).misses_leader(at(1)), "uninitialized");
+    assert!(!group_of(vec![2, 3, 4]).misses_leader(at(1)), "removed");
+    let (mut follower, mut leader) = (group_of(vec![1, 2, 3]), group_of(vec![1]));
+    assert!(follower.misses_leader(at(1)), "never had a leader");
+    receive(&mut follower, MessageType::MsgHeartbeat, 1);
     leader.campaign(at(0));
     for mut group in [follower, leader] {
-        hear(&mut group, MessageType::MsgRequestVote, 2);
+        receive(&mut group, MessageType::MsgRequestVote, 2);
         assert_eq!((group.term(), group.leader()), (2, None));
-        assert!(!group.misses_leader(at(CLOSE_US)));
-        assert!(group.misses_leader(at(CLOSE_US + 1)));
+        assert!(!group.misses_leader(at(PEER_TIMEOUT_US)));
+        assert!(group.misses_leader(at(PEER_TIMEOUT_US + 1)));
     }
 }
 
 #[test]
-fn a_peer_proposes_no_change_of_members() {
+fn drops_membership_changes_proposed_by_peers() {
     let conf = ConfState {
         voters: vec![1],
         ..Default::default()
@@ -151,7 +154,7 @@ fn a_peer_proposes_no_change_of_members() {
 }
 
 #[test]
-fn entries_that_a_leader_counts_on_are_missed() {
+fn detects_lost_log_entries() {
     let entry = |index| Entry {
         index,
         term: 2,
@@ -169,20 +172,20 @@ fn entries_that_a_leader_counts_on_are_missed() {
     let (id, replica, now) = (GroupId(5), ReplicaId(1), Now::default());
     let group = Group::new(id, replica, log, BTreeMap::new(), 7, true, now).unwrap();
     // The term and commit index of a heartbeat. A heartbeat of an earlier term proves nothing.
-    for (term, commit, forgotten) in [(2, 2, false), (2, 3, true), (3, 3, true), (1, 3, false)] {
+    for (term, commit, is_lost) in [(2, 2, false), (2, 3, true), (3, 3, true), (1, 3, false)] {
         let mut heartbeat = Message {
             term,
             commit,
             ..Default::default()
         };
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
-        assert_eq!(group.has_forgotten(&heartbeat), forgotten, "{heartbeat:?}");
+        assert_eq!(group.has_forgotten(&heartbeat), is_lost, "{heartbeat:?}");
     }
 }
 
 #[test]
-fn appends_are_joined_only_where_one_begins_at_the_others_end() {
-    let joined = join_appends(vec![
+fn merges_only_contiguous_appends() {
+    let merged = merge_appends(vec![
         append(1, 9, &[]),
         append(2, 4, &[5, 6]),
         append(1, 9, &[10]),
@@ -190,10 +193,10 @@ fn appends_are_joined_only_where_one_begins_at_the_others_end() {
         append(2, 6, &[7]),
     ]);
     assert_eq!(
-        joined,
+        merged,
         vec![append(1, 9, &[10, 11]), append(2, 4, &[5, 6, 7])]
     );
     // After a rejection: entry 9 must not be added to an append that starts after index 9.
     let apart = vec![append(1, 9, &[]), append(1, 8, &[9])];
-    assert_eq!(join_appends(apart.clone()), apart);
+    assert_eq!(merge_appends(apart.clone()), apart);
 }

@@ -1,7 +1,7 @@
 use prost::Message as _;
 
 use super::*;
-use crate::meta::example::{attribute, cluster_of_one};
+use crate::meta::example::{attribute, single_node_cluster};
 use crate::meta::extras::{ExtrasChange, Tag};
 use crate::meta::wire::{Change, CreateTable, MetaRequest, TableName};
 use crate::wire::RequestId;
@@ -17,7 +17,7 @@ struct Replica {
 impl Replica {
     fn with_tables(tables: usize) -> Replica {
         let mut replica = Replica {
-            state: cluster_of_one(),
+            state: single_node_cluster(),
             source: Source::new(PAGE),
         };
         (0..tables).for_each(|_| replica.create_table(1));
@@ -101,7 +101,7 @@ impl Watcher {
 }
 
 #[test]
-fn a_snapshot_is_of_one_revision_although_the_metadata_changes() {
+fn snapshot_stays_consistent_while_metadata_changes() {
     let (mut replica, mut watcher) = (Replica::with_tables(100), Watcher::default());
     let pinned = replica.state.clone();
     while watcher.fetch(&mut replica).partial {
@@ -114,7 +114,7 @@ fn a_snapshot_is_of_one_revision_although_the_metadata_changes() {
 }
 
 #[test]
-fn a_revision_that_exceeds_a_page_is_sent_in_several() {
+fn large_revision_spans_several_pages() {
     let mut replica = Replica::with_tables(1);
     let mut watcher = Watcher::at(&replica.state);
     replica.create_table(200);
@@ -123,7 +123,7 @@ fn a_revision_that_exceeds_a_page_is_sent_in_several() {
 }
 
 #[test]
-fn a_watcher_beyond_the_history_keeps_the_tables_that_it_has() {
+fn snapshot_shares_the_watchers_unchanged_tables() {
     let mut replica = Replica::with_tables(1);
     let mut watcher = Watcher::default();
     watcher.catch_up(&mut replica);
@@ -135,7 +135,7 @@ fn a_watcher_beyond_the_history_keeps_the_tables_that_it_has() {
 }
 
 #[test]
-fn duplicates_and_late_first_pages_do_not_disturb_a_transfer() {
+fn ignores_duplicate_and_late_pages() {
     let (mut replica, mut other) = (Replica::with_tables(20), Replica::with_tables(21));
     let mut watcher = Watcher::default();
     let late = other.page(&mut watcher);
@@ -149,7 +149,7 @@ fn duplicates_and_late_first_pages_do_not_disturb_a_transfer() {
 }
 
 #[test]
-fn a_replica_without_the_snapshot_starts_another() {
+fn replica_without_the_snapshot_restarts_the_transfer() {
     let (mut replica, mut other) = (Replica::with_tables(20), Replica::with_tables(21));
     let mut watcher = Watcher::default();
     watcher.fetch(&mut replica);
@@ -157,7 +157,7 @@ fn a_replica_without_the_snapshot_starts_another() {
 }
 
 #[test]
-fn a_watcher_that_is_ahead_gets_no_rows() {
+fn watcher_that_is_ahead_gets_no_rows() {
     let mut watcher = Watcher::at(&Replica::with_tables(3).state);
     assert_eq!(Replica::with_tables(2).page(&mut watcher).rows, []);
 }
