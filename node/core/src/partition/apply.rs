@@ -1,4 +1,4 @@
-//! What is committed becomes state: entries in their order, in one batch with the state that they lead to.
+//! Applies committed entries to the state machine, in log order.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,19 +19,20 @@ use crate::store::Keyspace;
 use crate::time::{Hybrid, Now};
 use crate::wire::{Refusal, RequestId};
 
-/// What a change takes in the log besides its row and records, about.
+/// The approximate size of a change record in bytes, excluding its row key and item records.
 const CHANGE_BYTES: usize = 64;
 
-/// What applying a command did.
+/// The result of applying a command.
 enum Applied {
     Done,
-    /// The request had been applied before; its first outcome.
-    Before(Bytes),
-    Nothing,
+    /// The request was already applied. Holds its original outcome.
+    Duplicate(Bytes),
+    Skipped,
 }
 
 impl Partition {
-    /// Applies committed entries, in order; everything goes into one batch together with the state that it leads to.
+    /// Applies committed entries in order. Their writes and the resulting replica state go into one
+    /// engine batch.
     pub fn apply(&mut self, group: &mut Group, entries: &[Entry], fx: &mut Effects) {
         let Some(last) = entries.last() else { return };
         for entry in entries {
@@ -53,11 +54,12 @@ impl Partition {
             }
             self.serving = true;
         }
-        self.serve_confirmed(fx);
+        self.serve_read_index(fx);
     }
 
-    /// Has all replicas forget requests whose time has passed, if they take more than so many bytes: where nobody writes any more nothing else would.
-    /// It takes a command that changes nothing but the partition's time. True if it was proposed.
+    /// Proposes a no-op command that advances the partition's time, if expired request IDs take
+    /// more than `bytes` bytes. Applying it makes all replicas evict them, which otherwise only a
+    /// write would do. Returns whether the command was proposed.
     pub fn forget_requests(&mut self, group: &mut Group, bytes: usize, now: Now) -> bool {
         let time = self.stamp(now);
         self.requests.is_stale(time, bytes)
@@ -89,7 +91,7 @@ impl Partition {
                 return self.apply_split(group, command, entry, fx);
             }
             Some(command) => self.apply_command(command, entry, fx),
-            None => Applied::Nothing,
+            None => Applied::Skipped,
         };
         let Some(id) = self.proposed.remove(&entry.index) else {
             return;
@@ -108,8 +110,8 @@ impl Partition {
                 }
                 reply.clone()
             }
-            Applied::Before(outcome) => self.remembered(&writing.forward, outcome),
-            Applied::Nothing => refusal(&writing.forward, Refusal::NotApplied, ""),
+            Applied::Duplicate(outcome) => self.remembered(&writing.forward, outcome),
+            Applied::Skipped => refusal(&writing.forward, Refusal::NotApplied, ""),
         };
         let operation = writing.forward.operation.as_ref();
         let row = operation.and_then(Operation::write);
@@ -120,7 +122,7 @@ impl Partition {
     fn apply_command(&mut self, command: Command, entry: &Entry, fx: &mut Effects) -> Applied {
         let stale = command.term != entry.term && !active(Mutant::CommitsDeposedCommand);
         let Some(id) = command.id else {
-            return Applied::Nothing;
+            return Applied::Skipped;
         };
         if stale
             || command.range_version != self.state.range_version
@@ -128,18 +130,18 @@ impl Partition {
             || self.is_emptied()
         {
             self.not_applied += 1;
-            return Applied::Nothing;
+            return Applied::Skipped;
         }
         if let Some(outcome) = self.requests.get(&id) {
             self.duplicates += 1;
-            return Applied::Before(outcome.clone());
+            return Applied::Duplicate(outcome.clone());
         }
         let group = self.state.group();
         let (write, outcome) = match command.what {
             Some(Do::Write(write)) if self.state.holds(&write.row) => {
                 (Some(write.clone()), write.outcome)
             }
-            Some(Do::Refuse(outcome)) => (None, outcome),
+            Some(Do::Reject(outcome)) => (None, outcome),
             Some(Do::Prepare(prepared)) if self.state.holds(&prepared.row) => {
                 let outcome = prepared.outcome.clone();
                 self.apply_prepare(prepared, &mut fx.batch);
@@ -147,7 +149,7 @@ impl Partition {
             }
             _ => {
                 self.not_applied += 1;
-                return Applied::Nothing;
+                return Applied::Skipped;
             }
         };
         if let Some(write) = write {
@@ -203,7 +205,7 @@ impl Partition {
             Some(record) => fx.batch.put(Keyspace::Data, write.row, record),
             None => {
                 if self.serving {
-                    self.deletes.note(&write.row, stamp);
+                    self.deletes.record_delete(&write.row, stamp);
                 }
                 fx.batch.delete(Keyspace::Data, write.row);
             }

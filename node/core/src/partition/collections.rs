@@ -1,13 +1,15 @@
-//! Item collections that are large.
+//! Enforces the size limit of item collections.
 //!
-//! A table with local indexes has all items of a partition key in one partition, which can't be cut there; so the service bounds what they
-//! take, at 10 GB. Nothing is counted for that: the engine tells about how large a partition is and where it halves, and a collection that
-//! holds several such cuts has at least what lies between them.
+//! In a table with local indexes, all items with one partition key must stay in one partition, so
+//! DynamoDB limits them to 10 GB. The limit needs no counters. The engine estimates the size of a
+//! partition and the rows that divide it into equal pieces. A collection that contains several of
+//! these boundaries is at least as large as the pieces between them.
 //!
 //! ```text
-//!   partition, 16 pieces   │ · │ · │ a │ a │ a │ · │ …      three cuts in `a`: at least two pieces are its own
+//!   16 pieces  │ · │ · │ a │ a │ a │ · │ …   3 boundaries in `a`: it holds at least 2 pieces
 //! ```
-//! So it is bytes as they are stored, compressed, that count, and a collection that fills up is found some seconds later.
+//! The limit therefore applies to stored, compressed bytes, and takes effect a few seconds after a
+//! collection reaches it.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +17,22 @@ use bytes::Bytes;
 
 use crate::meta::splits::collection_start;
 
-/// A collection as large as this takes no more.
+/// The size in bytes at which a collection may no longer grow.
 pub const BYTES_MAX: u64 = 10 << 30;
-/// Partitions smaller than this are not looked into.
+/// The size in bytes below which a partition is not checked for large collections.
 pub const LOOKED_INTO: u64 = 1 << 30;
 
-/// The large collections of a partition, as its leader last heard of them.
+/// The large collections of a partition, according to the leader's latest estimate.
 #[derive(Debug, Default)]
 pub struct Collections {
-    /// Bytes, by the beginning of their rows; as many as there are cuts at most.
+    /// Sizes in bytes, keyed by the collection's row prefix. Has at most one entry per boundary.
     large: BTreeMap<Bytes, u64>,
     bytes_max: u64,
 }
 
 impl Collections {
-    /// From the rows that cut a partition of `bytes` into pieces of about equal size.
+    /// Estimates the collections from `cuts`, the rows that divide a partition of `bytes` bytes
+    /// into pieces of about equal size.
     pub fn measured(bytes: u64, cuts: &[Bytes], bytes_max: u64) -> Self {
         let piece = bytes / (cuts.len() as u64 + 1);
         let mut large = BTreeMap::new();
@@ -42,7 +45,8 @@ impl Collections {
         Collections { large, bytes_max }
     }
 
-    /// What the collection of a row has at least; 0: it is none of the large ones.
+    /// Returns a lower bound on the size of the row's collection in bytes, or 0 if it is not known
+    /// to be large.
     pub fn bytes_of(&self, row: &[u8]) -> u64 {
         match self.large.is_empty() {
             true => 0,
@@ -50,7 +54,7 @@ impl Collections {
         }
     }
 
-    /// Whether the collection of a row takes no more.
+    /// Returns whether the row's collection has reached the size limit.
     pub fn is_full(&self, row: &[u8]) -> bool {
         let bytes = self.bytes_of(row);
         bytes > 0 && bytes >= self.bytes_max
@@ -70,14 +74,14 @@ mod tests {
     use crate::time::Hybrid;
     use crate::wire::{Forward, Refusal, RequestId};
 
-    /// A row of the collection `key`.
+    /// Returns a row of the collection `key`.
     fn row(key: &str, sort: u8) -> Bytes {
         let hash = partition_key(&[Part::S(key)]);
         row_key(1, 7, &hash, ITEM_INDEX, &[sort]).into()
     }
 
     #[test]
-    fn a_collection_has_what_lies_between_its_cuts() {
+    fn estimates_size_from_boundaries() {
         let cuts = [
             row("a", 1),
             row("b", 1),
@@ -97,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_collection_takes_only_what_makes_it_smaller() {
+    fn full_collection_rejects_growth() {
         let mut partition = Partition::new(ReplicaState::default());
         partition.collections = Collections::measured(300, &[row("full", 1), row("full", 2)], 100);
         let encoded = |text: &str| {
@@ -105,7 +109,7 @@ mod tests {
             item::encode(&[("x".to_owned(), value)].into())
         };
         let old = record_of(Hybrid::from_wall(1), &encoded("some"));
-        let refused = |key: &str, action: Action| {
+        let rejection = |key: &str, action: Action| {
             let write = Write {
                 table: 1,
                 row: row(key, 3),
@@ -122,13 +126,13 @@ mod tests {
                 ..Default::default()
             };
             let old = Some(old.clone());
-            let decided = partition.decide(&forward, &write, old, 1, Hybrid::from_wall(2));
+            let decided = partition.evaluate_write(&forward, &write, old, 1, Hybrid::from_wall(2));
             decided.err().and_then(|reply| reply.refusal)
         };
         let full = Some(Refusal::CollectionFull as i32);
-        assert_eq!(refused("full", Action::Put(encoded("more of it"))), full);
-        assert_eq!(refused("full", Action::Put(encoded("less"))), None);
-        assert_eq!(refused("full", Action::Delete(true)), None);
-        assert_eq!(refused("other", Action::Put(encoded("more of it"))), None);
+        assert_eq!(rejection("full", Action::Put(encoded("more of it"))), full);
+        assert_eq!(rejection("full", Action::Put(encoded("less"))), None);
+        assert_eq!(rejection("full", Action::Delete(true)), None);
+        assert_eq!(rejection("other", Action::Put(encoded("more of it"))), None);
     }
 }

@@ -1,6 +1,7 @@
-//! Commands in a partition's log and rows of its state, with their bytes.
+//! The commands in a partition's Raft log, the rows of its replica state, and their encodings.
 //!
-//! An entry is `format u8 | prost Command`; an empty entry is raft's own mark of a new term. Fields are only ever added.
+//! A log entry is a format byte followed by a protobuf [`Command`]. An empty entry is Raft's marker
+//! of a new term. Fields may be added, but never changed or removed.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -11,60 +12,63 @@ use crate::meta::wire::Row;
 use crate::store::{KeyRange, Keyspace};
 use crate::wire::RequestId;
 
-/// Format of commands that this version writes.
+/// The command format that this version writes.
 pub const COMMAND_FORMAT: u8 = 1;
 
-/// What a command does.
+/// The operation that a command performs.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Do {
-    /// The first entry of a group's log: the state that it starts with.
+    /// The first entry of a group's log, which holds the initial state.
     #[prost(message, tag = "10")]
     Genesis(ReplicaState),
+    /// Writes or deletes one item.
     #[prost(message, tag = "11")]
     Write(RowWrite),
     /// A command of the metadata group.
     #[prost(message, tag = "12")]
     Meta(crate::meta::wire::MetaRequest),
-    /// Nothing changes; the request is remembered as refused, since another attempt of it may still be on its way.
+    /// Records a request's rejection in the dedup table, because another attempt of the request may
+    /// still arrive. Holds an encoded [`Outcome`].
     #[prost(bytes = "bytes", tag = "13")]
-    Refuse(Bytes),
-    /// Entries of a global index, each newer than what was there.
+    Reject(Bytes),
+    /// Writes entries of a global index. Each is newer than the entry that it replaces.
     #[prost(message, tag = "30")]
     Entries(RowChanges),
-    /// Progress of the readers of the change log.
+    /// Updates the consumers of the change log and their checkpoints.
     #[prost(message, tag = "31")]
     Feeds(super::feeds::FeedsChange),
-    /// A transaction prepares a row.
+    /// Writes a transaction's intent on a row.
     #[prost(message, tag = "50")]
     Prepare(super::intents::PrepareRow),
-    /// A transaction ends at a row.
+    /// Commits or aborts a transaction's intent on a row.
     #[prost(message, tag = "51")]
     Finish(crate::api::Finish),
-    /// The partition ends earlier, and another one begins there.
+    /// Splits the partition. The rows from the split key onward move to a new partition.
     #[prost(message, tag = "52")]
     Split(crate::meta::records::Split),
 }
 
-/// A row's new record, or its end.
+/// A put or delete of one row.
 #[derive(Clone, PartialEq, Message)]
 pub struct RowChange {
     #[prost(bytes = "bytes", tag = "1")]
     pub row: Bytes,
-    /// Whole record with its header; none deletes.
+    /// The whole record, including its header. `None` deletes the row.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub record: Option<Bytes>,
 }
 
+/// A batch of row changes.
 #[derive(Clone, PartialEq, Message)]
 pub struct RowChanges {
     #[prost(message, repeated, tag = "1")]
     pub rows: Vec<RowChange>,
-    /// How many more there are then.
+    /// The resulting changes to the item and byte counts.
     #[prost(message, repeated, tag = "2")]
     pub counts: Vec<super::counts::Count>,
 }
 
-/// How a request ended, as it is remembered.
+/// The result of a request, as the dedup table stores it.
 #[derive(Clone, PartialEq, Message)]
 pub struct Outcome {
     #[prost(message, optional, tag = "1")]
@@ -77,48 +81,51 @@ pub struct Outcome {
     pub item: Option<Bytes>,
 }
 
-/// A row's new record, or its end.
+/// A put or delete of one item, with its side effects.
 #[derive(Clone, PartialEq, Message)]
 pub struct RowWrite {
     #[prost(bytes = "bytes", tag = "1")]
     pub row: Bytes,
-    /// Whole record with its header; none deletes.
+    /// The whole record, including its header. `None` deletes the row.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub record: Option<Bytes>,
-    /// The record before, where a consumer of the change log needs it.
+    /// The previous record, if a consumer of the change log needs it.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub old: Option<Bytes>,
-    /// Encoded [`Outcome`]: the answer, also for a retry.
+    /// The encoded [`Outcome`], which is also returned to retries.
     #[prost(bytes = "bytes", tag = "4")]
     pub outcome: Bytes,
-    /// Entries of local indexes that come or go with it.
+    /// The local index entries that the write adds or removes.
     #[prost(message, repeated, tag = "30")]
     pub entries: Vec<RowChange>,
-    /// As in [`Change::cause`].
+    /// The cause of the write. See [`Change::cause`].
     #[prost(uint32, tag = "31")]
     pub cause: u32,
-    /// How many more items and entries there are then.
+    /// The resulting changes to the item and index entry counts.
     #[prost(message, repeated, tag = "40")]
     pub counts: Vec<super::counts::Count>,
-    /// It is left out of the change log: only global indexes read that, and it changes no entry of them.
+    /// Whether the write is omitted from the change log, because only global indexes consume the
+    /// log and the write changes none of their entries.
     #[prost(bool, tag = "41")]
     pub unlogged: bool,
 }
 
-/// A decision of a leader, to be applied by all replicas.
+/// A command that the leader proposes and all replicas apply.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    /// Term and range version under which it was decided; applied under no other.
+    /// The term in which the command was evaluated. The command is applied only under this term and
+    /// `range_version`.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub range_version: u64,
-    /// Hybrid time of the decision.
+    /// The HLC timestamp of the evaluation.
     #[prost(uint64, tag = "3")]
     pub stamp: u64,
     #[prost(message, optional, tag = "4")]
     pub id: Option<RequestId>,
-    /// Hybrid time past which it must not be applied, and until which its id is remembered; 0: none.
+    /// The HLC time after which the command must not be applied, and until which its request ID
+    /// stays in the dedup table. 0 means none.
     #[prost(uint64, tag = "5")]
     pub deadline: u64,
     #[prost(oneof = "Do", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52")]
@@ -133,7 +140,7 @@ impl Command {
         out.freeze()
     }
 
-    /// Reads an entry's data; `None` for what this version can't read.
+    /// Decodes the data of a log entry. Returns `None` if this version cannot decode it.
     pub fn decode_entry(data: &Bytes) -> Option<Command> {
         if *data.first()? != COMMAND_FORMAT {
             return None;
@@ -142,7 +149,7 @@ impl Command {
     }
 }
 
-/// A replica and the node that it lives on.
+/// A replica and the node that hosts it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Place {
     #[prost(uint64, tag = "1")]
@@ -160,7 +167,8 @@ impl From<&Member> for Place {
     }
 }
 
-/// What a replica knows of itself: a row in [`Keyspace::State`], written with everything that it applies.
+/// The persistent state of a replica. It is a row in [`Keyspace::State`], written in the same batch
+/// as the entries that the replica applies.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReplicaState {
     #[prost(uint64, tag = "1")]
@@ -193,33 +201,37 @@ pub struct ReplicaState {
     pub applied_index: u64,
     #[prost(uint64, tag = "15")]
     pub applied_term: u64,
-    /// The greatest hybrid time applied.
+    /// The greatest applied HLC timestamp.
     #[prost(uint64, tag = "16")]
     pub stamp: u64,
-    /// Who reads the change log; with none it is not written.
+    /// Named consumers of the change log, which have no checkpoint and prevent trimming. The log is
+    /// not written if both this list and `feeds` are empty.
     #[prost(string, repeated, tag = "17")]
     pub consumers: Vec<String>,
-    /// Readers of the change log with their progress.
+    /// The consumers of the change log that have checkpoints.
     #[prost(message, repeated, tag = "30")]
     pub feeds: Vec<super::feeds::Feed>,
-    /// About how many bytes were ever written to the change log.
+    /// The approximate number of bytes ever written to the change log.
     #[prost(uint64, tag = "31")]
     pub logged: u64,
-    /// Position up to which the change log is cut.
+    /// The position up to which the change log is trimmed.
     #[prost(bytes = "bytes", tag = "32")]
     pub cut: Bytes,
-    /// Its table was deleted: it has no items and takes none, and stays for its change log.
+    /// Whether the table was deleted. The partition then holds no items, rejects writes, and
+    /// remains only for its change log.
     #[prost(bool, tag = "33")]
     pub emptied: bool,
-    /// The greatest replica id that the group ever had, if it is none of those now.
+    /// The greatest replica ID that the group ever had, in case that replica is no longer a member.
     #[prost(uint64, tag = "40")]
     pub newest_replica: u64,
-    /// How many items and entries are here, one for each index.
+    /// The counts of items and index entries, one per index.
     #[prost(message, repeated, tag = "41")]
     pub counts: Vec<super::counts::Count>,
-    /// Log index at which it was split off another partition, and that partition's group; 0: it was not.
+    /// The index of the parent's log entry that created this partition, or 0 if no split created
+    /// it.
     #[prost(uint64, tag = "50")]
     pub born: u64,
+    /// The group that this partition was split from, or 0.
     #[prost(uint64, tag = "51")]
     pub parent: u64,
 }
@@ -252,13 +264,13 @@ impl ReplicaState {
         &self.start[..] <= row && row < &self.end[..]
     }
 
-    /// Whether all rows of `[start, end)` are held.
+    /// Returns whether the partition's range includes all of `[start, end)`.
     pub fn holds_range(&self, start: &[u8], end: &[u8]) -> bool {
         &self.start[..] <= start && end <= &self.end[..]
     }
 }
 
-/// Key of a replica's state.
+/// Returns the key of a replica's state.
 pub fn replica_key(group: GroupId, replica: ReplicaId) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u8(b'r');
@@ -267,12 +279,14 @@ pub fn replica_key(group: GroupId, replica: ReplicaId) -> Bytes {
     out.freeze()
 }
 
-/// Key of what a transaction has prepared for a row: in the order of rows, so that a range of rows has a range of these.
+/// Returns the key of a row's intent. These keys sort like the rows, so a range of rows maps to a
+/// range of intents.
 pub fn intent_key(row: &[u8]) -> Bytes {
     [b"i", row].concat().into()
 }
 
-/// Key of the request that the entry `index` applied. Requests that were inherited at a split have numbers before the log's first index.
+/// Returns the dedup table key of the request that log entry `index` applied. Requests inherited in
+/// a split use numbers below the log's first index.
 pub fn request_key(group: GroupId, index: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u8(b'q');
@@ -281,7 +295,8 @@ pub fn request_key(group: GroupId, index: u64) -> Bytes {
     out.freeze()
 }
 
-/// Key of a change record: ordered as the changes happened, also over splits.
+/// Returns the key of a change record. These keys sort in the order of the changes, even across
+/// splits.
 pub fn change_key(group: GroupId, range_version: u64, index: u64, ordinal: u32) -> Bytes {
     let mut out = BytesMut::with_capacity(28);
     out.put_u64(group.0);
@@ -301,8 +316,9 @@ fn prefix(tag: Option<u8>, group: GroupId) -> (Bytes, Bytes) {
     (bytes(group.0), bytes(group.0 + 1))
 }
 
-/// Everything that a group's snapshot holds, and that goes when a replica does; its own state row apart. Ranges of a keyspace are in the order of their
-/// keys, as a store stages them.
+/// Returns the key ranges that a snapshot contains and that are deleted with a replica. They
+/// exclude the replica's state row. Within a column family, the ranges are in key order, which a
+/// store requires for staging them.
 pub fn content(state: &ReplicaState) -> Vec<KeyRange> {
     let group = state.group();
     if group == GroupId::META {
@@ -338,7 +354,7 @@ pub fn content(state: &ReplicaState) -> Vec<KeyRange> {
     ]
 }
 
-/// A change of a row, as consumers of the change log read it.
+/// A change to a row, as the consumers of the change log read it.
 #[derive(Clone, PartialEq, Message)]
 pub struct Change {
     #[prost(uint32, tag = "1")]
@@ -347,25 +363,27 @@ pub struct Change {
     pub id: Option<RequestId>,
     #[prost(uint64, tag = "3")]
     pub stamp: u64,
-    /// 0: here; others count the table's regions.
+    /// The region where the change originated: 0 for this region, otherwise the region's number
+    /// within the table.
     #[prost(uint32, tag = "4")]
     pub origin: u32,
-    /// 0: a user, 1: time to live, 2: another region.
+    /// The cause of the change: 0 for a client, 1 for TTL expiry, 2 for another region.
     #[prost(uint32, tag = "5")]
     pub cause: u32,
     #[prost(bytes = "bytes", tag = "6")]
     pub row: Bytes,
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub new: Option<Bytes>,
-    /// None also where no reader needs it (`logging.rs`); a stream always has it.
+    /// The previous record. Also `None` if no consumer needs it (see `logging.rs`). It is never
+    /// omitted while the table has a stream.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub old: Option<Bytes>,
-    /// [`ReplicaState::logged`] after it.
+    /// The value of [`ReplicaState::logged`] after this change.
     #[prost(uint64, tag = "9")]
     pub logged: u64,
 }
 
-/// What is remembered of a request that was applied.
+/// An entry of the dedup table: an applied request and its outcome.
 #[derive(Clone, PartialEq, Message)]
 pub struct Remembered {
     #[prost(message, required, tag = "1")]
@@ -374,12 +392,12 @@ pub struct Remembered {
     pub deadline: u64,
     #[prost(bytes = "bytes", tag = "3")]
     pub outcome: Bytes,
-    /// Later ones of the same row: requests that a partition inherited at a split share rows.
+    /// Later entries that share this engine row. Only requests inherited in a split share rows.
     #[prost(message, repeated, tag = "4")]
     pub more: Vec<Remembered>,
 }
 
-/// Rows that the metadata group's first state consists of.
+/// The rows of the metadata group's initial state.
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaRows {
     #[prost(message, repeated, tag = "1")]
@@ -391,7 +409,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_content_of_a_partition_is_in_the_order_of_its_keys() {
+    fn content_ranges_are_sorted() {
         let state = ReplicaState {
             group: 7,
             start: Bytes::from_static(b"a"),

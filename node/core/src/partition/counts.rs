@@ -1,26 +1,29 @@
-//! How many items and entries of local indexes a partition holds, and their bytes: part of its state, changed by what it applies.
+//! Counts the items and local index entries of a partition, and their bytes. The counts are part of
+//! the replicated state.
 //!
-//! The leader knows what a write replaces and says so in its command; so replicas add, and read nothing. Only the sum over a table's
-//! partitions is meant: at a split one side keeps the counts of both, and what it then loses to the other makes its own less than
-//! nothing there.
+//! The leader knows what a write replaces and puts the difference into the command, so replicas add
+//! it without reading. Only the sum over a table's partitions is meaningful: in a split, the parent
+//! keeps the counts of both halves, so deletes can make the child's counts negative.
 
 use prost::Message;
 
-/// Items (index 0) or entries of a local index: how many there are, or how many more.
+/// The number and size of the items (index 0) or of a local index's entries, or a change to them.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Count {
-    /// Number of a local index within its table; 0: the items themselves, or the entries of a global index.
+    /// The number of a local index within its table. 0 stands for the items, or for the entries in
+    /// a partition of a global index.
     #[prost(uint32, tag = "1")]
     pub index: u32,
     #[prost(sint64, tag = "2")]
     pub items: i64,
-    /// By the service's rules for sizes.
+    /// The size in bytes, by DynamoDB's item size rules.
     #[prost(sint64, tag = "3")]
     pub bytes: i64,
 }
 
 impl Count {
-    /// What becomes more, or less, when an item or entry of `old` bytes, if any, becomes one of `new` bytes, if any.
+    /// Returns the change in counts when an item or entry of `old` bytes is replaced by one of
+    /// `new` bytes. A size of `None` means absent. Returns `None` if nothing changes.
     pub fn of_change(index: u32, old: Option<u64>, new: Option<u64>) -> Option<Count> {
         let count = |size: Option<u64>| i64::from(size.is_some());
         let bytes = |size: Option<u64>| size.unwrap_or(0) as i64;
@@ -33,7 +36,7 @@ impl Count {
     }
 }
 
-/// Adds changes to counts, one for each index.
+/// Adds `changes` to `counts`, which has one element per index.
 pub fn add(counts: &mut Vec<Count>, changes: &[Count]) {
     for change in changes {
         match counts.iter_mut().find(|count| count.index == change.index) {

@@ -1,7 +1,9 @@
-//! What a partition's leader knows of its table: indexes, streams and expiry, as the metadata have them.
+//! The table definition that a partition's leader takes from the metadata: indexes, streams and
+//! TTL.
 //!
-//! Local indexes are fixed when a table is made, so every leader knows them before it serves a write. Entries of local indexes are
-//! evaluated by the leader and travel in the command, so that replicas apply rows only.
+//! Local indexes are fixed when a table is created, so every leader knows them before it serves a
+//! write. The leader computes their entries and puts them into the command, so replicas only apply
+//! rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +23,20 @@ use crate::api::{Action, Error, IndexUse};
 use crate::meta::records::{Table, TableState};
 use crate::time::Hybrid;
 
-/// What a write unit pays for, bytes.
+/// The number of bytes that one write capacity unit covers.
 const WRITE_UNIT_BYTES: u64 = 1024;
-/// A write to a vector index counts for so many bytes at least (paritysuite/dynamodb-conformance, `vectorSearch/consumedCapacity`, 2026).
+/// The minimum billed size of a write to a vector index, in bytes
+/// (paritysuite/dynamodb-conformance, `vectorSearch/consumedCapacity`, 2026).
 const VECTOR_WRITE_BYTES_MIN: u64 = 1024;
 
-/// A table as its partitions' leaders see it.
+/// A table's metadata record with its parsed key and index schemas.
 #[derive(Clone, Debug)]
 pub struct Definition {
     /// Shared with the metadata, because tags and policies can make a record large.
     pub record: Arc<Table>,
     pub schema: TableSchema,
     pub local: Vec<IndexSchema>,
-    /// Global indexes that are not going.
+    /// The global indexes that are not being deleted.
     pub global: Vec<IndexSchema>,
 }
 
@@ -55,20 +58,21 @@ impl Definition {
         }
     }
 
-    /// Whether the change log has readers.
+    /// Returns whether the table has consumers of its change log.
     pub fn is_read(&self) -> bool {
         self.record.readers().next().is_some()
     }
 
+    /// Returns the global index that is stored in `keyspace`.
     pub fn index(&self, keyspace: u64) -> Option<&IndexSchema> {
         let place = Place::Global(keyspace);
         self.global.iter().find(|index| index.place == place)
     }
 
-    /// Refuses an item that an index can't take.
+    /// Validates a new item against the table's indexes.
     ///
     /// # Errors
-    /// [`Error::Validation`] with the words of the service for this kind of write.
+    /// Returns [`Error::Validation`] with DynamoDB's error message for this kind of write.
     pub fn check(&self, new: Option<&Bytes>, action: Option<&Action>) -> Result<(), Error> {
         let Some(new) = new else { return Ok(()) };
         let indexes = self.local.iter().chain(&self.global);
@@ -81,10 +85,10 @@ impl Definition {
         }
     }
 
-    /// Rows of local indexes that change with an item; how many more there are then goes to `counts`.
+    /// Returns the local index rows that a write changes, and adds the count changes to `counts`.
     ///
     /// # Errors
-    /// Bytes that are no item.
+    /// Fails if the row key or an item cannot be decoded.
     pub fn local_entries(
         &self,
         row: &[u8],
@@ -121,10 +125,10 @@ impl Definition {
         Ok(changes)
     }
 
-    /// An item's entries in an index before and after a change.
+    /// Returns an item's entry in `index` before and after a write.
     ///
     /// # Errors
-    /// Bytes that are no item.
+    /// Fails if the row key or an item cannot be decoded.
     pub fn entries(
         &self,
         index: &IndexSchema,
@@ -141,11 +145,12 @@ impl Definition {
         Ok((entry(old)?, entry(new)?))
     }
 
-    /// The size by which a write of an item is billed: a vector that an index reads counts four bytes a dimension, whatever numbers it
-    /// holds (paritysuite/dynamodb-conformance, `vectorSearch/consumedCapacity`, October 2026).
+    /// Returns the billed size of an item in bytes. An indexed vector counts four bytes per
+    /// dimension, regardless of its numbers (paritysuite/dynamodb-conformance,
+    /// `vectorSearch/consumedCapacity`, October 2026).
     ///
     /// # Errors
-    /// Bytes that are no item.
+    /// Fails if the item cannot be decoded.
     pub fn billed_size(&self, item: Option<&Bytes>, size: u64) -> Result<u64, EncodingError> {
         let Some(item) = item else { return Ok(size) };
         let mut vectors: Vec<&VectorSchema> = Vec::new();
@@ -172,10 +177,10 @@ impl Definition {
         Ok(billed)
     }
 
-    /// What a write costs in each index that it touches.
+    /// Returns the capacity that a write consumes in each index that it changes.
     ///
     /// # Errors
-    /// Bytes that are no item.
+    /// Fails if the row key or an item cannot be decoded.
     pub fn count(
         &self,
         row: &[u8],
@@ -197,7 +202,7 @@ impl Definition {
                 (Some(before), Some(after)) if before.row != after.row => {
                     cost(size_before) + cost(size_after)
                 }
-                // What a vector index holds from now on is written to it.
+                // A vector index bills only the new entry.
                 (_, Some(_)) if index.vector.is_some() => cost(size_after),
                 _ => cost(size_before.max(size_after)),
             };
@@ -219,7 +224,7 @@ impl Definition {
     }
 }
 
-/// Bytes of an entry by the service's rules.
+/// Returns the size of an entry in bytes, by DynamoDB's item size rules.
 fn size(entry: &Option<Entry>) -> Result<Option<u64>, EncodingError> {
     let size = entry.as_ref().map(|entry| item::size(&entry.item));
     Ok(size.transpose()?.map(|size| size as u64))
@@ -232,7 +237,8 @@ mod tests {
     use kv_model::encoding::key::{self, ITEM_INDEX, Part};
     use kv_model::value::{AttributeValue, Item};
 
-    /// A table with a vector index of everything and one of keys alone, both of `embedding`.
+    /// Returns a table with two vector indexes on `embedding`: one projects all attributes, the
+    /// other only the keys.
     fn definition() -> Definition {
         let hash = KeyAttribute {
             name: "pk".into(),
@@ -266,7 +272,7 @@ mod tests {
         let text = |text: &str| AttributeValue::S(text.into());
         let mut item = Item::from([("pk".into(), text("k")), ("note".into(), text(note))]);
         if let Some(vector) = vector {
-            let numbers = vector.map(|n| AttributeValue::N(n.parse().expect("a number")));
+            let numbers = vector.map(|n| AttributeValue::N(n.parse().expect("valid number")));
             item.insert("embedding".into(), AttributeValue::L(numbers.to_vec()));
         }
         item::encode(&item)
@@ -278,7 +284,7 @@ mod tests {
     }
 
     fn bytes(old: Option<&Bytes>, new: Option<&Bytes>) -> Vec<(String, u64)> {
-        let uses = definition().count(&row(), old, new).expect("items");
+        let uses = definition().count(&row(), old, new).expect("valid items");
         assert!(uses.iter().all(|one| one.units == 0 && !one.local));
         uses.into_iter()
             .map(|one| (one.index, one.vector_bytes))
@@ -286,26 +292,26 @@ mod tests {
     }
 
     #[test]
-    fn a_write_costs_the_view_that_it_changes() {
+    fn bills_only_changed_indexes() {
         let long = "x".repeat(2000);
-        let (plain, there) = (item(None, "a"), item(Some(["1", "0", "0.5"]), "a"));
+        let (plain, with_vector) = (item(None, "a"), item(Some(["1", "0", "0.5"]), "a"));
         assert_eq!(bytes(None, Some(&plain)), []);
         let both = |all| vec![("all".to_owned(), all), ("keys".to_owned(), 1024)];
-        assert_eq!(bytes(None, Some(&there)), both(1024));
-        // Name and four bytes a dimension; pk, note and their values.
+        assert_eq!(bytes(None, Some(&with_vector)), both(1024));
+        // The vector's name, four bytes per dimension, then `pk` and `note` with their values.
         let large = item(Some(["1", "0", "0.5"]), &long);
         assert_eq!(bytes(None, Some(&large)), both(9 + 12 + 3 + 4 + 2000));
-        // Nothing that the index of keys holds has changed, nor what any holds of the vector as floats.
-        assert_eq!(bytes(Some(&there), Some(&large)).len(), 1);
-        assert_eq!(bytes(Some(&there), Some(&there)), []);
-        assert_eq!(bytes(Some(&there), Some(&plain)), both(1024));
+        // The keys-only entry is unchanged, and so is the vector in both indexes.
+        assert_eq!(bytes(Some(&with_vector), Some(&large)).len(), 1);
+        assert_eq!(bytes(Some(&with_vector), Some(&with_vector)), []);
+        assert_eq!(bytes(Some(&with_vector), Some(&plain)), both(1024));
     }
 
     #[test]
-    fn a_vector_is_billed_at_four_bytes_a_dimension() {
+    fn bills_four_bytes_per_dimension() {
         let wide = "12345678901234567890123456789012345678";
         let (wide, plain) = (item(Some([wide; 3]), "n"), item(None, "n"));
-        let size = |item: &Bytes| item::size(item).expect("an item") as u64;
+        let size = |item: &Bytes| item::size(item).expect("valid item") as u64;
         let billed = |item: &Bytes| definition().billed_size(Some(item), size(item));
         assert_eq!(billed(&plain), Ok(size(&plain)));
         assert_eq!(billed(&wide), Ok(size(&plain) + 9 + 12));
@@ -313,28 +319,28 @@ mod tests {
     }
 
     #[test]
-    fn what_an_index_lacks_is_no_entry_of_it() {
+    fn item_without_vector_has_no_entry() {
         let definition = definition();
-        let (plain, there) = (item(None, "a"), item(Some(["1", "0", "0"]), "a"));
+        let (plain, with_vector) = (item(None, "a"), item(Some(["1", "0", "0"]), "a"));
         let entries = |old, new| {
-            let index = definition.index(2).expect("the index");
-            definition.entries(index, &row(), old, new).expect("items")
+            let index = definition.index(2).expect("index exists");
+            definition.entries(index, &row(), old, new).expect("valid items")
         };
         assert!(matches!(
-            entries(Some(&there), Some(&plain)),
+            entries(Some(&with_vector), Some(&plain)),
             (Some(_), None)
         ));
         assert!(matches!(
-            entries(Some(&plain), Some(&there)),
+            entries(Some(&plain), Some(&with_vector)),
             (None, Some(_))
         ));
-        let refused = definition.check(Some(&there), None);
-        assert_eq!(refused, Ok(()));
-        let mut wrong = item::decode(&there).expect("an item");
+        let checked = definition.check(Some(&with_vector), None);
+        assert_eq!(checked, Ok(()));
+        let mut wrong = item::decode(&with_vector).expect("valid item");
         wrong.insert("embedding".into(), AttributeValue::Bool(true));
-        let refused = definition.check(Some(&item::encode(&wrong)), None);
+        let checked = definition.check(Some(&item::encode(&wrong)), None);
         assert!(
-            matches!(refused, Err(Error::Validation(words)) if words.ends_with("IndexName: all"))
+            matches!(checked, Err(Error::Validation(message)) if message.ends_with("IndexName: all"))
         );
     }
 }

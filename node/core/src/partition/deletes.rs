@@ -1,17 +1,17 @@
-//! The version of an item that is not there, for transactions that read it.
+//! Gives absent items a version, so that transactional reads can validate them.
 
 use bytes::Bytes;
 
-/// Rows are told apart by so many hashes: a delete changes the version of what is not there of its own alone.
+/// The number of hash buckets. A delete changes the version only of the absent rows in its bucket.
 const HASHES: usize = 256;
 
-/// Hybrid times of the last deletes that a leader has applied. An item that was not there at two moments between which its version stayed the
-/// same was not there in between.
+/// The HLC timestamps of the latest deletes that the leader has applied. If an item is absent at
+/// two moments and has the same version at both, it was also absent in between.
 #[derive(Debug, Default)]
-pub(super) struct Deletes {
-    /// Since when this replica serves: of what was deleted before it knows nothing.
+pub(super) struct DeleteVersions {
+    /// The timestamp at which this replica began to serve. Earlier deletes are unknown.
     since: u64,
-    /// By the row's hash; empty before the first.
+    /// The latest delete per hash bucket. Empty until the first delete.
     last: Vec<u64>,
 }
 
@@ -19,15 +19,15 @@ fn hash(row: &[u8]) -> usize {
     crc32fast::hash(row) as usize % HASHES
 }
 
-impl Deletes {
+impl DeleteVersions {
     pub fn begin(&mut self, stamp: u64) {
-        *self = Deletes {
+        *self = DeleteVersions {
             since: stamp,
             last: Vec::new(),
         };
     }
 
-    pub fn note(&mut self, row: &Bytes, stamp: u64) {
+    pub fn record_delete(&mut self, row: &Bytes, stamp: u64) {
         self.last.resize(HASHES, 0);
         self.last[hash(row)] = stamp;
     }
@@ -43,20 +43,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_delete_is_no_news_of_other_items() {
+    fn delete_changes_only_its_own_bucket() {
         let (gone, other) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
-        let mut deletes = Deletes::default();
+        let mut deletes = DeleteVersions::default();
         deletes.begin(5);
         assert_eq!(
             (deletes.version_of(&gone), deletes.version_of(&other)),
             (5, 5)
         );
-        deletes.note(&gone, 7);
+        deletes.record_delete(&gone, 7);
         assert_eq!(
             (deletes.version_of(&gone), deletes.version_of(&other)),
             (7, 5)
         );
-        // Another leader knows no more than that it was before its time.
+        // A new leader knows only that the delete preceded its term.
         deletes.begin(9);
         assert_eq!(
             (deletes.version_of(&gone), deletes.version_of(&other)),

@@ -1,4 +1,4 @@
-//! What a partition wants done, and what comes back.
+//! The I/O that a partition requests from its reactor, and the results of engine reads.
 
 use bytes::Bytes;
 
@@ -8,41 +8,43 @@ use crate::ids::NodeId;
 use crate::store::Batch;
 use crate::wire::ForwardReply;
 
-/// Where an answer goes.
+/// The destination of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     pub node: NodeId,
     pub shard: u32,
-    /// Which attempt of the request is answered.
+    /// The attempt of the request that the response belongs to.
     pub attempt: u32,
 }
 
-/// What a partition wants done.
+/// An action that a partition requests.
 #[derive(Debug)]
 pub enum Effect {
-    /// Read the engine as it is now and give the result to [`Partition::on_read`].
+    /// Read the engine's current state and pass the result to
+    /// [`Partition::on_read`](super::Partition::on_read).
     Read {
         id: u64,
         operation: Operation,
     },
     Reply(ReplyTo, ForwardReply),
-    /// Find out what the record of a transaction's attempt says, for [`Partition::on_verdict`].
+    /// Query the transaction record for the status of an attempt, and pass the result to
+    /// [`Partition::on_verdict`](super::Partition::on_verdict).
     Ask {
         row: Bytes,
         number: u64,
         attempt: Attempt,
-        /// The record shall abort the attempt unless it has decided.
+        /// Whether to abort the attempt if it is still undecided.
         abort: bool,
     },
 }
 
-/// Collects effects; numbers reads.
+/// Collects a partition's effects and assigns IDs to its reads.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub list: Vec<Effect>,
     pub batch: Batch,
     pub next_read: u64,
-    /// Partitions that were split off.
+    /// The replicas that splits have created.
     pub born: Vec<split::Birth>,
     /// The arrival times of the client writes that were applied, in monotonic microseconds.
     pub written: Vec<u64>,
@@ -63,7 +65,7 @@ impl Effects {
     }
 }
 
-/// What a read of the engine gave.
+/// The result of an engine read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadResult {
     /// The raw record of a row.
@@ -71,8 +73,8 @@ pub enum ReadResult {
     /// The raw records of several rows.
     Records(Vec<Option<Bytes>>),
     Answer(Answer),
-    /// The request can't be served as it is: the words for the client.
+    /// The request is invalid. Holds the error message for the client.
     Invalid(String),
-    /// The engine could not read.
+    /// The engine failed to read. Holds the error message.
     Failed(String),
 }

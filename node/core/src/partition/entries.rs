@@ -1,13 +1,16 @@
-//! Entries of a global index, as its partition's leader takes them in.
+//! Writes batches of entries to a partition of a global index.
 //!
 //! ```text
-//!   Forward(entries) ─► wait until none of their rows is at work ─► read what is there ─► keep the newer ones ─► propose ─► applied ─► reply
+//!   request ─► wait for its rows ─► read stored entries ─► keep newer ─► propose ─► apply ─► reply
 //! ```
-//! Invariant: of a row the entry of the newest version of the item is applied last, whatever comes late, twice or in another order.
-//! So entries need no request id. A tombstone stays until nothing older than it can come; then it is purged.
+//! Invariant: a row ends up with the entry of the item's newest version, even if requests arrive
+//! late, twice or out of order. Entries therefore need no request ID. A tombstone is purged only
+//! when no older entry can arrive any more.
 //!
-//! Records of transactions are closed and forgotten by such requests too ([`Entry::only_version`]). Their rows also get writes, so a request holds
-//! their latches from its read to its end. It waits for none: a row that is at work is left out, and its partition's sweeps meet it again.
+//! The same requests close and delete transaction records ([`Entry::only_version`]). Those rows
+//! also receive ordinary writes, so a request holds their latches from its read until it completes.
+//! It never waits for a latch: it skips a latched row, and a later scan of the partition finds the
+//! row again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,91 +28,92 @@ use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardReply, Refusal};
 
-/// Requests that wait for rows.
+/// The maximum number of requests that may wait for rows.
 const WAITING_MAX: usize = 512;
 
-/// A request with entries.
+/// An in-flight request with entries.
 #[derive(Debug)]
-struct Taken {
+struct EntryRequest {
     forward: Forward,
     to: ReplyTo,
-    /// How many of its rows requests before it have.
-    before: usize,
-    /// Requests that wait for a row of it, once for each.
-    behind: Vec<u64>,
-    /// Rows whose latches it holds.
+    /// The number of its rows that earlier requests still hold.
+    blockers: usize,
+    /// The requests that wait for this one, listed once per shared row.
+    dependents: Vec<u64>,
+    /// The rows whose latches this request holds.
     latched: BTreeSet<Bytes>,
 }
 
-/// Requests with entries that are under way. Those that share a row follow one another as they came, and hold up no others.
+/// The in-flight requests with entries. Requests that share a row run in arrival order and do not
+/// block other requests.
 #[derive(Debug, Default)]
-pub(super) struct EntriesAtWork {
-    taken: BTreeMap<u64, Taken>,
-    /// By row: the last request that has it.
+pub(super) struct EntryQueue {
+    requests: BTreeMap<u64, EntryRequest>,
+    /// The latest request for each row.
     last: BTreeMap<Bytes, u64>,
-    /// Requests that wait for rows.
+    /// The number of requests that wait for rows.
     waiting: usize,
     next: u64,
-    /// Read → request.
+    /// The request number for each read ID.
     reads: BTreeMap<u64, u64>,
-    /// Log index → request.
+    /// The request number for each log index.
     proposed: BTreeMap<u64, u64>,
 }
 
-impl EntriesAtWork {
+impl EntryQueue {
     pub fn len(&self) -> usize {
-        self.taken.len()
+        self.requests.len()
     }
 
     pub fn is_read(&self, read: u64) -> bool {
         self.reads.contains_key(&read)
     }
 
-    /// Takes a request; its number if it can start now.
-    fn take(&mut self, forward: Forward, to: ReplyTo) -> Option<u64> {
+    /// Adds a request. Returns its number if it can start immediately.
+    fn insert(&mut self, forward: Forward, to: ReplyTo) -> Option<u64> {
         self.next += 1;
         let number = self.next;
-        let mut before = 0;
+        let mut blockers = 0;
         for entry in entries_of(&forward) {
             let other = self.last.insert(entry.row.clone(), number);
-            // A row may come twice in one request.
+            // A row may appear twice in one request.
             if let Some(other) = other.filter(|other| *other != number)
-                && let Some(other) = self.taken.get_mut(&other)
+                && let Some(other) = self.requests.get_mut(&other)
             {
-                other.behind.push(number);
-                before += 1;
+                other.dependents.push(number);
+                blockers += 1;
             }
         }
-        self.waiting += usize::from(before > 0);
-        let taken = Taken {
+        self.waiting += usize::from(blockers > 0);
+        let pending = EntryRequest {
             forward,
             to,
-            before,
-            behind: Vec::new(),
+            blockers,
+            dependents: Vec::new(),
             latched: BTreeSet::new(),
         };
-        self.taken.insert(number, taken);
-        (before == 0).then_some(number)
+        self.requests.insert(number, pending);
+        (blockers == 0).then_some(number)
     }
 
-    /// Gives a request back, and the numbers of those that can start now.
-    fn end(&mut self, number: u64) -> Option<(Forward, ReplyTo, Vec<u64>)> {
-        let Taken {
+    /// Removes a request. Returns it with the numbers of the requests that can now start.
+    fn remove(&mut self, number: u64) -> Option<(Forward, ReplyTo, Vec<u64>)> {
+        let EntryRequest {
             forward,
             to,
-            behind,
+            dependents,
             ..
-        } = self.taken.remove(&number)?;
+        } = self.requests.remove(&number)?;
         for entry in entries_of(&forward) {
             if self.last.get(&entry.row) == Some(&number) {
                 self.last.remove(&entry.row);
             }
         }
         let mut ready = Vec::new();
-        for other in behind {
-            if let Some(taken) = self.taken.get_mut(&other) {
-                taken.before -= 1;
-                if taken.before == 0 {
+        for other in dependents {
+            if let Some(pending) = self.requests.get_mut(&other) {
+                pending.blockers -= 1;
+                if pending.blockers == 0 {
                     ready.push(other);
                 }
             }
@@ -126,7 +130,7 @@ fn entries_of(forward: &Forward) -> &[Entry] {
     }
 }
 
-/// The size of the entry in a record; none in a tombstone.
+/// Returns the size of the entry in a record, or `None` for a tombstone.
 fn size(record: &[u8]) -> Option<u64> {
     let record = Record::parse(record).ok().filter(|r| !r.tombstone)?;
     kv_model::encoding::item::size(record.payload)
@@ -134,33 +138,33 @@ fn size(record: &[u8]) -> Option<u64> {
         .map(|size| size as u64)
 }
 
-/// The entries that are newer than what is there, as changes of rows.
+/// Returns the row changes for the entries that are newer than the stored records in `found`.
 fn newer(entries: &[Entry], found: &[Option<Bytes>], latched: &BTreeSet<Bytes>) -> RowChanges {
     let clock = |record: &[u8]| Record::parse(record).map(|r| (r.clock, r.tombstone));
     let mut rows = Vec::new();
     let mut counts = Vec::new();
-    // Of rows that come twice in one request: what the first makes of them.
+    // If a row appears twice in the request, the second entry replaces the size of the first.
     let mut sizes = BTreeMap::new();
     for (entry, found) in entries.iter().zip(found) {
-        let there = found.as_deref().map(clock).and_then(Result::ok);
+        let stored = found.as_deref().map(clock).and_then(Result::ok);
         let row = entry.row.clone();
-        let news = match clock(&entry.record) {
+        let is_newer = match clock(&entry.record) {
             _ if entry.only_version > 0 => {
-                there == Some((entry.only_version, false)) && latched.contains(&row)
+                stored == Some((entry.only_version, false)) && latched.contains(&row)
             }
             Ok((version, _)) if entry.purge => {
-                if there == Some((version, true)) {
+                if stored == Some((version, true)) {
                     rows.push(RowChange { row, record: None });
                 }
                 continue;
             }
             Ok((version, _)) => {
-                there.is_none_or(|(there, _)| there < version)
+                stored.is_none_or(|(stored, _)| stored < version)
                     || active(Mutant::AppliesOlderEntries)
             }
             Err(_) => false,
         };
-        if news {
+        if is_newer {
             let new = size(&entry.record);
             let old = match sizes.insert(&entry.row, new) {
                 Some(earlier) => earlier,
@@ -187,49 +191,50 @@ impl Partition {
             .iter()
             .all(|entry| self.state.holds(&entry.row))
         {
-            let words = "some of the entries belong to another partition by now";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+            let message = "some entries now belong to another partition";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
         if let Some(reply) = misdated(&forward, self.stamp(now)) {
             return fx.reply(to, reply);
         }
-        // Entries that follow from writes are taken: the writes are refused.
+        // Only backfills are throttled. Index updates are accepted, because the client writes that
+        // cause them are already being rejected.
         let caller = forward.caller.as_ref();
         if mood.refuse_writes && caller.is_some_and(|c| c.class() == RequestClass::Fill) {
-            let words = "the disk is nearly full: no index is filled until there is space";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+            let message = "the disk is nearly full: index backfills are paused until space is freed";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
         let is_record = |entry: &Entry| entry.only_version > 0;
         if mood.refuse_entries && entries_of(&forward).iter().any(is_record) {
-            let words = "the disk is full: records of transactions stay as they are";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+            let message = "the disk is full: transaction records cannot be updated";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
         if self.entries.waiting >= WAITING_MAX {
-            let words = "too many entries wait in this partition";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+            let message = "too many index writes are queued in this partition";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
-        if let Some(number) = self.entries.take(forward, to) {
+        if let Some(number) = self.entries.insert(forward, to) {
             self.start_entries(number, fx);
         }
     }
 
     fn start_entries(&mut self, number: u64, fx: &mut Effects) {
-        let Some(taken) = self.entries.taken.get_mut(&number) else {
+        let Some(pending) = self.entries.requests.get_mut(&number) else {
             return;
         };
-        let Some(operation) = taken.forward.operation.clone() else {
+        let Some(operation) = pending.forward.operation.clone() else {
             return;
         };
-        for entry in entries_of(&taken.forward) {
+        for entry in entries_of(&pending.forward) {
             if entry.only_version > 0 && self.latches.try_acquire(&entry.row) {
-                taken.latched.insert(entry.row.clone());
+                pending.latched.insert(entry.row.clone());
             }
         }
         let read = fx.read(operation);
         self.entries.reads.insert(read, number);
     }
 
-    /// What the rows hold has been read.
+    /// Continues a request after its rows have been read.
     pub(super) fn on_entries_read(
         &mut self,
         group: &mut Group,
@@ -242,28 +247,28 @@ impl Partition {
             return;
         };
         let stamp = self.stamp(now);
-        let Some(taken) = self.entries.taken.get(&number) else {
+        let Some(pending) = self.entries.requests.get(&number) else {
             return;
         };
-        let forward = &taken.forward;
+        let forward = &pending.forward;
         let found = match found {
             Ok(found) => found,
-            Err(words) => {
-                let reply = refusal(forward, Refusal::Storage, words);
-                return self.end_entries(number, reply, fx);
+            Err(message) => {
+                let reply = refusal(forward, Refusal::Storage, message);
+                return self.finish_entries(number, reply, fx);
             }
         };
-        let changes = newer(entries_of(forward), &found, &taken.latched);
+        let changes = newer(entries_of(forward), &found, &pending.latched);
         if changes.rows.is_empty() {
             let reply = self.answer(forward, Answer::Written(Written::default()));
-            return self.end_entries(number, reply, fx);
+            return self.finish_entries(number, reply, fx);
         }
         if let Some(reply) = misdated(forward, stamp) {
-            return self.end_entries(number, reply, fx);
+            return self.finish_entries(number, reply, fx);
         }
-        // As with writes: who leads next, or which parts there are, is known in a moment.
-        if self.is_splitting() || group.hands_over() && self.splits.hopeful_until > 0 {
-            let request = self.free_entries(number, fx);
+        // As with writes, wait for the split or leader transfer, which finishes shortly.
+        if self.is_splitting() || group.hands_over() && self.splits.leader_wait_until > 0 {
+            let request = self.release_entries(number, fx);
             return self.waiting.extend(request);
         }
         let command = Command {
@@ -279,9 +284,9 @@ impl Partition {
                 self.entries.proposed.insert(index, number);
             }
             None if group.may_propose() => {
-                let words = "too much waits to be replicated";
-                let reply = refusal(forward, Refusal::Throttled, words);
-                self.end_entries(number, reply, fx);
+                let message = "the replication backlog is too large";
+                let reply = refusal(forward, Refusal::Throttled, message);
+                self.finish_entries(number, reply, fx);
             }
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
@@ -289,7 +294,7 @@ impl Partition {
                     leader: leader.map_or(0, |(_, node)| node.0),
                     ..refusal(forward, Refusal::NotLeader, "")
                 };
-                self.end_entries(number, reply, fx);
+                self.finish_entries(number, reply, fx);
             }
         }
     }
@@ -316,41 +321,42 @@ impl Partition {
         let Some(number) = self.entries.proposed.remove(&entry.index) else {
             return;
         };
-        let Some(taken) = self.entries.taken.get(&number) else {
+        let Some(pending) = self.entries.requests.get(&number) else {
             return;
         };
         let reply = if applies {
-            self.answer(&taken.forward, Answer::Written(Written::default()))
+            self.answer(&pending.forward, Answer::Written(Written::default()))
         } else {
-            refusal(&taken.forward, Refusal::NotApplied, "")
+            refusal(&pending.forward, Refusal::NotApplied, "")
         };
-        self.end_entries(number, reply, fx);
+        self.finish_entries(number, reply, fx);
     }
 
-    fn end_entries(&mut self, number: u64, reply: ForwardReply, fx: &mut Effects) {
-        if let Some((_, to)) = self.free_entries(number, fx) {
+    fn finish_entries(&mut self, number: u64, reply: ForwardReply, fx: &mut Effects) {
+        if let Some((_, to)) = self.release_entries(number, fx) {
             fx.reply(to, reply);
         }
     }
 
-    /// Gives a request back, and starts those that waited for its rows alone.
-    fn free_entries(&mut self, number: u64, fx: &mut Effects) -> Option<(Forward, ReplyTo)> {
-        for row in std::mem::take(&mut self.entries.taken.get_mut(&number)?.latched) {
+    /// Removes and returns a request, and starts the requests that waited only for its rows.
+    fn release_entries(&mut self, number: u64, fx: &mut Effects) -> Option<(Forward, ReplyTo)> {
+        for row in std::mem::take(&mut self.entries.requests.get_mut(&number)?.latched) {
             if let Some(write) = self.latches.release(&row) {
                 self.start(write, fx);
             }
         }
-        let (forward, to, ready) = self.entries.end(number)?;
+        let (forward, to, ready) = self.entries.remove(number)?;
         for next in ready {
             self.start_entries(next, fx);
         }
         Some((forward, to))
     }
 
-    /// Not the leader any more, and all latches are free: whoever sent entries sends them again.
-    pub(super) fn drop_entries(&mut self, leader: u64, fx: &mut Effects) {
-        let taken = std::mem::take(&mut self.entries).taken;
-        for Taken { forward, to, .. } in taken.into_values() {
+    /// Fails all requests after a loss of leadership or a split, so that their senders retry. The
+    /// caller has released all latches.
+    pub(super) fn fail_entries(&mut self, leader: u64, fx: &mut Effects) {
+        let requests = std::mem::take(&mut self.entries).requests;
+        for EntryRequest { forward, to, .. } in requests.into_values() {
             let reply = ForwardReply {
                 leader,
                 ..refusal(&forward, Refusal::NotLeader, "")
@@ -398,8 +404,8 @@ mod tests {
     }
 
     #[test]
-    fn only_newer_entries_are_applied_and_only_that_tombstone_is_purged() {
-        for (entry, there, applied) in [
+    fn applies_newer_entries_and_purges_matching_tombstones() {
+        for (entry, stored, applied) in [
             (entry(5, false), None, true),
             (entry(5, false), Some(record(4, false)), true),
             (entry(5, false), Some(record(5, false)), false),
@@ -409,18 +415,18 @@ mod tests {
             (entry(5, true), Some(record(6, true)), false),
             (entry(5, true), None, false),
         ] {
-            let (entries, found) = ([entry.clone()], [there.clone()]);
+            let (entries, found) = ([entry.clone()], [stored.clone()]);
             let changes = newer(&entries, &found, &BTreeSet::new());
             assert_eq!(
                 !changes.rows.is_empty(),
                 applied,
-                "{entry:?} over {there:?}"
+                "{entry:?} over {stored:?}"
             );
         }
     }
 
     #[test]
-    fn a_record_is_closed_or_forgotten_only_as_the_version_that_was_seen() {
+    fn changes_transaction_record_only_at_expected_version() {
         let latched = BTreeSet::from([Bytes::from_static(b"row")]);
         for new in [Some(record(6, false)), None] {
             let entries = [Entry {
@@ -428,8 +434,8 @@ mod tests {
                 only_version: 5,
                 ..entry(0, false)
             }];
-            let changed = |there: Option<u64>, latched| {
-                let found = [there.map(|clock| record(clock, false))];
+            let changed = |stored: Option<u64>, latched| {
+                let found = [stored.map(|clock| record(clock, false))];
                 let mut rows = newer(&entries, &found, latched).rows;
                 rows.pop().map(|change| change.record)
             };
@@ -468,20 +474,20 @@ mod tests {
     }
 
     #[test]
-    fn a_request_waits_for_those_that_have_its_rows_and_for_no_others() {
-        let mut work = EntriesAtWork::default();
-        let mut take = |rows: &[&'static str]| work.take(request(rows, RequestClass::Index), TO);
-        assert_eq!(take(&["a", "b"]), Some(1));
-        assert_eq!(take(&["a", "b", "c"]), None);
-        assert_eq!(take(&["c"]), None, "the one before it waits");
-        assert_eq!(take(&["d", "d"]), Some(4));
-        assert_eq!(work.waiting, 2);
-        let mut end = |number| work.end(number).map(|(_, _, ready)| ready);
-        assert_eq!(end(4), Some(vec![]));
-        assert_eq!(end(1), Some(vec![2]));
-        assert_eq!(end(2), Some(vec![3]));
-        assert_eq!(end(3), Some(vec![]));
-        assert!(work.waiting == 0 && work.taken.is_empty() && work.last.is_empty());
+    fn waits_only_for_overlapping_requests() {
+        let mut queue = EntryQueue::default();
+        let mut insert = |rows: &[&'static str]| queue.insert(request(rows, RequestClass::Index), TO);
+        assert_eq!(insert(&["a", "b"]), Some(1));
+        assert_eq!(insert(&["a", "b", "c"]), None);
+        assert_eq!(insert(&["c"]), None, "its predecessor is still waiting");
+        assert_eq!(insert(&["d", "d"]), Some(4));
+        assert_eq!(queue.waiting, 2);
+        let mut remove = |number| queue.remove(number).map(|(_, _, ready)| ready);
+        assert_eq!(remove(4), Some(vec![]));
+        assert_eq!(remove(1), Some(vec![2]));
+        assert_eq!(remove(2), Some(vec![3]));
+        assert_eq!(remove(3), Some(vec![]));
+        assert!(queue.waiting == 0 && queue.requests.is_empty() && queue.last.is_empty());
     }
 
     fn partition() -> Partition {
@@ -492,8 +498,8 @@ mod tests {
         })
     }
 
-    /// What the only answer refuses.
-    fn refused(fx: &Effects) -> Option<Refusal> {
+    /// Returns the error of the first response.
+    fn first_error(fx: &Effects) -> Option<Refusal> {
         let mut answers = fx.list.iter().filter_map(|effect| match effect {
             Effect::Reply(_, reply) => Some(reply.refusal()),
             _ => None,
@@ -502,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn no_index_is_filled_on_a_disk_that_is_nearly_full() {
+    fn throttles_backfill_on_low_space() {
         let mood = Mood {
             refuse_writes: true,
             ..Default::default()
@@ -514,11 +520,11 @@ mod tests {
             let mut fx = Effects::default();
             let forward = request(&["a"], class);
             partition().on_entries(forward, TO, mood, Now::default(), &mut fx);
-            assert_eq!(refused(&fx), refusal, "{class:?}");
+            assert_eq!(first_error(&fx), refusal, "{class:?}");
         }
     }
 
-    /// Closes records that are of version 4.
+    /// Returns a request that closes transaction records of version 4.
     fn records(rows: &[&'static str]) -> Forward {
         let mut forward = request(rows, RequestClass::Foreground);
         if let Some(Operation::Entries(Entries { entries, .. })) = &mut forward.operation {
@@ -528,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_left_alone_on_a_disk_that_is_wholly_full() {
+    fn throttles_record_updates_on_full_disk() {
         for (refuse_entries, refusal) in [(false, None), (true, Some(Refusal::Throttled))] {
             let mood = Mood {
                 refuse_writes: true,
@@ -537,12 +543,12 @@ mod tests {
             };
             let mut fx = Effects::default();
             partition().on_entries(records(&["a"]), TO, mood, Now::default(), &mut fx);
-            assert_eq!(refused(&fx), refusal);
+            assert_eq!(first_error(&fx), refusal);
         }
     }
 
     #[test]
-    fn a_record_is_not_written_to_between_the_look_at_its_version_and_its_change() {
+    fn latches_record_during_version_check() {
         let (mut partition, mut fx) = (partition(), Effects::default());
         partition.define(Some(&Default::default()), 1);
         let write = |partition: &mut Partition, number, row: &'static str, fx: &mut Effects| {
@@ -559,17 +565,17 @@ mod tests {
         write(&mut partition, 1, "a", &mut fx);
         let forward = records(&["a", "b"]);
         partition.on_entries(forward, TO, Mood::default(), Now::default(), &mut fx);
-        let latched = &partition.entries.taken[&1].latched;
-        assert_eq!(Vec::from_iter(latched), ["b"], "the other is at work");
+        let latched = &partition.entries.requests[&1].latched;
+        assert_eq!(Vec::from_iter(latched), ["b"], "row a is already latched");
         let read = fx.next_read;
         write(&mut partition, 2, "b", &mut fx);
-        assert_eq!(fx.next_read, read, "it waits");
+        assert_eq!(fx.next_read, read, "the write waits for the latch");
         let found = Ok(vec![Some(record(4, false)), None]);
         partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
         let is_done =
             |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.refusal.is_none());
-        assert!(fx.list.iter().any(is_done), "nothing was to be proposed");
-        assert_eq!(fx.next_read, read + 1, "the write goes on");
+        assert!(fx.list.iter().any(is_done), "the request succeeds without a proposal");
+        assert_eq!(fx.next_read, read + 1, "the write resumes");
     }
 
     fn follower() -> Group {
@@ -585,16 +591,16 @@ mod tests {
         let log = GroupLog::new((1, 1), Vec::new(), hard_state, conf, (1, 1));
         let (id, replica, now) = (GroupId(3), ReplicaId(1), Now::default());
         let group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now);
-        group.expect("a replica that follows")
+        group.expect("valid follower")
     }
 
     #[test]
-    fn who_leads_no_longer_says_so() {
+    fn follower_returns_not_leader() {
         let (mut group, now) = (follower(), Now::default());
         let (mut partition, mut fx) = (partition(), Effects::default());
         let forward = request(&["a"], RequestClass::Index);
         partition.on_entries(forward, TO, Mood::default(), now, &mut fx);
         partition.on_entries_read(&mut group, fx.next_read, Ok(vec![None]), now, &mut fx);
-        assert_eq!(refused(&fx), Some(Refusal::NotLeader));
+        assert_eq!(first_error(&fx), Some(Refusal::NotLeader));
     }
 }

@@ -1,10 +1,11 @@
-//! What a write does to its item: condition, update, sizes and the reply, as a pure function.
+//! Evaluates a write against its item, as a pure function: the condition, the update, the sizes and
+//! the returned attributes.
 //!
 //! ```text
-//!   old item + Write ──evaluate──► Mutation{new item, reply}   or   ConditionFailed / Validation, and nothing is written
+//!   old item + Write ── evaluate ──► Mutation, or a ConditionFailed or Validation error
 //! ```
-//! The leader calls it under the key's latch, against applied state, and proposes the result: replicas never evaluate.
-//! So it needs to agree with itself only within one version of the program.
+//! The leader evaluates while it holds the row's latch, against applied state, and proposes the
+//! result. Replicas never evaluate, so different versions of the program need not evaluate alike.
 
 use bytes::Bytes;
 use kv_model::encoding::item;
@@ -15,10 +16,10 @@ use kv_model::value::{self, AttributeValue, ITEM_SIZE_MAX, Item};
 
 use crate::api::{Action, Error, Expression, Returns, Write};
 
-/// What is said of an update that is too large, itself or what comes of it.
+/// DynamoDB's error message for an update whose statement or result is too large.
 const UPDATE_TOO_LARGE: &str = "Item size to update has exceeded the maximum allowed size";
 
-/// The expressions of a write, parsed before the latch is taken.
+/// The parsed expressions of a write.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Parsed {
     condition: Option<Condition>,
@@ -29,7 +30,7 @@ impl Parsed {
     /// Parses the expressions of `write`.
     ///
     /// # Errors
-    /// [`Error::Validation`] with the words of the service.
+    /// Returns [`Error::Validation`] with DynamoDB's error message.
     pub fn of(write: &Write) -> Result<Self, Error> {
         let condition = match &write.condition {
             Some(text) => Some(
@@ -39,7 +40,7 @@ impl Parsed {
             None => None,
         };
         let update = match &write.action {
-            // Without an expression the item is made with its key alone.
+            // An update without an expression creates an item that has only its key.
             Some(Action::Update(text)) if !text.text.is_empty() => {
                 Some(parse_update(&text.text, &mut placeholders(text)?).map_err(invalid)?)
             }
@@ -49,10 +50,11 @@ impl Parsed {
     }
 }
 
-/// The placeholders of an expression as it travels. The front end has checked its size, if a client wrote it as an expression.
+/// Decodes the placeholders of a forwarded expression. Size limits do not apply, because the front
+/// end has already checked the expressions that a client wrote.
 ///
 /// # Errors
-/// [`Error::Validation`].
+/// Returns [`Error::Validation`] if the names or values are invalid.
 pub fn placeholders(expression: &Expression) -> Result<Placeholders, Error> {
     let names = (!expression.names.is_empty()).then(|| expression.names.clone());
     let values = match expression.values.is_empty() {
@@ -63,25 +65,26 @@ pub fn placeholders(expression: &Expression) -> Result<Placeholders, Error> {
     Ok(placeholders.limited_by(Limits::None))
 }
 
-/// What is to be stored, and what is to be answered once it is.
+/// The item to store and the data for the response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mutation {
-    /// The encoded item; none: there shall be none.
+    /// The encoded new item, or `None` if the row ends up without an item.
     pub new: Option<Bytes>,
-    /// Encoded item as [`Returns`] asked.
+    /// The encoded attributes that [`Returns`] selects.
     pub attributes: Option<Bytes>,
-    /// Sizes by the service's rules, bytes; 0 without an item.
+    /// The old item's size in bytes, by DynamoDB's item size rules. 0 if there is no item.
     pub old_size: u64,
+    /// The new item's size, in the same terms.
     pub new_size: u64,
 }
 
-/// Evaluates `write` against the encoded item that is there now.
+/// Evaluates `write` against `old`, the encoded current item.
 ///
 /// # Errors
-/// [`Error::ConditionFailed`], or [`Error::Validation`] where the update does not fit the item or the result is too
-/// large.
+/// Returns [`Error::ConditionFailed`], or [`Error::Validation`] if the update does not apply to the
+/// item or the result is too large.
 pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mutation, Error> {
-    // Decoded at most once, and for a plain put or delete not at all.
+    // The item is decoded at most once, and not at all for an unconditional put or delete.
     let needs_old = parsed.condition.is_some() || matches!(write.action, Some(Action::Update(_)));
     let old_item = match old {
         Some(bytes) if needs_old => Some(decode(bytes)?),
@@ -106,7 +109,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
             if new_size > ITEM_SIZE_MAX as u64 && !write.of_any_size {
                 return Err(Error::Validation(value::Error::ItemTooLarge.to_string()));
             }
-            let attributes = old_if_asked(old, write.returns());
+            let attributes = old_if_requested(old, write.returns());
             Ok(Mutation {
                 new: Some(new.clone()),
                 attributes,
@@ -115,7 +118,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
             })
         }
         Some(Action::Delete(_)) => {
-            let attributes = old_if_asked(old, write.returns());
+            let attributes = old_if_requested(old, write.returns());
             Ok(Mutation {
                 new: None,
                 attributes,
@@ -133,12 +136,12 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
             let update = parsed.update.as_ref();
             apply(old, old_item.as_ref(), old_size, write, update)
         }
-        None => Err(Error::Validation("a write without an action".into())),
+        None => Err(Error::Validation("the write has no action".into())),
     }
 }
 
-/// Refuses an update whose statement is too large, whatever comes of it and whatever the condition says (paritysuite/dynamodb-conformance,
-/// `limits/itemSizeBySurface`, October 2026).
+/// Rejects an update whose statement is too large, regardless of its result and its condition
+/// (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October 2026).
 fn check_statement(update: Option<&Update>, old: Option<&Item>) -> Result<(), Error> {
     match update.is_some_and(|update| update.statement_size(old) > ITEM_SIZE_MAX) {
         true => Err(Error::Validation(UPDATE_TOO_LARGE.into())),
@@ -194,7 +197,7 @@ fn apply(
     })
 }
 
-fn old_if_asked(old: Option<&[u8]>, returns: Returns) -> Option<Bytes> {
+fn old_if_requested(old: Option<&[u8]>, returns: Returns) -> Option<Bytes> {
     old.filter(|_| returns == Returns::AllOld)
         .map(Bytes::copy_from_slice)
 }
@@ -213,9 +216,10 @@ fn invalid(error: kv_model::expression::Error) -> Error {
     Error::Validation(error.to_string())
 }
 
-/// The bytes come from a front end or from an item that was stored: a fault of a program, not of a client.
+/// The bytes come from a front end or from storage, so a decoding error is a bug and not a client
+/// error.
 fn unreadable(error: kv_model::encoding::Error) -> Error {
-    Error::Validation(format!("an encoded item can't be read: {error}"))
+    Error::Validation(format!("cannot decode item: {error}"))
 }
 
 #[cfg(test)]
@@ -260,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_with_what_was_asked_for() {
+    fn returns_requested_attributes() {
         let old = encoded(&[("a", "k"), ("x", "1"), ("y", "2")]);
         let new = encoded(&[("a", "k"), ("x", "3"), ("y", "2")]);
         for (returns, attributes) in [
@@ -283,25 +287,25 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_fails_writes_nothing_and_shows_the_item() {
+    fn failed_condition_returns_old_item() {
         let old = encoded(&[("a", "k"), ("x", "2")]);
         for action in [Action::Put(encoded(&[("a", "k")])), Action::Delete(true)] {
-            let guarded = write(action, Some("x = :v"), Returns::None);
+            let conditional = write(action, Some("x = :v"), Returns::None);
             let failed = Error::ConditionFailed {
                 item: Some(old.clone()),
             };
-            assert_eq!(run(Some(&old), &guarded), Err(failed));
+            assert_eq!(run(Some(&old), &conditional), Err(failed));
             assert_eq!(
-                run(None, &guarded),
+                run(None, &conditional),
                 Err(Error::ConditionFailed { item: None })
             );
             let holds = encoded(&[("a", "k"), ("x", "1")]);
-            assert!(run(Some(&holds), &guarded).is_ok());
+            assert!(run(Some(&holds), &conditional).is_ok());
         }
     }
 
     #[test]
-    fn an_update_makes_an_item_of_its_key() {
+    fn empty_update_creates_item_from_key() {
         let bare = write(Action::Update(Expression::default()), None, Returns::AllNew);
         let mutation = run(None, &bare).unwrap();
         assert_eq!(mutation.new, Some(encoded(&[("a", "k")])));
@@ -310,28 +314,28 @@ mod tests {
     }
 
     #[test]
-    fn results_have_a_size_limit() {
+    fn rejects_oversized_items() {
         let big = "x".repeat(ITEM_SIZE_MAX);
         let update = Action::Update(expression("SET x = :v", &big));
-        let words = "Item size to update has exceeded the maximum allowed size";
+        let message = "Item size to update has exceeded the maximum allowed size";
         assert_eq!(
             run(None, &write(update, None, Returns::None)),
-            Err(Error::Validation(words.into()))
+            Err(Error::Validation(message.into()))
         );
         let put = Action::Put(encoded(&[("a", "k"), ("x", &big)]));
-        let words = "Item size has exceeded the maximum allowed size";
+        let message = "Item size has exceeded the maximum allowed size";
         assert_eq!(
             run(None, &write(put, None, Returns::None)),
-            Err(Error::Validation(words.into()))
+            Err(Error::Validation(message.into()))
         );
     }
 
     #[test]
-    fn a_statement_has_a_size_limit_before_its_condition() {
-        // 3 for the statement, 19 and the name for SET.
+    fn checks_statement_size_before_condition() {
+        // The statement counts 3 bytes, and the SET action 19 bytes plus the attribute name.
         let largest = ITEM_SIZE_MAX - 3 - 19 - 1;
-        let words = "Item size to update has exceeded the maximum allowed size";
-        let refused = Err(Error::Validation(words.into()));
+        let message = "Item size to update has exceeded the maximum allowed size";
+        let rejected = Err(Error::Validation(message.into()));
         let update = |bytes: usize, condition: Option<&str>, sized_by_statement| {
             let set = Action::Update(expression("SET x = :v", &"x".repeat(bytes)));
             Write {
@@ -342,10 +346,10 @@ mod tests {
         let old = encoded(&[("a", "k")]);
         for old in [None, Some(&old)] {
             assert!(run(old, &update(largest, None, true)).is_ok());
-            assert_eq!(run(old, &update(largest + 1, None, true)), refused);
+            assert_eq!(run(old, &update(largest + 1, None, true)), rejected);
             let failing = update(largest + 1, Some("a = :v"), true);
-            assert_eq!(run(old, &failing), refused);
-            // As part of a transaction, or of a statement.
+            assert_eq!(run(old, &failing), rejected);
+            // The limit does not apply within a transaction or a PartiQL statement.
             assert!(run(old, &update(largest + 1, None, false)).is_ok());
         }
     }

@@ -1,15 +1,22 @@
-//! Readers of a partition's change log and their progress: replicated state, changed by commands in the partition's own log.
+//! The consumers of a partition's change log and their checkpoints. They are replicated state,
+//! changed by commands in the partition's Raft log.
 //!
 //! ```text
-//!   change log  ├── forgotten ──┼── sent, tombstones may still be needed ──┼── not sent ──►
-//!                               sweep.at                                  index.at        (a stream's `at`: older than 24 h)
+//!   change log  ├── trimmed ──┼── sent, tombstones not yet purged ──┼── not sent ──►
+//!                   tombstone GC checkpoint                  index checkpoint
+//!
+//!   A stream's checkpoint covers the changes that are older than 24 hours.
 //! ```
 //! Invariants:
-//! - A position moves only after what lies before it has reached its reader; nothing behind the least position is cut.
-//! - A reader begins where the command that names it is applied: all later changes are logged for it, but for an index perhaps not those that
-//!   change none of its entries ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)). A stream ends in the same way: all
-//!   that was acknowledged before it was disabled is in it, whatever clocks say.
-//! - The stream of a deleted table has every write that was ever acknowledged: the command that ends it is the one behind which none is applied.
+//! - A checkpoint advances only after the changes up to it have reached the consumer. The log is
+//!   never trimmed past the lowest checkpoint.
+//! - A consumer starts where the command that registers it is applied. All later changes are logged
+//!   for it, except that an index may miss writes that change none of its entries
+//!   ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)). A stream also ends with a
+//!   command, so it contains every write that was acknowledged before it was disabled, regardless
+//!   of clocks.
+//! - The stream of a deleted table contains every acknowledged write, because no write is applied
+//!   after the command that ends the stream.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -25,102 +32,112 @@ use crate::mutants::{Mutant, active};
 use crate::store::{KeyRange, Keyspace};
 use crate::time::{Hybrid, Now};
 
-/// Bytes of changes that wait for an index, at which writers are throttled.
+/// The size of an index's backlog, in bytes, above which writes are throttled.
 pub const BACKLOG_MAX: u64 = 64 << 20;
-/// The id of the reader that forgets tombstones behind all indexes.
+/// The ID of the tombstone GC consumer, which trails all indexes.
 pub const SWEEP: u64 = 0;
-/// A stream shows a change for so long, ms.
+/// How long a stream exposes a change, in milliseconds.
 pub const STREAM_MS: u64 = 24 * 3600 * 1000;
-/// An iterator of a stream is good for so long, ms.
+/// How long a stream iterator is valid, in milliseconds.
 pub const ITERATOR_MS: u64 = 15 * 60 * 1000;
-/// Changes are kept for streams so long, ms: whoever is given the oldest that is shown still finds what follows it.
+/// How long changes are retained for streams, in milliseconds. An iterator at the oldest visible
+/// change can still read the changes that follow it.
 pub const STREAM_KEPT_MS: u64 = STREAM_MS + ITERATOR_MS;
 
-/// Ended range versions that a reader remembers.
+/// The number of closed range versions that a consumer retains.
 const CLOSED_MAX: usize = 64;
-/// As many does a stream remember while what they hold is not trimmed: nobody finds what it has forgotten. All are written with every
-/// change, so there is an end to it.
+/// The number of closed range versions that a stream retains while their changes are not trimmed.
+/// Clients cannot find a shard that was dropped from the list. The list needs a bound because it is
+/// written with every change.
 const CLOSED_UNREAD_MAX: usize = 256;
 
-/// What a reader is.
+/// The kind of a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum FeedKind {
+    /// A global index.
     Index = 0,
+    /// A DynamoDB stream.
     Stream = 1,
+    /// Tombstone GC for the global indexes.
     Sweep = 2,
 }
 
-/// A reader of the change log.
+/// A consumer of the change log.
 #[derive(Clone, PartialEq, Message)]
 pub struct Feed {
-    /// Keyspace of the index, or the stream's id.
+    /// The index's keyspace or the stream's ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(enumeration = "FeedKind", tag = "2")]
     pub kind: i32,
-    /// [`position`] of the last change that is done with.
+    /// The checkpoint: the [`position`] of the last processed change.
     #[prost(bytes = "bytes", tag = "3")]
     pub at: Bytes,
-    /// `logged` of that change.
+    /// The `logged` byte offset of that change.
     #[prost(uint64, tag = "4")]
     pub logged: u64,
-    /// The first row whose item may not be in the index yet; at the partition's end all are.
+    /// The backfill watermark: the first row that may be missing from the index. The backfill is
+    /// complete when it reaches the partition's end.
     #[prost(bytes = "bytes", tag = "5")]
     pub fill: Bytes,
-    /// Range version at which it began to read this partition's log.
+    /// The range version at which the consumer began to read this partition's log.
     #[prost(uint64, tag = "6")]
     pub since: u64,
-    /// The shard that this one was split from: its group and range version; 0: none.
+    /// The group of the parent shard, or 0 if there is none.
     #[prost(uint64, tag = "7")]
     pub parent_group: u64,
+    /// The range version of the parent shard.
     #[prost(uint64, tag = "8")]
     pub parent_version: u64,
-    /// Range versions that have ended, with the position of their end.
+    /// The range versions that splits have closed, with their end positions.
     #[prost(message, repeated, tag = "9")]
     pub closed: Vec<Closed>,
-    /// Where it began.
+    /// The position at which the consumer started.
     #[prost(bytes = "bytes", tag = "10")]
     pub began: Bytes,
-    /// Hybrid time at which the oldest range version began that is known here; 0: it did with the reader.
+    /// The HLC time at which the oldest retained range version began, or 0 if it began with the
+    /// consumer.
     #[prost(uint64, tag = "11")]
     pub born: u64,
-    /// The same of the shard that this one was split from.
+    /// The HLC time at which the parent shard began, in the same terms.
     #[prost(uint64, tag = "12")]
     pub parent_born: u64,
-    /// Where it ended, if it is a stream that was disabled.
+    /// The position at which a disabled stream ended. Empty otherwise.
     #[prost(bytes = "bytes", tag = "13")]
     pub ended: Bytes,
 }
 
-/// A range version of a partition that has ended.
+/// A range version of a partition that a split has closed.
 #[derive(Clone, PartialEq, Message)]
 pub struct Closed {
     #[prost(uint64, tag = "1")]
     pub range_version: u64,
-    /// Position of its last possible change.
+    /// The position of its last possible change.
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
-    /// Hybrid time of its end.
+    /// The HLC time of the split.
     #[prost(uint64, tag = "3")]
     pub stamp: u64,
-    /// The range version that went on.
+    /// The range version that succeeded it.
     #[prost(uint64, tag = "4")]
     pub next: u64,
-    /// `logged` at its end.
+    /// The `logged` byte offset at its end.
     #[prost(uint64, tag = "5")]
     pub logged: u64,
 }
 
-/// Whether a parent has sent all that it had logged when its range version `version` ended, and its own parents too.
+/// Returns whether a parent partition has sent its indexes all changes up to the end of range
+/// version `version`, and whether its ancestors have too.
 pub fn has_sent(parent: &LogState, version: u64) -> bool {
     parent.feeds.iter().all(|feed| match feed.kind() {
-        // It began behind the end, and has nothing from before.
+        // The index started after the split, so it has no earlier changes to send.
         FeedKind::Index if feed.since > version => true,
         FeedKind::Index => {
             let mut closed = feed.closed.iter();
             let end = closed.find(|closed| closed.range_version == version);
-            // An older end is forgotten only after many splits; the oldest one that is known is behind it.
+            // A closed version is dropped only after many splits. The oldest retained one ends
+            // later, so it is a safe substitute.
             let later = |closed: &&Closed| closed.range_version > version;
             let end = end.or(feed.closed.first().filter(later));
             end.is_some_and(|end| feed.logged >= end.logged)
@@ -131,14 +148,14 @@ pub fn has_sent(parent: &LogState, version: u64) -> bool {
 }
 
 impl Feed {
-    /// Whether all items that were there before it are in the index of a partition that ends at `end`.
+    /// Returns whether the backfill is complete in a partition whose range ends at `end`.
     pub fn is_filled(&self, end: &[u8]) -> bool {
         self.kind() != FeedKind::Index || &self.fill[..] >= end
     }
 
-    /// How many of the oldest ended range versions are one too many.
-    fn closed_to_forget(&self) -> usize {
-        let most = match self.kind() {
+    /// Returns how many of the oldest closed range versions exceed the retention limits.
+    fn excess_closed(&self) -> usize {
+        let limit = match self.kind() {
             FeedKind::Stream => CLOSED_UNREAD_MAX,
             FeedKind::Index | FeedKind::Sweep => CLOSED_MAX,
         };
@@ -147,35 +164,38 @@ impl Feed {
             .iter()
             .take_while(|closed| closed.end <= self.at);
         let surplus = self.closed.len().saturating_sub(CLOSED_MAX);
-        let surplus_unread = self.closed.len().saturating_sub(most);
+        let surplus_unread = self.closed.len().saturating_sub(limit);
         done.count().min(surplus).max(surplus_unread)
     }
 }
 
-/// A change of the readers.
+/// An update to the consumers of the change log.
 #[derive(Clone, PartialEq, Message)]
 pub struct FeedsChange {
-    /// New ones (without a position), and new positions.
+    /// New consumers (without a checkpoint), and new checkpoints of existing consumers.
     #[prost(message, repeated, tag = "1")]
     pub set: Vec<Feed>,
+    /// The IDs of the consumers to remove.
     #[prost(uint64, repeated, tag = "2")]
     pub drop: Vec<u64>,
-    /// Cut the log behind all readers.
+    /// Whether to trim the log up to the lowest checkpoint.
     #[prost(bool, tag = "3")]
     pub trim: bool,
-    /// The partitions that this one was split from have sent all that they logged before.
+    /// Whether this partition's ancestors have sent all changes that they logged before the split.
     #[prost(bool, tag = "4")]
     pub settled: bool,
-    /// Streams that end here.
+    /// The IDs of the streams that end at this command.
     #[prost(uint64, repeated, tag = "5")]
     pub end: Vec<u64>,
-    /// The table was deleted: all items go, where its stream ends. The whole change is void while a transaction has prepared a row, since what
-    /// that has committed belongs into the stream.
+    /// Whether to delete all items, because the table was deleted. Its stream ends at the same
+    /// command. The whole update is skipped while an intent exists, because a committed intent must
+    /// appear in the stream.
     #[prost(bool, tag = "6")]
     pub empty: bool,
 }
 
-/// A change's place in its partition's log: what its key is behind the group.
+/// Encodes the position of a change in its partition's log. This is the change's key without the
+/// group prefix.
 pub fn position(range_version: u64, index: u64, ordinal: u32) -> Bytes {
     let mut out = BytesMut::with_capacity(20);
     out.put_u64(range_version);
@@ -184,7 +204,7 @@ pub fn position(range_version: u64, index: u64, ordinal: u32) -> Bytes {
     out.freeze()
 }
 
-/// The key at a position.
+/// Returns the change log key at `position`.
 pub fn key_at(group: GroupId, position: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(8 + position.len());
     out.put_u64(group.0);
@@ -192,7 +212,7 @@ pub fn key_at(group: GroupId, position: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// The first key behind a position.
+/// Returns the first change log key after `position`.
 pub fn key_after(group: GroupId, position: &[u8]) -> Bytes {
     let mut out = BytesMut::from(&key_at(group, position)[..]);
     if !position.is_empty() {
@@ -201,13 +221,13 @@ pub fn key_after(group: GroupId, position: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Behind all changes of a group.
+/// Returns the exclusive upper bound of a group's change log keys.
 pub fn log_end(group: GroupId) -> Bytes {
     Bytes::copy_from_slice(&(group.0 + 1).to_be_bytes())
 }
 
 impl Partition {
-    /// Bytes of changes that the slowest index has not yet.
+    /// Returns the number of bytes of changes that the slowest index has not yet received.
     pub fn backlog(&self) -> u64 {
         let indexes = self
             .state
@@ -218,36 +238,38 @@ impl Partition {
         slowest.map_or(0, |logged| self.state.logged.saturating_sub(logged))
     }
 
-    /// Whether its leader has something to do here without being asked: for who reads the change log, or with items that expire.
+    /// Returns whether the leader has background work here: change log consumers, TTL expiry, or
+    /// the items of a deleted table.
     pub fn has_readers(&self) -> bool {
         !self.state.feeds.is_empty()
             || self.definition().is_some_and(|definition| {
                 let expiry = definition.record.expiry.as_ref();
                 definition.is_read()
                     || expiry.is_some_and(|expiry| expiry.enabled)
-                    || self.is_to_empty(definition)
+                    || self.needs_emptying(definition)
             })
     }
 
-    fn is_to_empty(&self, definition: &Definition) -> bool {
+    fn needs_emptying(&self, definition: &Definition) -> bool {
         definition.record.is_deleted() && !self.state.emptied
     }
 
-    /// Whether the log holds changes that all readers are done with.
+    /// Returns whether the log holds changes that all consumers have processed.
     pub fn is_uncut(&self) -> bool {
-        self.state.consumers.is_empty() && self.least().is_some_and(|at| *at > self.state.cut)
+        self.state.consumers.is_empty() && self.min_checkpoint().is_some_and(|at| *at > self.state.cut)
     }
 
-    /// Where the slowest reader is.
-    fn least(&self) -> Option<&Bytes> {
+    /// Returns the lowest checkpoint.
+    fn min_checkpoint(&self) -> Option<&Bytes> {
         self.state.feeds.iter().map(|feed| &feed.at).min()
     }
 
-    /// What has to change so that the readers are those of the table. A leader whose metadata are older than its predecessor's has never
-    /// heard of some of them: those with ids from `next_id` on, which the metadata have yet to give away.
+    /// Returns the update that makes the consumers match the table definition, if one is needed.
+    /// Consumers with IDs from `next_id` onward are kept: the previous leader registered them from
+    /// newer metadata than this leader has.
     pub fn wanted_feeds(&self, definition: &Definition, next_id: u64) -> Option<FeedsChange> {
         let (record, feeds) = (&definition.record, &self.state.feeds);
-        let empty = self.is_to_empty(definition);
+        let empty = self.needs_emptying(definition);
         if empty && self.has_intents() {
             return None;
         }
@@ -256,7 +278,7 @@ impl Partition {
             Reader::Stream => (id, FeedKind::Stream),
         };
         let mut wanted: Vec<(u64, FeedKind)> = record.readers().map(of_reader).collect();
-        // What there is of an ended stream is read on.
+        // An ended stream remains readable.
         let has_ended = |feed: &Feed| {
             let mut streams = record.streams.iter();
             streams.any(|stream| stream.id == feed.id && stream.ended_ms > 0)
@@ -286,7 +308,7 @@ impl Partition {
         (change != FeedsChange::default()).then_some(change)
     }
 
-    /// Proposes a change of the readers; false if it can't be proposed now.
+    /// Proposes an update to the consumers. Returns `false` if it cannot be proposed now.
     pub fn propose_feeds(&mut self, group: &mut Group, change: FeedsChange, now: Now) -> bool {
         if !self.serving || !group.may_propose() || self.is_splitting() {
             return false;
@@ -320,8 +342,8 @@ impl Partition {
         let here = position(self.state.range_version, entry.index, 0);
         for mut feed in change.set {
             let is_new = self.state.feeds.iter().all(|old| old.id != feed.id);
-            // Its leader asks again at each tick.
-            if is_new && !self.may_name_readers() {
+            // The leader proposes the consumer again at each tick.
+            if is_new && !self.can_add_consumers() {
                 continue;
             }
             match self.state.feeds.iter_mut().find(|old| old.id == feed.id) {
@@ -367,23 +389,23 @@ impl Partition {
         });
     }
 
-    /// Whether its items are gone for good.
+    /// Returns whether the items were deleted together with the table.
     pub fn is_emptied(&self) -> bool {
         self.state.emptied && !active(Mutant::WritesBehindTheLastStream)
     }
 
-    /// Cuts the log behind the slowest reader.
+    /// Trims the log up to the lowest checkpoint.
     fn trim(&mut self, fx: &mut Effects) {
-        // Readers of that kind keep everything.
+        // Named consumers have no checkpoint, so they retain the whole log.
         if !self.state.consumers.is_empty() {
             return;
         }
         let group = self.state.group();
-        let least = self.least().cloned();
-        let end = least
+        let min_checkpoint = self.min_checkpoint().cloned();
+        let end = min_checkpoint
             .as_ref()
             .map_or_else(|| log_end(group), |at| key_after(group, at));
-        self.state.cut = least.unwrap_or_default();
+        self.state.cut = min_checkpoint.unwrap_or_default();
         fx.batch.delete_range(KeyRange {
             keyspace: Keyspace::ChangeLog,
             start: key_at(group, &[]),
@@ -391,14 +413,16 @@ impl Partition {
         });
     }
 
-    /// The hybrid time that is surely past for every reader of this partition.
+    /// Returns the greatest applied HLC timestamp, which is in the past for every reader of this
+    /// partition.
     pub fn applied_stamp(&self) -> Hybrid {
         Hybrid(self.state.stamp)
     }
 }
 
-/// What a split does to the readers of the parent's log, and what the child begins with. The entry `index` splits `parent` at `at`, and
-/// both go on under `new_version`: the child with a log of its own, of which the parent's is the beginning.
+/// Updates the parent's consumers for a split and initializes the child's. Log entry `index`
+/// performs the split, and both partitions continue under `new_version`. The child gets its own
+/// change log, which continues the parent's.
 pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, new_version: u64) {
     let old_version = parent.range_version;
     child.logged = 0;
@@ -406,7 +430,7 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
         true => Vec::new(),
         false => parent.feeds.clone(),
     };
-    // A stream that has ended goes on in neither part.
+    // An ended stream continues in neither partition.
     child.feeds.retain(|feed| feed.ended.is_empty());
     for feed in &mut child.feeds {
         feed.parent_born = feed.closed.last().map_or(feed.born, |last| last.stamp);
@@ -419,8 +443,8 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
         feed.closed.clear();
         feed.fill = feed.fill.clone().max(child.start.clone());
     }
-    let going_on = parent.feeds.iter_mut();
-    for feed in going_on.filter(|feed| feed.ended.is_empty()) {
+    let continuing = parent.feeds.iter_mut();
+    for feed in continuing.filter(|feed| feed.ended.is_empty()) {
         feed.closed.push(Closed {
             range_version: old_version,
             end: match active(Mutant::StreamShardClosedEarly) {
@@ -431,8 +455,8 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
             next: new_version,
             logged: parent.logged,
         });
-        let forgotten = feed.closed_to_forget();
-        if let Some(last) = feed.closed.drain(..forgotten).next_back() {
+        let excess = feed.excess_closed();
+        if let Some(last) = feed.closed.drain(..excess).next_back() {
             feed.born = last.stamp;
         }
     }
@@ -465,7 +489,7 @@ mod tests {
         })
     }
 
-    /// A table with global indexes, and streams with the time of their end.
+    /// Returns a table with the given global indexes and streams. A stream is its ID and end time.
     fn definition(indexes: &[u64], streams: &[(u64, u64)]) -> Definition {
         let index = |id: &u64| Index {
             id: *id,
@@ -484,7 +508,7 @@ mod tests {
         })
     }
 
-    /// Applies a change as the entry `index`; returns how often the log was cut.
+    /// Applies `change` as log entry `index`. Returns the number of range deletes.
     fn apply(partition: &mut Partition, change: FeedsChange, index: u64) -> usize {
         let command = Command {
             term: 1,
@@ -504,14 +528,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_table_is_emptied_where_its_stream_ends_and_not_before_its_transactions() {
+    fn empties_deleted_table_after_intents_resolve() {
         let mut partition = partition(vec![feed(9, FeedKind::Stream)]);
         let mut deleted = definition(&[], &[(9, 5)]);
         std::sync::Arc::make_mut(&mut deleted.record).set_state(TableState::Deleted);
         let change = partition.wanted_feeds(&deleted, 10).unwrap();
         assert_eq!((change.empty, &change.end[..]), (true, &[9][..]));
 
-        // One was prepared between the proposal and its turn.
+        // A transaction prepares a row after the update is proposed and before it is applied.
         let row = Bytes::from_static(b"row");
         partition.intents.load(row, Default::default());
         assert_eq!(partition.wanted_feeds(&deleted, 10), None);
@@ -525,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_begins_only_behind_transactions_that_were_prepared_without_their_old_items() {
+    fn new_consumer_waits_for_intents_without_old_item() {
         for lacks_old in [false, true] {
             let mut partition = partition(Vec::new());
             let streamed = definition(&[], &[(9, 0)]);
@@ -546,10 +570,10 @@ mod tests {
     }
 
     #[test]
-    fn what_every_reader_is_done_with_is_cut_though_none_moves_again() {
+    fn trims_to_lowest_checkpoint() {
         let feeds = vec![feed(8, FeedKind::Index), feed(9, FeedKind::Stream)];
         let mut partition = partition(feeds);
-        let cut = || FeedsChange {
+        let trim = || FeedsChange {
             trim: true,
             ..Default::default()
         };
@@ -562,32 +586,32 @@ mod tests {
             ..Default::default()
         };
         assert!(partition.is_uncut());
-        assert_eq!(apply(&mut partition, cut(), 20), 1);
+        assert_eq!(apply(&mut partition, trim(), 20), 1);
         assert!(!partition.is_uncut());
         apply(&mut partition, moved(8, 19), 21);
-        assert!(!partition.is_uncut(), "the stream shows it");
+        assert!(!partition.is_uncut(), "the stream still needs the changes");
         assert_eq!(apply(&mut partition, moved(9, 15), 22), 0);
         assert!(partition.is_uncut());
-        assert_eq!(apply(&mut partition, cut(), 23), 1);
+        assert_eq!(apply(&mut partition, trim(), 23), 1);
         assert!(!partition.is_uncut());
     }
 
     #[test]
-    fn a_reader_that_older_metadata_do_not_know_stays() {
+    fn keeps_consumer_unknown_to_stale_metadata() {
         let feeds = vec![feed(SWEEP, FeedKind::Sweep), feed(9, FeedKind::Index)];
         let partition = partition(feeds);
         let without = definition(&[], &[]);
         assert_eq!(partition.wanted_feeds(&without, 9), None);
         let change = partition.wanted_feeds(&without, 10);
-        assert_eq!(change.expect("the index is gone").drop, [SWEEP, 9]);
+        assert_eq!(change.expect("the index is dropped").drop, [SWEEP, 9]);
         assert_eq!(partition.wanted_feeds(&definition(&[9], &[]), 10), None);
     }
 
     #[test]
-    fn a_disabled_stream_ends_in_the_log_and_goes_on_in_no_part() {
+    fn disabled_stream_ends_and_is_not_inherited() {
         let mut partition = partition(vec![feed(9, FeedKind::Stream)]);
         let disabled = definition(&[], &[(9, 1)]);
-        let change = partition.wanted_feeds(&disabled, 10).expect("its end");
+        let change = partition.wanted_feeds(&disabled, 10).expect("the stream ends");
         assert_eq!((&change.end[..], &change.drop[..]), (&[9][..], &[][..]));
         assert!(partition.is_logged());
         apply(&mut partition, change, 30);
@@ -598,11 +622,11 @@ mod tests {
         split(&mut partition.state, &mut child, 40, 2);
         assert!(child.feeds.is_empty() && partition.state.feeds[0].closed.is_empty());
         let change = partition.wanted_feeds(&definition(&[], &[]), 10);
-        assert_eq!(change.expect("it is forgotten").drop, [9]);
+        assert_eq!(change.expect("the stream is dropped").drop, [9]);
     }
 
     #[test]
-    fn positions_sort_as_changes_happen() {
+    fn positions_sort_in_change_order() {
         let all = [(1, 5, 0), (1, 5, 1), (1, 6, 0), (1, 300, 0), (2, 1, 0)];
         let all = all.map(|(version, index, ordinal)| position(version, index, ordinal));
         assert!(all.windows(2).all(|pair| pair[0] < pair[1]));
@@ -613,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_reads_on_where_its_parent_was_cut() {
+    fn child_inherits_consumers() {
         let feed = Feed {
             id: 9,
             at: position(1, 7, 0),
@@ -661,14 +685,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_forgets_what_was_trimmed_before_what_was_not() {
+    fn stream_drops_trimmed_versions_first() {
         let mut parent = ReplicaState {
             group: 4,
             range_version: 1,
             feeds: vec![feed(8, FeedKind::Index), feed(9, FeedKind::Stream)],
             ..Default::default()
         };
-        let mut cut = |versions: std::ops::Range<u64>, trimmed: u64| {
+        let mut split_all = |versions: std::ops::Range<u64>, trimmed: u64| {
             for version in versions {
                 parent.range_version = version;
                 parent.feeds[1].at = position(trimmed, 7, 0);
@@ -678,9 +702,9 @@ mod tests {
             let oldest = parent.feeds.iter().map(|feed| feed.closed[0].range_version);
             oldest.collect::<Vec<_>>()
         };
-        assert_eq!(cut(1..101, 1), [37, 1]);
-        assert_eq!(cut(101..102, 31), [38, 31]);
-        assert_eq!(cut(102..301, 31), [237, 45]);
-        assert_eq!(cut(301..302, 301), [238, 238]);
+        assert_eq!(split_all(1..101, 1), [37, 1]);
+        assert_eq!(split_all(101..102, 31), [38, 31]);
+        assert_eq!(split_all(102..301, 31), [237, 45]);
+        assert_eq!(split_all(301..302, 301), [238, 238]);
     }
 }

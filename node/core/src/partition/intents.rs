@@ -1,19 +1,25 @@
-//! Intents: what transactions have prepared for rows of this partition, beside the items as they still are.
+//! Write intents: the provisional writes of transactions, stored beside the unchanged items.
 //!
 //! ```text
-//!   Forward(Prepare) ─► like a write, up to the proposal ─► applied: an intent beside the item ─► reply
-//!   Forward(Finish)  ─► propose ─► applied: the intent becomes the item, with its change and index entries, or goes ─► reply
-//!   anything that meets an intent ─► ask the record ─► decided: finish first, then go on
-//!                                                    └ not decided: a read shows the item as it is, all others conflict
-//!   an intent past its time ─► ask the record, which is told to abort unless it has decided ─► finish
+//!   Prepare ─► evaluate like a write ─► propose ─► apply: store the intent ─► reply
+//!   Finish  ─► propose ─► apply: commit the intent as a write, or discard it ─► reply
+//!   request meets an intent ─► query the record ─► decided: resolve the intent, then continue
+//!                                               └► undecided: plain reads return the old item,
+//!                                                             other requests conflict
+//!   expired intent ─► abort the attempt in the record, unless it is decided ─► resolve
 //! ```
 //! Invariants:
-//! - A row has at most one intent, and while it has one nothing else changes the row: what was evaluated stays true.
-//! - Only the record decides; an intent goes only by a `Finish` that follows from the record, or from a coordinator that will never commit.
-//! - No reader of the change log is named while an intent lacks the old item ([`Intent::lacks_old`]). A leader that knows of a reader makes no more such intents.
-//! - A read under a ticket is not served while there are intents, nor in the step in which the last one went.
+//! - A row has at most one intent. While it has one, nothing else changes the row, so the intent's
+//!   evaluation stays valid.
+//! - Only the transaction record decides the outcome. An intent is removed only by a `Finish` that
+//!   follows from the record, or that comes from a coordinator that will never commit.
+//! - No change log consumer is registered while an intent lacks the old item
+//!   ([`Intent::lacks_old`]). A leader that knows of a consumer creates no more such intents.
+//! - The read delegate serves no strong read while intents exist, nor in the step that removes the
+//!   last one.
 //!
-//! Intents are rows of the state, keyed by their rows: snapshots carry them, and a split divides them with the range.
+//! Intents are stored in the state column family, keyed by row. Snapshots include them, and a split
+//! divides them with the range.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +29,7 @@ use prost::Message;
 use raft::eraftpb::Entry;
 
 use super::command::{Command, Do, RowChange, RowWrite, intent_key};
-use super::{Effect, Effects, Guarded, Partition, ReplyTo, refusal};
+use super::{Effect, Effects, Gated, Partition, ReplyTo, refusal};
 use crate::api::{Answer, Attempt, Consistency, Finish, Operation, Written};
 use crate::consensus::Group;
 use crate::mutants::{Mutant, active};
@@ -32,35 +38,39 @@ use crate::time::{Hybrid, Now};
 use crate::transactions::record::Verdict;
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
-/// Intents and their bytes at which a leader prepares nothing more until some are finished.
+/// The number of intents at which a leader throttles new prepares.
 const INTENTS_MAX: usize = 20_000;
+/// The total size of the intents, in bytes, at which a leader throttles new prepares.
 const BYTES_MAX: usize = 64 << 20;
+/// The estimated memory overhead per intent, in bytes.
 const INTENT_BYTES: usize = 300;
-/// Intents past their time that are asked about at once.
+/// The maximum number of concurrent status queries for expired intents.
 const EXPIRED_MAX: usize = 512;
 
-/// What a transaction has prepared for a row.
+/// A transaction's provisional write to a row.
 #[derive(Clone, PartialEq, Message)]
 pub struct Intent {
     #[prost(message, required, tag = "1")]
     pub attempt: Attempt,
-    /// What becomes of the row at a commit; none where only a condition was checked.
+    /// The write to apply on commit. `None` for a condition check.
     #[prost(message, optional, tag = "2")]
     pub write: Option<RowWrite>,
-    /// The request that prepared it.
+    /// The request that created the intent.
     #[prost(message, optional, tag = "3")]
     pub id: Option<RequestId>,
-    /// Hybrid time of this partition past which the attempt has had its time; 0: as the attempt itself says.
+    /// The HLC time of this partition after which the intent is expired. If 0, the attempt's own
+    /// expiry applies.
     #[prost(uint64, tag = "4")]
-    pub late_from: u64,
-    /// The row has an item that `write` does not carry, since nobody read the change log: so nobody may begin to while this is there.
+    pub expires_at: u64,
+    /// Whether `write` omits the row's existing item, because the change log had no consumer. No
+    /// consumer may be registered while such an intent exists.
     #[prost(bool, tag = "5")]
     pub lacks_old: bool,
 }
 
 impl Intent {
-    fn is_late(&self, time: Hybrid) -> bool {
-        let from = match self.late_from {
+    fn is_expired(&self, time: Hybrid) -> bool {
+        let from = match self.expires_at {
             0 => self.attempt.expires,
             set => set,
         };
@@ -68,14 +78,14 @@ impl Intent {
     }
 }
 
-/// A row's intent, as a command.
+/// The command that stores an intent.
 #[derive(Clone, PartialEq, Message)]
 pub struct PrepareRow {
     #[prost(bytes = "bytes", tag = "1")]
     pub row: Bytes,
     #[prost(message, required, tag = "2")]
     pub intent: Intent,
-    /// As [`RowWrite::outcome`].
+    /// The encoded outcome. See [`RowWrite::outcome`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outcome: Bytes,
 }
@@ -108,7 +118,7 @@ impl Intents {
         self.by_row.len() >= INTENTS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Takes over a row of the state.
+    /// Adds an intent in memory only, for example one that was read from the engine.
     pub fn load(&mut self, row: Bytes, intent: Intent) {
         self.bytes += bytes_of(&row, &intent);
         if let Some(before) = self.by_row.insert(row.clone(), intent) {
@@ -116,7 +126,7 @@ impl Intents {
         }
     }
 
-    /// Those of rows from `at` on are another partition's now.
+    /// Removes and returns the intents of the rows from `at` onward, for a split.
     pub fn split_off(&mut self, at: &[u8]) -> Intents {
         let by_row = self.by_row.split_off(at);
         let bytes = by_row
@@ -140,39 +150,41 @@ impl Intents {
     }
 }
 
-/// Requests that wait until it is known what becomes of a row's intent.
+/// A query for the status of a row's intent, with the requests that wait for the result.
 #[derive(Debug, Default)]
-struct Asking {
-    /// Of the question that is under way, and whether the record was told to abort the attempt.
+struct StatusQuery {
+    /// Identifies the query in flight.
     number: u64,
+    /// Whether the query aborts the attempt if it is undecided.
     abort: bool,
-    /// A write that holds the row's latch.
+    /// The waiting write, which holds the row's latch.
     write: Option<RequestId>,
-    /// Reads that came before the question was asked, and those that came after: its answer may be too old for them.
+    /// The reads that arrived before the query was sent, each with whether it is a lease read.
     reads: Vec<(Forward, ReplyTo, bool)>,
-    later: Vec<(Forward, ReplyTo, bool)>,
-    /// The end was proposed.
-    ending: bool,
+    /// The reads that arrived after the query was sent. Its result may be stale for them.
+    late_reads: Vec<(Forward, ReplyTo, bool)>,
+    /// Whether the intent's resolution has been proposed.
+    resolving: bool,
 }
 
-/// What waits for the ends of intents.
+/// The status queries and intent resolutions in flight.
 #[derive(Debug, Default)]
-pub(super) struct Ends {
-    asking: BTreeMap<Bytes, Asking>,
+pub(super) struct Resolutions {
+    queries: BTreeMap<Bytes, StatusQuery>,
     next: u64,
-    /// By log index: the row, and who asked for its end.
+    /// The proposed resolutions by log index: the row, and the `Finish` request if there is one.
     proposed: BTreeMap<u64, (Bytes, Option<(Forward, ReplyTo)>)>,
 }
 
-impl Ends {
+impl Resolutions {
     pub fn len(&self) -> usize {
-        let reads = self.asking.values().map(|a| a.reads.len() + a.later.len());
+        let reads = self.queries.values().map(|a| a.reads.len() + a.late_reads.len());
         self.proposed.len() + reads.sum::<usize>()
     }
 }
 
-/// The write that an intent becomes, as of its commit.
-fn restamped(write: RowWrite, stamp: u64) -> RowWrite {
+/// Rewrites the records of an intent's write with the commit timestamp.
+fn with_timestamp(write: RowWrite, stamp: u64) -> RowWrite {
     let restamp = |record: Bytes| match Record::parse(&record) {
         Ok(parsed) => {
             let mut out = Vec::with_capacity(record.len());
@@ -196,7 +208,7 @@ fn restamped(write: RowWrite, stamp: u64) -> RowWrite {
     }
 }
 
-fn is_strong_get(forward: &Forward) -> Option<Bytes> {
+fn strong_get_row(forward: &Forward) -> Option<Bytes> {
     match &forward.operation {
         Some(Operation::Get(get)) if get.consistency() == Consistency::Strong => {
             Some(get.row.clone())
@@ -206,60 +218,62 @@ fn is_strong_get(forward: &Forward) -> Option<Bytes> {
 }
 
 impl Partition {
-    /// Whether reads that don't ask the leader's state machine may show what a transaction has changed elsewhere already.
+    /// Returns whether the partition has intents. If it does, a read that bypasses the state
+    /// machine may miss a transaction that is already visible in other partitions.
     pub fn has_intents(&self) -> bool {
         !self.intents.is_empty()
     }
 
-    /// Whether a reader of the change log that began now would get all of each change.
-    pub(super) fn may_name_readers(&self) -> bool {
+    /// Returns whether a consumer that is registered now would receive every change in full.
+    pub(super) fn can_add_consumers(&self) -> bool {
         !self.intents.by_row.values().any(|intent| intent.lacks_old)
             || active(Mutant::NamesReadersBesideIntents)
     }
 
-    // ---- what meets an intent ----
+    // ---- requests that meet an intent ----
 
-    /// Holds a strong read of a row back if a transaction has prepared it; returns it otherwise.
-    pub(super) fn hold_read(
+    /// Blocks a strong read if its row has an intent. Otherwise returns the request.
+    pub(super) fn block_read(
         &mut self,
         forward: Forward,
         to: ReplyTo,
         leased: bool,
         fx: &mut Effects,
     ) -> Option<(Forward, ReplyTo)> {
-        let row = is_strong_get(&forward).filter(|row| self.intents.get(row).is_some());
+        let row = strong_get_row(&forward).filter(|row| self.intents.get(row).is_some());
         let Some(row) = row else {
             return Some((forward, to));
         };
         if active(Mutant::ReadsPastIntents) {
             return Some((forward, to));
         }
-        match self.ends.asking.get_mut(&row) {
-            Some(asking) => asking.later.push((forward, to, leased)),
+        match self.resolutions.queries.get_mut(&row) {
+            Some(query) => query.late_reads.push((forward, to, leased)),
             None => {
-                let asking = self.ask(&row, false, fx);
-                asking.reads.push((forward, to, leased));
+                let query = self.query_status(&row, false, fx);
+                query.reads.push((forward, to, leased));
             }
         }
         None
     }
 
-    /// Holds a write back if a transaction has prepared its row.
-    pub(super) fn hold_write(&mut self, id: RequestId, row: &Bytes, fx: &mut Effects) -> bool {
+    /// Blocks a write if its row has an intent. Returns whether it did.
+    pub(super) fn block_write(&mut self, id: RequestId, row: &Bytes, fx: &mut Effects) -> bool {
         if self.intents.get(row).is_none() || active(Mutant::WritesPastIntents) {
             return false;
         }
-        match self.ends.asking.get_mut(row) {
-            Some(asking) => asking.write = Some(id),
-            None => self.ask(row, false, fx).write = Some(id),
+        match self.resolutions.queries.get_mut(row) {
+            Some(query) => query.write = Some(id),
+            None => self.query_status(row, false, fx).write = Some(id),
         }
         true
     }
 
-    /// Asks the record of a row's intent. The answer is new enough for all that wait by now.
-    fn ask(&mut self, row: &Bytes, abort: bool, fx: &mut Effects) -> &mut Asking {
-        self.ends.next += 1;
-        let number = self.ends.next;
+    /// Queries the transaction record of a row's intent. The result is recent enough for all
+    /// requests that are waiting now.
+    fn query_status(&mut self, row: &Bytes, abort: bool, fx: &mut Effects) -> &mut StatusQuery {
+        self.resolutions.next += 1;
+        let number = self.resolutions.next;
         if let Some(intent) = self.intents.get(row) {
             fx.list.push(Effect::Ask {
                 row: row.clone(),
@@ -268,34 +282,34 @@ impl Partition {
                 abort,
             });
         }
-        let asking = self.ends.asking.entry(row.clone()).or_default();
-        (asking.number, asking.abort) = (number, abort);
-        asking.reads.append(&mut asking.later);
-        asking
+        let query = self.resolutions.queries.entry(row.clone()).or_default();
+        (query.number, query.abort) = (number, abort);
+        query.reads.append(&mut query.late_reads);
+        query
     }
 
-    /// Asks about intents whose time is over.
+    /// Sends aborting status queries for expired intents.
     pub fn ask_expired(&mut self, now: Now, fx: &mut Effects) {
         if !self.serving || self.intents.is_empty() {
             return;
         }
         let time = self.stamp(now);
-        let under_way = self.ends.asking.values().filter(|asking| asking.abort);
-        let under_way = under_way.count();
+        let in_flight = self.resolutions.queries.values().filter(|query| query.abort);
+        let in_flight = in_flight.count();
         let expired =
             self.intents.by_row.iter().filter(|(row, intent)| {
-                intent.is_late(time) && !self.ends.asking.contains_key(*row)
+                intent.is_expired(time) && !self.resolutions.queries.contains_key(*row)
             });
         let rows: Vec<Bytes> = expired
-            .take(EXPIRED_MAX.saturating_sub(under_way))
+            .take(EXPIRED_MAX.saturating_sub(in_flight))
             .map(|(row, _)| row.clone())
             .collect();
         for row in rows {
-            self.ask(&row, true, fx);
+            self.query_status(&row, true, fx);
         }
     }
 
-    /// What the record of an intent's attempt says.
+    /// Handles the result of status query `number` for the intent on `row`.
     pub fn on_verdict(
         &mut self,
         group: &mut Group,
@@ -305,28 +319,29 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        let asking = self.ends.asking.get(row);
-        let asking = asking.filter(|asking| asking.number == number && !asking.ending);
-        let Some(was_told) = asking.map(|asking| asking.abort) else {
+        let query = self.resolutions.queries.get(row);
+        let query = query.filter(|query| query.number == number && !query.resolving);
+        let Some(abort_requested) = query.map(|query| query.abort) else {
             return;
         };
         let time = self.stamp(now);
         let Some(intent) = self.intents.get(row) else {
-            return self.wake(row, fx);
+            return self.retry_waiters(row, fx);
         };
-        let (attempt, is_late) = (intent.attempt.clone(), intent.is_late(time));
+        let (attempt, is_expired) = (intent.attempt.clone(), intent.is_expired(time));
         let commit = match verdict {
             Verdict::Committed => true,
             Verdict::Aborted => false,
-            // `ask_expired` leaves out what is asked about, as a row is all the time that many want. Reads don't wait for the abort: the record
-            // may be readable and yet take no writes.
-            Verdict::Open if is_late && !was_told => {
-                self.answer_reads(row, verdict, fx);
-                self.ask(row, true, fx);
+            // Abort the expired attempt here, because `ask_expired` skips rows with a query in
+            // flight, and a contended row always has one. Reads do not wait for the abort, because
+            // the record's partition may serve reads but reject writes.
+            Verdict::Open if is_expired && !abort_requested => {
+                self.serve_waiting_reads(row, verdict, fx);
+                self.query_status(row, true, fx);
                 return;
             }
             Verdict::Open | Verdict::Unknown => {
-                return self.go_on(group, row, &attempt, verdict, now, fx);
+                return self.reject_waiters(group, row, &attempt, verdict, now, fx);
             }
         };
         let finish = Finish {
@@ -337,17 +352,17 @@ impl Partition {
         };
         match self.propose_finish(group, finish, now) {
             Some(index) => {
-                self.ends.proposed.insert(index, (row.clone(), None));
-                if let Some(asking) = self.ends.asking.get_mut(row) {
-                    asking.ending = true;
+                self.resolutions.proposed.insert(index, (row.clone(), None));
+                if let Some(query) = self.resolutions.queries.get_mut(row) {
+                    query.resolving = true;
                 }
             }
-            None => self.go_on(group, row, &attempt, Verdict::Unknown, now, fx),
+            None => self.reject_waiters(group, row, &attempt, Verdict::Unknown, now, fx),
         }
     }
 
-    /// The attempt may still commit: whoever met its intent is answered without its outcome.
-    fn go_on(
+    /// Responds to the requests that wait for an intent whose attempt may still commit.
+    fn reject_waiters(
         &mut self,
         group: &mut Group,
         row: &Bytes,
@@ -356,10 +371,11 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        // Who is refused gives the latch to the next in line, which finds the question still there and is told the same: with one for each
-        // the last would wait for all of them.
-        while let Some(asking) = self.ends.asking.get_mut(row)
-            && let Some(id) = asking.write.take()
+        // A rejected write passes the latch to the next write, which joins the same query and is
+        // rejected in this loop too. With one query per write, the last write would wait for all of
+        // the queries.
+        while let Some(query) = self.resolutions.queries.get_mut(row)
+            && let Some(id) = query.write.take()
             && let Some(writing) = self.writes.get(&id)
         {
             let same_token = match &writing.forward.operation {
@@ -371,50 +387,50 @@ impl Partition {
                 false => Refusal::Conflict,
             };
             let reply = refusal(&writing.forward, why, "");
-            self.refuse_write(group, id, row.clone(), reply, now, fx);
+            self.reject_write(group, id, row.clone(), reply, now, fx);
         }
-        self.answer_reads(row, verdict, fx);
-        let asking = self.ends.asking.get(row);
-        if asking.is_some_and(|asking| !asking.later.is_empty()) {
-            self.ask(row, false, fx);
+        self.serve_waiting_reads(row, verdict, fx);
+        let query = self.resolutions.queries.get(row);
+        if query.is_some_and(|query| !query.late_reads.is_empty()) {
+            self.query_status(row, false, fx);
         } else {
-            self.ends.asking.remove(row);
+            self.resolutions.queries.remove(row);
         }
     }
 
-    /// Answers the reads that came before the question, whose answer left the outcome open.
-    fn answer_reads(&mut self, row: &Bytes, verdict: Verdict, fx: &mut Effects) {
-        let Some(asking) = self.ends.asking.get_mut(row) else {
+    /// Responds to the reads that arrived before a query that found no decision.
+    fn serve_waiting_reads(&mut self, row: &Bytes, verdict: Verdict, fx: &mut Effects) {
+        let Some(query) = self.resolutions.queries.get_mut(row) else {
             return;
         };
-        for (forward, to, leased) in std::mem::take(&mut asking.reads) {
+        for (forward, to, leased) in std::mem::take(&mut query.reads) {
             let transactional =
                 matches!(&forward.operation, Some(Operation::Get(get)) if get.transactional);
             if verdict == Verdict::Unknown {
-                // Perhaps it has committed: the gateway asks again.
+                // The attempt may have committed. This error makes the gateway retry.
                 fx.reply(to, refusal(&forward, Refusal::Storage, ""));
             } else if transactional {
                 fx.reply(to, refusal(&forward, Refusal::Conflict, ""));
             } else {
-                self.read_as_it_is(forward, to, leased, fx);
+                self.read_ignoring_intent(forward, to, leased, fx);
             }
         }
     }
 
-    /// The intent is gone, or another is there: all that waited for its end looks again.
-    fn wake(&mut self, row: &Bytes, fx: &mut Effects) {
-        let Some(asking) = self.ends.asking.remove(row) else {
+    /// Retries the requests that waited for an intent, after it was resolved or replaced.
+    fn retry_waiters(&mut self, row: &Bytes, fx: &mut Effects) {
+        let Some(query) = self.resolutions.queries.remove(row) else {
             return;
         };
-        if let Some(id) = asking.write {
+        if let Some(id) = query.write {
             self.start(id, fx);
         }
-        for (forward, to, leased) in asking.reads.into_iter().chain(asking.later) {
+        for (forward, to, leased) in query.reads.into_iter().chain(query.late_reads) {
             self.read(forward, to, leased, fx);
         }
     }
 
-    // ---- ends ----
+    // ---- intent resolution ----
 
     pub(super) fn on_finish(
         &mut self,
@@ -429,21 +445,21 @@ impl Partition {
         };
         let intent = self.intents.get(&finish.row);
         if intent.is_none_or(|intent| intent.attempt.id != finish.attempt) {
-            // Nothing (more) to do, if this is still the leader.
+            // The intent is already resolved, provided that this replica still leads.
             let reply = self.answer(&forward, Answer::Written(Written::default()));
             return match self.lease_until(group) > now.mono_us {
                 true => fx.reply(to, reply),
-                false => self.unconfirmed.push(Guarded::Reply(reply, to)),
+                false => self.read_index_queue.push(Gated::Reply(reply, to)),
             };
         }
         let row = finish.row.clone();
         match self.propose_finish(group, finish.clone(), now) {
             Some(index) => {
-                self.ends.proposed.insert(index, (row, Some((forward, to))));
+                self.resolutions.proposed.insert(index, (row, Some((forward, to))));
             }
             None => {
-                let words = "too much is waiting to be replicated";
-                fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+                let message = "the replication backlog is too large";
+                fx.reply(to, refusal(&forward, Refusal::Throttled, message));
             }
         }
     }
@@ -475,20 +491,20 @@ impl Partition {
             && self.state.holds(&row);
         if applies {
             self.state.stamp = self.state.stamp.max(command.stamp);
-            let mine = self.intents.get(&row);
-            let mine = mine.is_some_and(|intent| intent.attempt.id == finish.attempt);
-            if mine
+            let is_same_attempt = self.intents.get(&row);
+            let is_same_attempt = is_same_attempt.is_some_and(|intent| intent.attempt.id == finish.attempt);
+            if is_same_attempt
                 && let Some(intent) = self.intents.take(&row, &mut fx.batch)
                 && let Some(write) = intent.write.filter(|_| finish.commit)
             {
-                let write = restamped(write, command.stamp);
+                let write = with_timestamp(write, command.stamp);
                 let id = intent.id.unwrap_or_default();
                 self.apply_write(self.state.group(), id, command.stamp, write, entry, fx);
             }
         } else {
             self.not_applied += 1;
         }
-        let asked = match self.ends.proposed.remove(&entry.index) {
+        let queried = match self.resolutions.proposed.remove(&entry.index) {
             Some((_, Some((forward, to)))) => {
                 let reply = match applies {
                     true => self.answer(&forward, Answer::Written(Written::default())),
@@ -500,29 +516,31 @@ impl Partition {
             Some((_, None)) => true,
             None => false,
         };
-        if applies || asked {
-            self.wake(&row, fx);
+        if applies || queried {
+            self.retry_waiters(&row, fx);
         }
     }
 
-    /// The range has changed: reads that waited for the ends of intents, and wait no more. Ends that were proposed have their turn in the log.
-    pub(super) fn take_held_reads(&mut self) -> Vec<(Forward, ReplyTo)> {
-        let asking = std::mem::take(&mut self.ends.asking).into_values();
-        let reads = asking.flat_map(|asking| asking.reads.into_iter().chain(asking.later));
+    /// Takes the reads that wait for intents, after the range has changed. Proposed resolutions are
+    /// still handled when their log entries are applied.
+    pub(super) fn take_blocked_reads(&mut self) -> Vec<(Forward, ReplyTo)> {
+        let queries = std::mem::take(&mut self.resolutions.queries).into_values();
+        let reads = queries.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
         reads.map(|(forward, to, _)| (forward, to)).collect()
     }
 
-    /// Not the leader any more.
-    pub(super) fn drop_ends(&mut self, leader: u64, fx: &mut Effects) {
-        let Ends {
-            asking,
+    /// Fails the waiting reads and `Finish` requests after a loss of leadership.
+    pub(super) fn fail_resolutions(&mut self, leader: u64, fx: &mut Effects) {
+        let Resolutions {
+            queries,
             proposed,
             next,
-        } = std::mem::take(&mut self.ends);
-        // An answer to a question of this leadership must not be taken for one of the next.
-        self.ends.next = next;
-        let reads = asking.into_values();
-        let reads = reads.flat_map(|asking| asking.reads.into_iter().chain(asking.later));
+        } = std::mem::take(&mut self.resolutions);
+        // Keep the counter, so that the result of an old query cannot match a query of a later
+        // term.
+        self.resolutions.next = next;
+        let reads = queries.into_values();
+        let reads = reads.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
         let finishes = proposed.into_values().filter_map(|(_, request)| request);
         for (forward, to) in reads.map(|(forward, to, _)| (forward, to)).chain(finishes) {
             let reply = ForwardReply {
@@ -554,8 +572,9 @@ mod tests {
         wall_ms: 50_000,
     };
 
-    /// A partition whose leader is alone, with an intent that is late from a moment on, ms.
-    fn leader(late_from_ms: u64) -> (Partition, Group) {
+    /// Returns a single-replica leader with an intent that expires at the given time in
+    /// milliseconds.
+    fn leader(expires_ms: u64) -> (Partition, Group) {
         let conf = ConfState {
             voters: vec![1],
             ..Default::default()
@@ -568,7 +587,7 @@ mod tests {
         partition.serving = true;
         partition.definition = Some(Arc::new(Definition::of(Table::default())));
         let intent = Intent {
-            late_from: Hybrid::from_wall(late_from_ms).0,
+            expires_at: Hybrid::from_wall(expires_ms).0,
             ..Default::default()
         };
         partition.intents.load(ROW, intent);
@@ -609,12 +628,13 @@ mod tests {
         partition.read(forward, to, true, fx);
     }
 
-    /// Questions, and whether the record was told to abort; how many conflicts there were, and how many reads of the item as it is.
-    fn done(fx: &mut Effects) -> (Vec<(u64, bool)>, usize, usize) {
-        let (mut asked, mut conflicts, mut reads) = (Vec::new(), 0, 0);
+    /// Drains the effects. Returns the queries (number and abort flag), the number of conflicts and
+    /// the number of engine reads.
+    fn drain_effects(fx: &mut Effects) -> (Vec<(u64, bool)>, usize, usize) {
+        let (mut queried, mut conflicts, mut reads) = (Vec::new(), 0, 0);
         for effect in fx.list.drain(..) {
             match effect {
-                Effect::Ask { number, abort, .. } => asked.push((number, abort)),
+                Effect::Ask { number, abort, .. } => queried.push((number, abort)),
                 Effect::Reply(_, reply) => {
                     assert_eq!(reply.refusal, Some(Refusal::Conflict as i32));
                     conflicts += 1;
@@ -622,50 +642,51 @@ mod tests {
                 Effect::Read { .. } => reads += 1,
             }
         }
-        (asked, conflicts, reads)
+        (queried, conflicts, reads)
     }
 
     #[test]
-    fn a_row_that_many_want_is_free_once_its_attempt_has_had_its_time() {
+    fn aborts_expired_intent_on_contended_row() {
         let (mut partition, mut group) = leader(NOW.wall_ms - 1);
         let mut fx = Effects::default();
         write(&mut partition, 1, &mut fx);
         write(&mut partition, 2, &mut fx);
         read(&mut partition, 3, &mut fx);
-        assert_eq!(done(&mut fx), (vec![(1, false)], 0, 0));
+        assert_eq!(drain_effects(&mut fx), (vec![(1, false)], 0, 0));
         partition.on_verdict(&mut group, &ROW, 1, Verdict::Open, NOW, &mut fx);
         assert_eq!(
-            done(&mut fx),
+            drain_effects(&mut fx),
             (vec![(2, true)], 0, 0),
-            "all of them wait for it"
+            "all requests wait for the abort"
         );
         partition.on_verdict(&mut group, &ROW, 2, Verdict::Aborted, NOW, &mut fx);
-        assert!(partition.ends.asking[&ROW].ending);
-        // A record that another attempt has committed can't be told: so nobody waits any longer.
+        assert!(partition.resolutions.queries[&ROW].resolving);
+        // If another attempt has committed the record, the abort has no effect, and the write stops
+        // waiting.
         let (mut partition, mut group) = leader(NOW.wall_ms - 1);
         write(&mut partition, 1, &mut fx);
         for number in [1, 2] {
             partition.on_verdict(&mut group, &ROW, number, Verdict::Open, NOW, &mut fx);
         }
-        assert_eq!(done(&mut fx), (vec![(1, false), (2, true)], 1, 0));
+        assert_eq!(drain_effects(&mut fx), (vec![(1, false), (2, true)], 1, 0));
     }
 
     #[test]
-    fn a_row_is_read_while_the_record_of_its_late_attempt_takes_no_writes() {
+    fn reads_do_not_wait_for_abort() {
         let (mut partition, mut group) = leader(NOW.wall_ms - 1);
         let mut fx = Effects::default();
         read(&mut partition, 1, &mut fx);
         for number in [1, 3] {
-            assert_eq!(done(&mut fx), (vec![(number, false)], 0, 0));
+            assert_eq!(drain_effects(&mut fx), (vec![(number, false)], 0, 0));
             partition.on_verdict(&mut group, &ROW, number, Verdict::Open, NOW, &mut fx);
-            assert_eq!(done(&mut fx), (vec![(number + 1, true)], 0, 1));
+            assert_eq!(drain_effects(&mut fx), (vec![(number + 1, true)], 0, 1));
             read(&mut partition, number + 1, &mut fx);
             partition.on_verdict(&mut group, &ROW, number + 1, Verdict::Unknown, NOW, &mut fx);
         }
     }
 
     #[test]
-    fn one_question_answers_all_that_wait_for_a_row() {
+    fn waiters_share_one_status_query() {
         let (mut partition, mut group) = leader(NOW.wall_ms + 1_000);
         let mut fx = Effects::default();
         for number in 1..=3 {
@@ -674,16 +695,16 @@ mod tests {
         for number in 4..=5 {
             read(&mut partition, number, &mut fx);
         }
-        assert_eq!(done(&mut fx), (vec![(1, false)], 0, 0));
+        assert_eq!(drain_effects(&mut fx), (vec![(1, false)], 0, 0));
         partition.on_verdict(&mut group, &ROW, 1, Verdict::Open, NOW, &mut fx);
         assert_eq!(
-            done(&mut fx),
+            drain_effects(&mut fx),
             (vec![(2, false)], 3, 0),
-            "the reads came after the question"
+            "the reads arrived after the query"
         );
         partition.on_verdict(&mut group, &ROW, 2, Verdict::Open, NOW, &mut fx);
-        assert_eq!(done(&mut fx), (Vec::new(), 0, 2));
-        assert_eq!(partition.ends.len(), 0);
-        assert!(partition.ends.asking.is_empty());
+        assert_eq!(drain_effects(&mut fx), (Vec::new(), 0, 2));
+        assert_eq!(partition.resolutions.len(), 0);
+        assert!(partition.resolutions.queries.is_empty());
     }
 }

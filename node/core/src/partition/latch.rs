@@ -1,4 +1,5 @@
-//! Latches: one write at a time a row, from its evaluation to its application. The rest waits in order, bounded.
+//! Row latches. A write holds its row's latch from evaluation until application. Other writes to
+//! the row wait in a bounded FIFO queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,20 +7,21 @@ use bytes::Bytes;
 
 use crate::wire::RequestId;
 
-/// Writes that wait for one row.
+/// The maximum number of writes that may wait for one row.
 const QUEUE_MAX: usize = 1024;
 
+/// The held latches of a partition, each with its queue of waiting writes.
 #[derive(Debug, Default)]
 pub struct Latches {
     held: BTreeMap<Bytes, VecDeque<RequestId>>,
 }
 
-/// What became of asking for a latch.
+/// The result of requesting a latch.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Acquired {
     Held,
     Queued,
-    /// Too many wait.
+    /// The row's queue is full.
     Full,
 }
 
@@ -38,7 +40,7 @@ impl Latches {
         }
     }
 
-    /// Takes a latch that nobody holds; false if somebody does.
+    /// Acquires the latch if it is free. Returns whether it was.
     pub fn try_acquire(&mut self, row: &Bytes) -> bool {
         let is_free = !self.held.contains_key(row);
         if is_free {
@@ -47,7 +49,7 @@ impl Latches {
         is_free
     }
 
-    /// Gives the latch to the next in line, who holds it from now on.
+    /// Releases the latch. Returns the next write in the queue, which now holds it.
     pub fn release(&mut self, row: &Bytes) -> Option<RequestId> {
         let next = self.held.get_mut(row)?.pop_front();
         if next.is_none() {

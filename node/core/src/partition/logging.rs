@@ -1,12 +1,12 @@
-//! How much of a write goes into the change log: the leader decides, by what the log's readers would make of it.
+//! Decides how much of a write goes into the change log, based on what its consumers need.
 //!
-//! | the entry of each global index | logged |
+//! | Effect on the entries of the global indexes | Logged |
 //! | --- | --- |
-//! | stays as it is | nothing |
-//! | is new, or changes where it lies; or there is none | the new item |
-//! | otherwise: one goes or moves, or some stay while others change | both items |
+//! | No entry changes. | Nothing |
+//! | Each entry is new, changes in place, or does not exist. | The new item |
+//! | An entry is removed or moves, or some change while others do not. | Both items |
 //!
-//! A stream may show either item, so with one all is logged.
+//! A stream may expose either item, so both are always logged if the table has a stream.
 
 use bytes::Bytes;
 
@@ -14,25 +14,27 @@ use super::Partition;
 use super::feeds::{Feed, FeedKind};
 use crate::mutants::{Mutant, active};
 
-/// What the readers of the change log need of a write.
+/// The parts of a write that the consumers of the change log need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needed {
     Nothing,
-    /// They do the same whether the item was there before or not.
+    /// Only the new item. The consumers behave the same whether or not an old item existed.
     New,
     OldAndNew,
 }
 
 impl Partition {
-    /// Whether changes are logged.
+    /// Returns whether the change log is being written.
     pub(super) fn is_logged(&self) -> bool {
         let mut feeds = self.state.feeds.iter();
         !self.state.consumers.is_empty() || feeds.any(|feed| feed.ended.is_empty())
     }
 
-    /// Of this change of an item. Who reads when it is applied is among the readers of the state, if an earlier leader named them, or among those of
-    /// the definition, if this one did. An index that is named later is filled with the item.
-    pub(super) fn readers_need(
+    /// Returns what the consumers need of this write. Every consumer that exists when the write is
+    /// applied is known now: it is in the replica state if an earlier leader registered it, or in
+    /// the table definition if this leader does. An index that is registered later gets the item
+    /// from its backfill.
+    pub(super) fn consumers_need(
         &self,
         row: &[u8],
         old: Option<&Bytes>,
@@ -46,10 +48,10 @@ impl Partition {
             FeedKind::Sweep => true,
             FeedKind::Stream => false,
         };
-        let are_indexes = self.state.consumers.is_empty()
+        let only_indexes = self.state.consumers.is_empty()
             && definition.record.streams.is_empty()
             && self.state.feeds.iter().all(is_known);
-        if !are_indexes {
+        if !only_indexes {
             return Needed::OldAndNew;
         }
         if active(Mutant::LogsNothingWhileFilling)
@@ -64,7 +66,8 @@ impl Partition {
             };
             let is_same = before == after;
             changes |= !is_same;
-            // Without the old item an entry that stays would be written again, and one that is left behind would not be taken away.
+            // Without the old item, an unchanged entry would be rewritten and an obsolete entry
+            // would not be deleted.
             needs_old |= before
                 .is_some_and(|before| is_same || after.is_none_or(|after| after.row != before.row));
         }
@@ -93,7 +96,7 @@ mod tests {
 
     const OWN: [(u64, FeedKind); 2] = [(9, FeedKind::Index), (SWEEP, FeedKind::Sweep)];
 
-    /// With an index for each of these: the attribute that is its key, and what it holds.
+    /// Returns a table with one global index per pair of key attribute and projection.
     fn table(indexes: &[(&str, ProjectionKind)]) -> Table {
         let key = |name: &str| KeyAttribute {
             name: name.into(),
@@ -123,7 +126,7 @@ mod tests {
         Action::Put(item(changed))
     }
 
-    /// What the command carries that a leader with these readers makes of a write to an item that is there.
+    /// Returns what a leader with these consumers logs for a write to an existing item.
     fn logged(table: &Table, feeds: &[(u64, FeedKind)], action: Action) -> Needed {
         let feed = |(id, kind): &(u64, FeedKind)| Feed {
             id: *id,
@@ -146,24 +149,24 @@ mod tests {
             ..Default::default()
         };
         let old = Some(record_of(Hybrid::from_wall(1), &item("")));
-        let decided = partition.decide(&forward, &write, old, 1, Hybrid::from_wall(2));
-        let Some(Do::Write(write)) = decided.expect("it is taken").0.what else {
-            panic!("no write");
+        let decided = partition.evaluate_write(&forward, &write, old, 1, Hybrid::from_wall(2));
+        let Some(Do::Write(write)) = decided.expect("the write is accepted").0.what else {
+            panic!("expected a write command");
         };
         match (write.unlogged, write.old) {
             (true, None) => Needed::Nothing,
             (false, None) => Needed::New,
             (false, Some(_)) => Needed::OldAndNew,
-            (true, Some(_)) => panic!("an old item for nobody"),
+            (true, Some(_)) => panic!("an unlogged write carries an old item"),
         }
     }
 
     #[test]
-    fn a_write_is_left_out_only_if_no_reader_needs_it() {
+    fn omits_write_that_no_consumer_needs() {
         let keys = table(&[("indexed", ProjectionKind::KeysOnly)]);
         assert_eq!(logged(&keys, &OWN, put("other")), Needed::Nothing);
         assert_eq!(logged(&keys, &OWN, put("indexed")), Needed::OldAndNew);
-        // Its reader may be on its way through the log.
+        // The command that registers the consumer may not have been applied yet.
         assert_eq!(logged(&keys, &[], put("indexed")), Needed::OldAndNew);
         // An earlier leader had newer metadata.
         for kind in [FeedKind::Index, FeedKind::Stream] {
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_item_is_left_out_only_if_indexes_do_the_same_without_it() {
+    fn omits_old_item_that_no_index_needs() {
         let whole = ("indexed", ProjectionKind::All);
         let one = table(&[whole]);
         assert_eq!(logged(&one, &OWN, put("other")), Needed::New);

@@ -1,17 +1,43 @@
-//! A partition: a range of rows, replicated by one group; this is its state machine and what its leader does.
+//! A partition: a range of rows that one Raft group replicates. This module holds the partition's
+//! state machine and the request processing of its leader.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `apply` | Applies committed entries to the state machine. |
+//! | [`collections`] | Enforces the size limit of item collections. |
+//! | [`command`] | Defines log commands, the replica state and their keys. |
+//! | [`counts`] | Counts items and index entries. |
+//! | `definition` | Holds the table definition and computes index entries. |
+//! | `deletes` | Gives absent items a version, for transactional reads. |
+//! | `effects` | Defines the I/O that a partition requests. |
+//! | `entries` | Writes the entries of global indexes. |
+//! | [`evaluate`] | Evaluates conditions and updates. |
+//! | [`feeds`] | Tracks the consumers of the change log and their checkpoints. |
+//! | [`intents`] | Stores and resolves the write intents of transactions. |
+//! | [`latch`] | Serializes writes to one row. |
+//! | `logging` | Decides how much of a write goes into the change log. |
+//! | `reads` | Serves eventual reads, lease reads and ReadIndex reads. |
+//! | `replies` | Builds error responses. |
+//! | [`requests`] | Deduplicates retried requests. |
+//! | [`split`] | Proposes and applies splits. |
+//! | `writes` | Admits, evaluates and proposes writes. |
 //!
 //! ```text
-//!   Forward(write) ─► known id? ─► latch of the row ─► Read(old record) ─► evaluate ─► propose (term, range version, stamp)
-//!                        │                                                                  │ committed by a majority
-//!                        └► the first answer again                    reply ◄─ apply (engine batch: row, change, id, state)
-//!   Forward(read)  ─► lease? ─► Read ─► lease still? ─► reply
-//!                        └ no ─► read-index by a majority ─► applied so far? ─► Read ─► reply
+//!   write ─► duplicate? ─► row latch ─► read old record ─► evaluate ─► propose
+//!               │                                                         │ committed
+//!               └► original response          response ◄─ apply (row, change, request ID, state)
+//!
+//!   read  ─► lease? ─► read ─► lease still valid? ─► response
+//!               └ no ─► ReadIndex ─► wait until applied ─► read ─► response
 //! ```
 //! Invariants:
-//! - A leader evaluates only once it has applied an entry of its own term: then it has applied all that was ever acknowledged.
-//! - Between the evaluation of a row and the application of its outcome no other write of the row is evaluated.
-//! - What was decided under another term or range is not applied (`NotApplied`); what was decided past its deadline neither.
-//! - A refusal that rests on what was read (a failed condition) is given like a strong read: only by a leader that still is one.
+//! - A leader evaluates writes only after it has applied an entry of its own term. By then it has
+//!   applied every acknowledged write.
+//! - Between the evaluation of a write and its application, no other write to the row is evaluated.
+//! - A command is not applied (`NotApplied`) if it was evaluated in another term, under another
+//!   range version, or after its deadline.
+//! - A rejection that depends on stored data, such as a failed condition, is treated as a strong
+//!   read: the leader returns it only after verifying that it still leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +47,9 @@ use kv_model::encoding::record;
 
 use self::collections::Collections;
 use self::command::ReplicaState;
-use self::deletes::Deletes;
-use self::entries::EntriesAtWork;
-use self::intents::{Ends, Intents};
+use self::deletes::DeleteVersions;
+use self::entries::EntryQueue;
+use self::intents::{Resolutions, Intents};
 use self::latch::Latches;
 use self::replies::{misdated, refusal};
 use self::requests::RequestTable;
@@ -56,22 +82,24 @@ mod writes;
 pub use self::definition::Definition;
 pub use self::effects::{Effect, Effects, ReadResult, ReplyTo};
 
-/// Requests of one partition that are under way at its leader.
+/// The maximum number of in-flight requests at a partition's leader.
 const REQUESTS_MAX: usize = 16_384;
 
-/// Moods of the node that a leader heeds.
+/// The node-wide conditions that determine which requests a leader admits.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mood {
-    /// The disk is nearly full.
+    /// The disk is low on space, so client writes are rejected.
     pub refuse_writes: bool,
-    /// The disk is so full that entries of partitions are not taken from their leaders either: they are as lost as on a bad network.
+    /// The disk is so full that replicas also drop the log entries that their leaders send. To
+    /// Raft, this looks like message loss.
     pub refuse_entries: bool,
-    /// This node's wall clock is far ahead of its peers'.
+    /// This node's wall clock is far ahead of its peers' clocks.
     pub clock_ahead: bool,
-    /// So many requests a partition remembers at most; 0: the default.
+    /// The maximum number of request IDs in a partition's dedup table. 0 selects the default.
     pub requests_max: usize,
 }
 
+/// The progress of a write at the leader.
 #[derive(Debug)]
 enum Stage {
     Queued,
@@ -79,24 +107,26 @@ enum Stage {
     Proposed { term: u64, reply: ForwardReply },
 }
 
+/// A write that the leader has admitted and not yet responded to.
 #[derive(Debug)]
-struct Writing {
+struct PendingWrite {
     forward: Forward,
     to: ReplyTo,
     stage: Stage,
-    /// When it came, monotonic µs.
+    /// The arrival time, in monotonic microseconds.
     since: u64,
 }
 
-/// Something that may be answered only by who is still leader.
+/// A read or a response that must wait until ReadIndex has verified the leadership.
 #[derive(Debug)]
-enum Guarded {
+enum Gated {
     Read(Forward, ReplyTo),
     Reply(ForwardReply, ReplyTo),
 }
 
+/// An engine read in flight, by what the leader does with its result.
 #[derive(Debug)]
-enum Reading {
+enum PendingRead {
     Evaluate {
         id: RequestId,
         generation: u64,
@@ -113,10 +143,11 @@ enum Reading {
     },
 }
 
+/// A ReadIndex request in flight, with the reads and responses that wait for it.
 #[derive(Debug)]
-struct Confirming {
-    guarded: Vec<Guarded>,
-    asked_at: u64,
+struct PendingReadIndex {
+    gated: Vec<Gated>,
+    sent_at: u64,
 }
 
 /// One replica of a partition.
@@ -124,38 +155,43 @@ struct Confirming {
 pub struct Partition {
     pub state: ReplicaState,
     pub requests: RequestTable,
-    /// Leader that has applied an entry of its own term.
+    /// Whether this replica leads and has applied an entry of its own term.
     serving: bool,
-    /// Grows with each change of role or range.
+    /// Increases with each change of role or range, which invalidates the reads in flight.
     generation: u64,
     clock: HybridClock,
     latches: Latches,
-    writes: BTreeMap<RequestId, Writing>,
+    writes: BTreeMap<RequestId, PendingWrite>,
     proposed: BTreeMap<u64, RequestId>,
-    /// Requests that came before the leader served.
+    /// Requests that wait for a leader to be ready, or for a split or leader transfer to finish.
     waiting: Vec<(Forward, ReplyTo)>,
-    reading: BTreeMap<u64, Reading>,
-    unconfirmed: Vec<Guarded>,
-    confirming: BTreeMap<u64, Confirming>,
-    confirmed: Vec<(u64, Vec<Guarded>)>,
-    entries: EntriesAtWork,
+    reading: BTreeMap<u64, PendingRead>,
+    read_index_queue: Vec<Gated>,
+    read_index_sent: BTreeMap<u64, PendingReadIndex>,
+    confirmed: Vec<(u64, Vec<Gated>)>,
+    entries: EntryQueue,
     pub intents: Intents,
-    ends: Ends,
-    deletes: Deletes,
-    /// The table, as the metadata of revision `defined_at` have it; none for the entries of a global index.
+    resolutions: Resolutions,
+    deletes: DeleteVersions,
+    /// The table's definition at metadata revision `defined_at`. `None` in a partition of a global
+    /// index.
     definition: Option<Arc<Definition>>,
     defined_at: u64,
     splits: split::Splits,
-    /// Of the items of a table with local indexes.
+    /// The large item collections, if the table has local indexes.
     pub collections: Collections,
-    /// Since they were last taken.
+    /// The number of commands that were skipped at apply time. The reactor collects and resets this
+    /// counter and the following ones.
     pub not_applied: u64,
+    /// The number of retries that the dedup table detected.
     pub duplicates: u64,
+    /// The number of writes rejected because their deadline was in the past or too far ahead.
     pub misdated: u64,
+    /// The number of writes throttled because the dedup table was full.
     pub ids_full: u64,
 }
 
-/// A row's record: the item under the header that says when it was written.
+/// Encodes a row's record: a header with the HLC timestamp, followed by the item.
 pub(crate) fn record_of(stamp: Hybrid, item: &[u8]) -> Bytes {
     let record = record::Record {
         clock: stamp.0,
@@ -171,7 +207,7 @@ pub(crate) fn record_of(stamp: Hybrid, item: &[u8]) -> Bytes {
     out.into()
 }
 
-/// A record that says that a row ended.
+/// Encodes a tombstone, the record of a deleted row.
 pub(crate) fn tombstone_of(stamp: Hybrid) -> Bytes {
     let record = record::Record {
         clock: stamp.0,
@@ -200,13 +236,13 @@ impl Partition {
             proposed: BTreeMap::new(),
             waiting: Vec::new(),
             reading: BTreeMap::new(),
-            unconfirmed: Vec::new(),
-            confirming: BTreeMap::new(),
+            read_index_queue: Vec::new(),
+            read_index_sent: BTreeMap::new(),
             confirmed: Vec::new(),
-            entries: EntriesAtWork::default(),
+            entries: EntryQueue::default(),
             intents: Intents::default(),
-            ends: Ends::default(),
-            deletes: Deletes::default(),
+            resolutions: Resolutions::default(),
+            deletes: DeleteVersions::default(),
             definition: None,
             defined_at: 0,
             splits: split::Splits::default(),
@@ -218,32 +254,32 @@ impl Partition {
         }
     }
 
-    /// Leads and may serve.
+    /// Returns whether this replica leads and has applied an entry of its own term.
     pub fn is_serving(&self) -> bool {
         self.serving
     }
 
-    /// Requests under way.
+    /// Returns the number of in-flight requests.
     pub fn load(&self) -> usize {
         self.writes.len()
             + self.waiting.len()
             + self.reading.len()
-            + self.unconfirmed.len()
+            + self.read_index_queue.len()
             + self.entries.len()
-            + self.ends.len()
+            + self.resolutions.len()
     }
 
-    /// Whether no request waits for anything, time included.
+    /// Returns whether no request is in flight and no timer is running.
     pub fn is_idle(&self) -> bool {
         self.load() == 0
-            && self.confirming.is_empty()
+            && self.read_index_sent.is_empty()
             && self.confirmed.is_empty()
-            && self.splits.hopeful_until == 0
+            && self.splits.leader_wait_until == 0
     }
 
-    /// Learns what the metadata of a revision say of its table.
+    /// Updates the table definition to that of metadata revision `revision`.
     pub fn define(&mut self, table: Option<&Arc<crate::meta::records::Table>>, revision: u64) {
-        // One that has yet to be told its range is of no table that is known.
+        // An uninitialized replica does not know its table yet.
         if self.defined_at == revision || self.state.table == 0 {
             return;
         }
@@ -263,7 +299,7 @@ impl Partition {
 
     // ---- requests ----
 
-    /// Takes a request that was routed here.
+    /// Handles a request that a gateway routed to this replica.
     pub fn on_request(
         &mut self,
         group: &mut Group,
@@ -289,13 +325,13 @@ impl Partition {
                     refusal(
                         &forward,
                         Refusal::Validation,
-                        "an operation that this version does not know",
+                        "this version does not support the operation",
                     ),
                 );
             }
         };
         if !self.holds(&forward) {
-            return self.refuse_route(group, &forward, to, Refusal::StaleRoute, fx);
+            return self.reject_misrouted(group, &forward, to, Refusal::StaleRoute, fx);
         }
         let fresh_at = group.fresh_at(now);
         if !strong && fresh_at > 0 && now.mono_us < fresh_at.saturating_add(EVENTUAL_US) {
@@ -306,7 +342,7 @@ impl Partition {
             return;
         }
         if !group.may_propose() || mood.clock_ahead {
-            return self.refuse_route(group, &forward, to, Refusal::NotLeader, fx);
+            return self.reject_misrouted(group, &forward, to, Refusal::NotLeader, fx);
         }
         if self.load() >= REQUESTS_MAX {
             return fx.reply(
@@ -314,7 +350,7 @@ impl Partition {
                 refusal(
                     &forward,
                     Refusal::Throttled,
-                    "too many requests are under way in this partition",
+                    "too many requests are in flight in this partition",
                 ),
             );
         }
@@ -337,7 +373,7 @@ impl Partition {
             Some(Operation::Finish(_)) => self.on_finish(group, forward, to, now, fx),
             Some(Operation::Entries(_)) => self.on_entries(forward, to, mood, now, fx),
             _ if self.lease_until(group) > now.mono_us => self.read(forward, to, true, fx),
-            _ => self.unconfirmed.push(Guarded::Read(forward, to)),
+            _ => self.read_index_queue.push(Gated::Read(forward, to)),
         }
     }
 
@@ -352,14 +388,14 @@ impl Partition {
                 let first = entries.entries.first();
                 first.is_some_and(|first| self.state.holds(&first.row))
             }
-            // A change log is read by the name of its group, whatever the range is by now.
+            // Change log reads address a group, regardless of its current range.
             Some(Operation::Rows(rows)) => return rows.group == self.state.group,
             None => false,
         };
         range && forward.range_version == self.state.range_version && !self.is_emptied()
     }
 
-    fn refuse_route(
+    fn reject_misrouted(
         &self,
         group: &Group,
         forward: &Forward,
@@ -379,12 +415,14 @@ impl Partition {
         );
     }
 
-    /// Whether a read is for an evaluation: then the raw record is wanted.
+    /// Returns whether the engine read `read` must return raw records, because it evaluates a
+    /// write.
     pub fn wants_record(&self, read: u64) -> bool {
         self.entries.is_read(read)
-            || matches!(self.reading.get(&read), Some(Reading::Evaluate { .. }))
+            || matches!(self.reading.get(&read), Some(PendingRead::Evaluate { .. }))
     }
 
+    /// Continues the request that issued the engine read `read`.
     pub fn on_read(
         &mut self,
         group: &mut Group,
@@ -398,20 +436,21 @@ impl Partition {
                 ReadResult::Records(records) => Ok(records),
                 ReadResult::Failed(words) | ReadResult::Invalid(words) => Err(words),
                 ReadResult::Record(_) | ReadResult::Answer(_) => {
-                    Err("another answer was due".into())
+                    Err("unexpected read result: expected raw records".into())
                 }
             };
             return self.on_entries_read(group, read, found, now, fx);
         }
         match self.reading.remove(&read) {
-            // A record that was read before this replica led again may be old, though the same request is under way again.
-            Some(Reading::Evaluate { id, generation })
+            // A record that was read before this replica regained leadership may be stale, even if
+            // the same request is in flight again.
+            Some(PendingRead::Evaluate { id, generation })
                 if generation == self.generation || active(Mutant::CommitsDeposedCommand) =>
             {
                 self.on_record(group, id, result, now, fx);
             }
-            Some(Reading::Evaluate { .. }) => {}
-            Some(Reading::Leased {
+            Some(PendingRead::Evaluate { .. }) => {}
+            Some(PendingRead::Leased {
                 forward,
                 to,
                 generation,
@@ -421,12 +460,12 @@ impl Partition {
                 if generation == self.generation && held {
                     fx.reply(to, self.read_reply(&forward, result));
                 } else if generation == self.generation {
-                    self.unconfirmed.push(Guarded::Read(forward, to));
+                    self.read_index_queue.push(Gated::Read(forward, to));
                 } else {
-                    self.refuse_late(group, &forward, to, fx);
+                    self.reject_outdated_read(group, &forward, to, fx);
                 }
             }
-            Some(Reading::Confirmed {
+            Some(PendingRead::Confirmed {
                 forward,
                 to,
                 generation,
@@ -434,26 +473,28 @@ impl Partition {
                 if generation == self.generation {
                     fx.reply(to, self.read_reply(&forward, result));
                 } else {
-                    self.refuse_late(group, &forward, to, fx);
+                    self.reject_outdated_read(group, &forward, to, fx);
                 }
             }
             None => {}
         }
     }
 
-    /// Notes how late it is by what was applied, so that a replica that leads one day goes on from there.
+    /// Advances the HLC to the latest applied timestamp, so that time continues from there if this
+    /// replica becomes the leader.
     pub fn hear_time(&mut self, now: Now) {
         self.clock.hear(Hybrid(self.state.stamp), now);
     }
 
-    /// The partition's time, above all that it was before.
+    /// Returns a new HLC timestamp, greater than all earlier ones of this partition.
     fn stamp(&mut self, now: Now) -> Hybrid {
         self.clock.tick(Hybrid(self.state.stamp), now)
     }
 
     // ---- role ----
 
-    /// The group's role or leader changed.
+    /// Handles a change of the group's role or leader. Unless this replica leads, fails the
+    /// in-flight requests.
     pub fn on_turn(&mut self, group: &Group, fx: &mut Effects) {
         if group.is_leader() {
             return;
@@ -461,7 +502,7 @@ impl Partition {
         self.generation += 1;
         self.serving = false;
         let leader = group.leader().map_or(0, |(_, node)| node.0);
-        let lost = |forward: &Forward, why| ForwardReply {
+        let error_reply = |forward: &Forward, why| ForwardReply {
             leader,
             ..refusal(forward, why, "")
         };
@@ -476,39 +517,39 @@ impl Partition {
             } else {
                 Refusal::NotLeader
             };
-            fx.reply(writing.to, lost(&writing.forward, why));
+            fx.reply(writing.to, error_reply(&writing.forward, why));
         }
         self.proposed.clear();
         self.latches.clear();
         self.splits.proposed = None;
-        self.drop_entries(leader, fx);
-        self.drop_ends(leader, fx);
+        self.fail_entries(leader, fx);
+        self.fail_resolutions(leader, fx);
         if leader > 0 {
-            self.splits.hopeful_until = 0;
+            self.splits.leader_wait_until = 0;
         }
-        let waiting = match self.splits.hopeful_until {
+        let waiting = match self.splits.leader_wait_until {
             0 => std::mem::take(&mut self.waiting),
             _ => Vec::new(),
         };
         for (forward, to) in waiting {
-            fx.reply(to, lost(&forward, Refusal::NotLeader));
+            fx.reply(to, error_reply(&forward, Refusal::NotLeader));
         }
-        let guarded = std::mem::take(&mut self.unconfirmed)
+        let gated = std::mem::take(&mut self.read_index_queue)
             .into_iter()
             .chain(
-                std::mem::take(&mut self.confirming)
+                std::mem::take(&mut self.read_index_sent)
                     .into_values()
-                    .flat_map(|c| c.guarded),
+                    .flat_map(|c| c.gated),
             )
             .chain(
                 std::mem::take(&mut self.confirmed)
                     .into_iter()
-                    .flat_map(|(_, guarded)| guarded),
+                    .flat_map(|(_, gated)| gated),
             );
-        for guarded in guarded {
-            match guarded {
-                Guarded::Read(forward, to) => fx.reply(to, lost(&forward, Refusal::NotLeader)),
-                Guarded::Reply(reply, to) => {
+        for gated in gated {
+            match gated {
+                Gated::Read(forward, to) => fx.reply(to, error_reply(&forward, Refusal::NotLeader)),
+                Gated::Reply(reply, to) => {
                     let reply = ForwardReply {
                         refusal: Some(Refusal::NotLeader as i32),
                         leader,
@@ -521,7 +562,8 @@ impl Partition {
         }
     }
 
-    /// Requests that waited until the leader serves, unless it hands over: then they wait for the next.
+    /// Takes the waiting requests once the leader can serve them. During a leader transfer, they
+    /// keep waiting for the next leader.
     pub fn take_waiting(&mut self, group: &Group) -> Vec<(Forward, ReplyTo)> {
         if self.serving && !self.is_splitting() && !group.hands_over() {
             std::mem::take(&mut self.waiting)
@@ -530,7 +572,7 @@ impl Partition {
         }
     }
 
-    /// Takes the place of what was there, after a snapshot was installed.
+    /// Replaces the state after a snapshot was installed.
     pub fn restored(&mut self, state: ReplicaState, requests: RequestTable, intents: Intents) {
         self.generation += 1;
         self.state = state;
@@ -540,7 +582,7 @@ impl Partition {
         self.serving = false;
     }
 
-    /// The group's id.
+    /// Returns the ID of the partition's Raft group.
     pub fn group(&self) -> GroupId {
         self.state.group()
     }

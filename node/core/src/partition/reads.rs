@@ -1,23 +1,26 @@
-//! Reads at a replica: as it is, under the leader's lease, or confirmed by a majority.
+//! Serves reads at a replica: eventual reads, lease reads and ReadIndex reads.
 
 use super::replies::refusal;
-use super::{Confirming, Effects, Guarded, Partition, ReadResult, Reading, ReplyTo, feeds};
+use super::{PendingReadIndex, Effects, Gated, Partition, ReadResult, PendingRead, ReplyTo, feeds};
 use crate::api::{Answer, Get, Got, LogState, Operation, RowsRead};
 use crate::consensus::Group;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardReply, Refusal};
 
-/// A read-index that is not answered is asked again after this long, µs.
-const CONFIRM_AGAIN_US: u64 = 300_000;
+/// The time after which a ReadIndex request without a response is retried, in microseconds.
+const READ_INDEX_RETRY_US: u64 = 300_000;
 
 impl Partition {
+    /// Starts a read, unless it must wait for an intent. If `leased` is set, the lease is checked
+    /// again after the engine read.
     pub(super) fn read(&mut self, forward: Forward, to: ReplyTo, leased: bool, fx: &mut Effects) {
-        if let Some((forward, to)) = self.hold_read(forward, to, leased, fx) {
-            self.read_as_it_is(forward, to, leased, fx);
+        if let Some((forward, to)) = self.block_read(forward, to, leased, fx) {
+            self.read_ignoring_intent(forward, to, leased, fx);
         }
     }
 
-    pub(super) fn read_as_it_is(
+    /// Starts a read of the stored item, even if the row has an intent.
+    pub(super) fn read_ignoring_intent(
         &mut self,
         forward: Forward,
         to: ReplyTo,
@@ -30,13 +33,13 @@ impl Partition {
         let id = fx.read(operation);
         let generation = self.generation;
         let reading = if leased {
-            Reading::Leased {
+            PendingRead::Leased {
                 forward,
                 to,
                 generation,
             }
         } else {
-            Reading::Confirmed {
+            PendingRead::Confirmed {
                 forward,
                 to,
                 generation,
@@ -73,15 +76,15 @@ impl Partition {
             ReadResult::Record(_) | ReadResult::Records(_) => refusal(
                 forward,
                 Refusal::Storage,
-                "a raw record where an answer was due",
+                "unexpected read result: got a raw record",
             ),
         }
     }
 
-    /// What a transaction is told of an item.
+    /// Prepares the result of a transactional read, which always includes a version.
     fn versioned(&self, get: &Get, got: Got) -> Got {
         let version = match got.version {
-            // One that is not there has no version of its own.
+            // An absent item has no version of its own.
             0 => self.deletes.version_of(&get.row),
             own => own,
         };
@@ -101,58 +104,60 @@ impl Partition {
         }
     }
 
-    /// Asks for what is not confirmed yet; called once a step.
+    /// Sends one ReadIndex request for all reads and responses that need one, including those whose
+    /// request timed out. Called once per reactor step.
     pub fn confirm(&mut self, group: &mut Group, now: Now, fx: &mut Effects) {
         if !self.serving || !group.is_leader() {
             return;
         }
-        let late: Vec<u64> = self
-            .confirming
+        let timed_out: Vec<u64> = self
+            .read_index_sent
             .iter()
-            .filter(|(_, c)| now.mono_us > c.asked_at + CONFIRM_AGAIN_US)
+            .filter(|(_, c)| now.mono_us > c.sent_at + READ_INDEX_RETRY_US)
             .map(|(context, _)| *context)
             .collect();
-        for context in late {
-            if let Some(confirming) = self.confirming.remove(&context) {
-                self.unconfirmed.extend(confirming.guarded);
+        for context in timed_out {
+            if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
+                self.read_index_queue.extend(read_index_sent.gated);
             }
         }
-        if self.unconfirmed.is_empty() {
+        if self.read_index_queue.is_empty() {
             return;
         }
         fx.next_read += 1;
         let context = fx.next_read;
-        self.confirming.insert(
+        self.read_index_sent.insert(
             context,
-            Confirming {
-                guarded: std::mem::take(&mut self.unconfirmed),
-                asked_at: now.mono_us,
+            PendingReadIndex {
+                gated: std::mem::take(&mut self.read_index_queue),
+                sent_at: now.mono_us,
             },
         );
         group.read_index(context);
     }
 
-    /// A majority confirmed: what was asked under `context` may be answered once `index` is applied.
+    /// Handles the completion of ReadIndex request `context`. Its reads can be served once `index`
+    /// is applied.
     pub fn on_confirmed(&mut self, context: u64, index: u64, fx: &mut Effects) {
-        if let Some(confirming) = self.confirming.remove(&context) {
-            self.confirmed.push((index, confirming.guarded));
-            self.serve_confirmed(fx);
+        if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
+            self.confirmed.push((index, read_index_sent.gated));
+            self.serve_read_index(fx);
         }
     }
 
-    pub(super) fn serve_confirmed(&mut self, fx: &mut Effects) {
+    pub(super) fn serve_read_index(&mut self, fx: &mut Effects) {
         let applied = self.state.applied_index;
         let (ready, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.confirmed)
             .into_iter()
             .partition(|(index, _)| *index <= applied);
         self.confirmed = rest;
-        for guarded in ready.into_iter().flat_map(|(_, guarded)| guarded) {
-            match guarded {
-                Guarded::Reply(reply, to) => fx.reply(to, reply),
-                Guarded::Read(forward, to) if self.holds(&forward) => {
+        for gated in ready.into_iter().flat_map(|(_, gated)| gated) {
+            match gated {
+                Gated::Reply(reply, to) => fx.reply(to, reply),
+                Gated::Read(forward, to) if self.holds(&forward) => {
                     self.read(forward, to, false, fx)
                 }
-                Guarded::Read(forward, to) => {
+                Gated::Read(forward, to) => {
                     let reply = ForwardReply {
                         records: self.records(Refusal::StaleRoute),
                         ..refusal(&forward, Refusal::StaleRoute, "")
@@ -172,9 +177,9 @@ mod tests {
     use crate::partition::command::ReplicaState;
 
     #[test]
-    fn a_transaction_is_told_the_version_alone_if_it_has_the_item() {
+    fn version_only_read_omits_item() {
         let partition = Partition::new(ReplicaState::default());
-        let told = |version_only| {
+        let read = |version_only| {
             let get = Get {
                 transactional: true,
                 version_only,
@@ -184,16 +189,16 @@ mod tests {
                 operation: Some(Operation::Get(get)),
                 ..Default::default()
             };
-            let there = Got {
+            let stored = Got {
                 item: Some(Bytes::from_static(b"item")),
                 version: 7,
             };
-            let reply = partition.read_reply(&forward, ReadResult::Answer(Answer::Got(there)));
+            let reply = partition.read_reply(&forward, ReadResult::Answer(Answer::Got(stored)));
             match reply.answer {
                 Some(Answer::Got(got)) => (got.item.is_some(), got.version),
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!((told(false), told(true)), ((true, 7), (false, 7)));
+        assert_eq!((read(false), read(true)), ((true, 7), (false, 7)));
     }
 }

@@ -1,14 +1,16 @@
-//! Refusals, in the words that clients get.
+//! Builds the error responses of a partition.
 
 use crate::api::{Error, Pressed};
 use crate::time::Hybrid;
 use crate::wire::{Forward, ForwardReply, Refusal};
 
-/// A request may not ask to be remembered for longer than this, ms.
+/// The furthest that a deadline may lie in the future, in milliseconds. This bounds how long a
+/// request ID stays in the dedup table.
 const DEADLINE_MAX_MS: u64 = 120_000;
 
-/// Whether a refusal follows from what was read, so that only who is still leader may give it.
-pub(super) fn rests_on_read(reply: &ForwardReply) -> bool {
+/// Returns whether a rejection depends on stored data. Only a verified leader may return such a
+/// rejection.
+pub(super) fn depends_on_read(reply: &ForwardReply) -> bool {
     [
         Refusal::ConditionFailed,
         Refusal::Validation,
@@ -19,24 +21,26 @@ pub(super) fn rests_on_read(reply: &ForwardReply) -> bool {
     .any(|&r| reply.refusal == Some(r as i32))
 }
 
-/// Refuses a request whose deadline has passed by the partition's time, or is too far away by it: then ids would be remembered for too long.
-/// Either may be the fault of a wall clock. So whoever sent it is told the time.
+/// Rejects a request whose deadline has passed or is too far ahead, by the partition's HLC. A
+/// distant deadline would keep its ID in the dedup table for too long. A wrong wall clock can cause
+/// either case, so the response includes the partition's time.
 pub(super) fn misdated(forward: &Forward, time: Hybrid) -> Option<ForwardReply> {
     let deadline = Hybrid(forward.deadline);
-    let (why, words) = if time > deadline {
+    let (why, message) = if time > deadline {
         (Refusal::Expired, "the deadline has passed")
     } else if deadline.wall_ms() > time.wall_ms() + DEADLINE_MAX_MS {
-        let words = "the clock of the node that forwarded this is far ahead";
-        (Refusal::Throttled, words)
+        let message = "the clock of the node that forwarded this is far ahead";
+        (Refusal::Throttled, message)
     } else {
         return None;
     };
     Some(ForwardReply {
         time: time.0,
-        ..refusal(forward, why, words)
+        ..refusal(forward, why, message)
     })
 }
 
+/// Builds an error response to `forward`.
 pub(super) fn refusal(
     forward: &Forward,
     refusal: Refusal,
@@ -51,7 +55,7 @@ pub(super) fn refusal(
     }
 }
 
-/// Refuses what is too much for one part of a table.
+/// Builds a throttling response that names the overloaded part of the table.
 pub(super) fn pressed(forward: &Forward, part: Pressed) -> ForwardReply {
     let error = Error::Pressed(part).to_string();
     ForwardReply {

@@ -1,7 +1,9 @@
-//! The ids of requests that were applied, so that a retry finds its first answer instead of being applied again.
+//! The dedup table: the IDs and outcomes of applied requests. A retry gets the original response
+//! and is not applied again.
 //!
-//! An id is forgotten only once the partition's hybrid time has passed its deadline, past which no command of it is applied any more:
-//! so an `ADD` never counts twice. The table is part of the group's state: rows in the engine, snapshots and splits carry it.
+//! An ID is evicted only after the partition's HLC has passed the request's deadline. No command of
+//! that request can be applied after that, so an `ADD` never counts twice. The table is part of the
+//! replicated state: it is stored in the engine, and snapshots and splits carry it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,21 +17,24 @@ use crate::store::{Batch, Keyspace};
 use crate::time::Hybrid;
 use crate::wire::RequestId;
 
-/// Ids and bytes at which a leader takes no more writes until some are forgotten.
+/// The number of IDs at which a leader throttles writes until some are evicted.
 const IDS_MAX: usize = 400_000;
+/// The size of the table, in bytes, at which a leader throttles writes.
 const BYTES_MAX: usize = 64 << 20;
+/// The estimated memory overhead per ID, in bytes.
 const ID_BYTES: usize = 120;
-/// Inherited ids that share a row.
+/// The maximum number of inherited IDs that share one engine row.
 const IDS_PER_ROW: usize = 256;
 
+/// The dedup table of one partition.
 #[derive(Debug, Default)]
 pub struct RequestTable {
     by_id: BTreeMap<RequestId, (Hybrid, Bytes)>,
-    /// In order of application: (index, id, deadline).
+    /// The log index, ID and deadline of each request, in apply order.
     order: VecDeque<(u64, RequestId, Hybrid)>,
     bytes: usize,
-    /// Of the oldest ones, those whose deadline a leader has seen pass: their number and bytes.
-    passed: (usize, usize),
+    /// The number and bytes of the oldest requests that the leader has found to be expired.
+    expired: (usize, usize),
 }
 
 impl RequestTable {
@@ -37,7 +42,8 @@ impl RequestTable {
         self.by_id.get(id).map(|(_, outcome)| outcome)
     }
 
-    /// Whether more than so many bytes are remembered for nothing: the deadlines of the oldest and of the newest have passed.
+    /// Returns whether the table exceeds `bytes` bytes and both its oldest and its newest request
+    /// have expired.
     pub fn is_stale(&self, time: Hybrid, bytes: usize) -> bool {
         let ends = [self.order.front(), self.order.back()];
         let mut ends = ends.into_iter().flatten();
@@ -46,8 +52,8 @@ impl RequestTable {
             && !active(Mutant::StaysFullOfRequests)
     }
 
-    /// Whether a leader whose time it is takes no more writes; `ids_max`: 0 for the default. What the next write makes forgotten does not
-    /// count: without that write it would stay for long.
+    /// Returns whether a leader must throttle writes at `time`. An `ids_max` of 0 selects the
+    /// default. Expired IDs do not count, because it takes a write to evict them promptly.
     pub fn is_full(&mut self, time: Hybrid, ids_max: usize) -> bool {
         let ids_max = match ids_max {
             0 => IDS_MAX,
@@ -57,14 +63,14 @@ impl RequestTable {
         if !is_over(self.order.len(), self.bytes) {
             return false;
         }
-        while let Some((_, id, deadline)) = self.order.get(self.passed.0)
+        while let Some((_, id, deadline)) = self.order.get(self.expired.0)
             && *deadline < time
             && !active(Mutant::StaysFullOfRequests)
         {
-            self.passed.0 += 1;
-            self.passed.1 += self.bytes_of(id);
+            self.expired.0 += 1;
+            self.expired.1 += self.bytes_of(id);
         }
-        let (ids, bytes) = self.passed;
+        let (ids, bytes) = self.expired;
         is_over(self.order.len() - ids, self.bytes - bytes)
     }
 
@@ -80,7 +86,7 @@ impl RequestTable {
         self.order.is_empty()
     }
 
-    /// Notes what the entry `index` applied.
+    /// Records the request that log entry `index` applied.
     pub fn insert(
         &mut self,
         group: GroupId,
@@ -96,7 +102,7 @@ impl RequestTable {
         self.load(index, remembered);
     }
 
-    /// Takes over a row.
+    /// Adds the requests of an engine row in memory only.
     pub fn load(&mut self, index: u64, remembered: Remembered) {
         let Remembered {
             id,
@@ -104,7 +110,8 @@ impl RequestTable {
             outcome,
             more,
         } = remembered;
-        // A copy: the bytes are a part of the whole command, which would stay in memory with them.
+        // Copy the outcome. It is a slice of the command and would keep the whole command in
+        // memory.
         let outcome = Bytes::copy_from_slice(&outcome);
         self.bytes += ID_BYTES + outcome.len();
         self.order.push_back((index, id, Hybrid(deadline)));
@@ -114,8 +121,9 @@ impl RequestTable {
         }
     }
 
-    /// The rows with which a partition begins that is split off now: what is remembered still, in few rows. Whose row a request was for is not
-    /// known any more, so both sides remember all.
+    /// Returns the dedup rows that the child of a split starts with: the unexpired requests, packed
+    /// into few rows. The table does not record which item a request wrote, so both partitions keep
+    /// all requests.
     pub fn inherited(&self, time: Hybrid) -> Vec<(u64, Remembered)> {
         let mut rows: Vec<(u64, Remembered)> = Vec::new();
         for (_, id, deadline) in &self.order {
@@ -139,7 +147,7 @@ impl RequestTable {
         rows
     }
 
-    /// Forgets the oldest ids whose deadline is before `time`.
+    /// Evicts the oldest IDs whose deadline is before `time`.
     pub fn forget(&mut self, group: GroupId, time: Hybrid, batch: &mut Batch) {
         while let Some(&(index, id, deadline)) = self.order.front() {
             if deadline >= time && !active(Mutant::ForgetsRequestIds) {
@@ -149,9 +157,9 @@ impl RequestTable {
             let bytes = self.bytes_of(&id);
             self.by_id.remove(&id);
             self.bytes -= bytes;
-            if self.passed.0 > 0 {
-                self.passed.0 -= 1;
-                self.passed.1 -= bytes;
+            if self.expired.0 > 0 {
+                self.expired.0 -= 1;
+                self.expired.1 -= bytes;
             }
             if self.order.front().is_none_or(|(next, ..)| *next != index) {
                 batch.delete(Keyspace::State, request_key(group, index));
@@ -175,7 +183,7 @@ mod tests {
         }
     }
 
-    /// A table with requests of these deadlines.
+    /// Returns a table of requests with these deadlines.
     fn table(deadlines: impl IntoIterator<Item = u64>, outcome: &Bytes) -> RequestTable {
         let mut table = RequestTable::default();
         for (number, deadline) in (1..).zip(deadlines) {
@@ -185,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_takes_writes_again_once_deadlines_have_passed() {
+    fn expired_requests_do_not_count_as_full() {
         let nothing = Bytes::new();
         let mut table = table([5, 5, 9, 6], &nothing);
         assert!(!table.is_full(Hybrid(1), 5) && table.is_full(Hybrid(5), 4));
-        assert!(!table.is_full(Hybrid(6), 4), "two will be forgotten");
+        assert!(!table.is_full(Hybrid(6), 4), "two requests have expired");
         assert!(table.is_full(Hybrid(6), 2));
-        // Behind the third, whose deadline has not passed, none will be.
+        // Eviction stops at the third request, whose deadline has not passed.
         assert!(table.is_full(Hybrid(8), 2));
         let mut batch = Batch::default();
         table.insert(GROUP, 5, remembered(5, 20, &nothing), &mut batch);
@@ -199,11 +207,11 @@ mod tests {
         assert_eq!(table.len(), 3);
         assert!(table.is_full(Hybrid(8), 3) && !table.is_full(Hybrid(10), 3));
         table.forget(GROUP, Hybrid(30), &mut batch);
-        assert!(table.is_empty() && table.bytes == 0 && table.passed == (0, 0));
+        assert!(table.is_empty() && table.bytes == 0 && table.expired == (0, 0));
     }
 
     #[test]
-    fn it_is_stale_once_the_first_and_the_last_deadline_have_passed() {
+    fn stale_after_first_and_last_deadline() {
         let table = table([5, 20, 9], &Bytes::new());
         let is_stale = |time| table.is_stale(Hybrid(time), 3 * ID_BYTES - 1);
         assert!(!is_stale(5) && !is_stale(9) && is_stale(10));
@@ -211,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_fill_it_too_and_go() {
+    fn large_outcomes_fill_table_until_expiry() {
         let large = Bytes::from(vec![0_u8; 1 << 20]);
         let mut table = table([5; 64], &large);
         assert!(table.is_full(Hybrid(5), 0));
@@ -219,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_keeps_no_command_in_memory() {
+    fn outcome_does_not_retain_command_buffer() {
         let command = Bytes::from(vec![0_u8; 1 << 20]);
         let table = table([5], &command.slice(..8));
         let kept = table.get(&RequestId {

@@ -1,15 +1,18 @@
-//! A partition is split: what its leader does about it, and what applying it does on every replica (`DESIGN.md` of this crate, "A split").
+//! Proposes and applies partition splits. See "A split" in this crate's `DESIGN.md`.
 //!
 //! ```text
-//!   intent of this epoch ─► no lease, no evaluation ─► propose ─► applied by each replica, in one engine batch:
-//!        parent  [start, at)  range version + 1                    child  [at, end)  the same range version, members of the same nodes,
-//!                                                                         stamp, request ids, readers of the change log
+//!   split planned for this epoch ─► suspend lease and writes ─► propose ─► apply in one batch:
+//!     parent  [start, at)  range version + 1
+//!     child   [at, end)    the same range version, replicas on the same nodes; inherits the HLC
+//!                          timestamp, the dedup table and the change log consumers
 //! ```
 //! Invariants:
-//! - Nothing that was decided before a split is applied, answered or read from behind it: its range version is another by then.
-//! - From proposing a split until it is applied the leader has no lease: others may have applied it, and lead the child.
-//! - A child's log begins behind the parent's entry that split it, so that inherited requests, whose rows have lower numbers, never collide
-//!   with its own.
+//! - Nothing that was evaluated before a split is applied or returned after it, because the range
+//!   version has changed.
+//! - The leader has no lease between proposing and applying a split, because another replica may
+//!   already have applied it and lead the child.
+//! - The child's log starts after the parent's split entry. Inherited dedup rows have lower
+//!   numbers, so they never collide with the child's own.
 
 use prost::Message;
 use raft::eraftpb::Entry;
@@ -18,7 +21,7 @@ use super::command::{
     Command, Do, Place, Remembered, ReplicaState, intent_key, replica_key, request_key,
 };
 use super::intents::Intents;
-use super::{Effects, Guarded, Mood, Partition, REQUESTS_MAX, ReplyTo, Stage, feeds, refusal};
+use super::{Effects, Gated, Mood, Partition, REQUESTS_MAX, ReplyTo, Stage, feeds, refusal};
 use crate::api::Operation;
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicaId};
@@ -29,34 +32,35 @@ use crate::store::{KeyRange, Keyspace};
 use crate::time::{Hybrid, Now};
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
-/// The leader of a partition is expected to lead what was split off it, and whoever is handed a partition to lead that; requests wait
-/// for it so long, µs.
-const HOPE_US: u64 = 400_000;
+/// How long requests wait for an expected leader, in microseconds. The parent's leader is expected
+/// to lead the child of a split, and the target of a leader transfer to lead its partition.
+const LEADER_WAIT_US: u64 = 400_000;
 
-/// A replica of a partition that was split off.
+/// The initial state of a replica that a split created.
 #[derive(Clone, Debug)]
 pub struct Birth {
     pub state: ReplicaState,
-    /// Rows of the requests that it remembers.
+    /// The rows of the inherited dedup table.
     pub requests: Vec<(u64, Remembered)>,
-    /// What transactions have prepared in its range; their rows lie where they are.
+    /// The intents in the child's range. Their engine rows stay in place.
     pub intents: Intents,
-    /// Its parent is led here: it campaigns at once.
+    /// Whether the replica campaigns immediately, because this node leads its parent.
     pub campaigns: bool,
 }
 
-/// What a replica knows of its splits.
+/// A replica's in-memory state for splits and for waiting for a leader.
 #[derive(Debug, Default)]
 pub(super) struct Splits {
-    /// Log index of the split that this leader proposed and has not applied.
+    /// The log index of the split that this leader has proposed and not yet applied.
     pub proposed: Option<u64>,
-    /// What was split off last in this life of the process.
+    /// The child of the latest split since the process started.
     last: Option<records::Group>,
-    /// Until when requests wait for this replica to lead, or for the one that it hands over to, monotonic µs; 0: not at all.
-    pub hopeful_until: u64,
+    /// The monotonic time in microseconds until which requests wait for this replica, or for the
+    /// target of its leader transfer, to become the leader. 0 if they do not wait.
+    pub leader_wait_until: u64,
 }
 
-/// A replica's partition as the metadata would record it.
+/// Converts a replica's state to the partition's metadata record.
 fn record_of(state: &ReplicaState) -> records::Group {
     records::Group {
         id: state.group,
@@ -71,12 +75,13 @@ fn record_of(state: &ReplicaState) -> records::Group {
 }
 
 impl Partition {
-    /// Whether a split was proposed and is not decided.
+    /// Returns whether a split has been proposed and not yet applied.
     pub fn is_splitting(&self) -> bool {
         self.splits.proposed.is_some()
     }
 
-    /// Until when this replica may serve strong reads alone, monotonic µs; 0: not at all.
+    /// Returns the monotonic time in microseconds until which this replica may serve strong reads
+    /// without ReadIndex, or 0 if it has no lease.
     pub fn lease_until(&self, group: &Group) -> u64 {
         if self.is_splitting() && !active(Mutant::LeaseKeptOverSplit) {
             0
@@ -85,7 +90,8 @@ impl Partition {
         }
     }
 
-    /// Proposes a split that is meant for this very range and these very members; false if it can't be proposed now, or ever.
+    /// Proposes a split that was planned for the current range and members. Returns `false` if the
+    /// split is obsolete or cannot be proposed now.
     pub fn propose_split(&mut self, group: &mut Group, split: &records::Split, now: Now) -> bool {
         if !self.serving
             || self.is_splitting()
@@ -110,10 +116,12 @@ impl Partition {
         true
     }
 
-    /// Whether a split is for the present epoch and gives each member a replica of the child on its node.
+    /// Returns whether `split` matches the current epoch and gives each member's node a replica of
+    /// the child.
     pub fn can_split(&self, split: &records::Split) -> bool {
         let state = &self.state;
-        // In the middle of a move that was turned round a node may have two, and the child would have one there that both votes and learns.
+        // During a reversed move, a node may have two replicas. The child's single replica there
+        // would be both a voter and a learner.
         let nodes: std::collections::BTreeSet<u64> = state.places.iter().map(|p| p.node).collect();
         let has_child = |place: &Place| split.members.iter().any(|m| m.node == place.node);
         (split.range_version, split.member_version) == (state.range_version, state.member_version)
@@ -125,8 +133,9 @@ impl Partition {
             && state.places.iter().all(has_child)
     }
 
-    /// A write whose row was read while a split is under way waits for its outcome.
-    pub(super) fn put_off(&mut self, id: RequestId, fx: &mut Effects) {
+    /// Releases a write's latch and requeues the write until the split or leader transfer has
+    /// finished.
+    pub(super) fn defer_write(&mut self, id: RequestId, fx: &mut Effects) {
         let Some(writing) = self.writes.remove(&id) else {
             return;
         };
@@ -173,14 +182,14 @@ impl Partition {
             true => Vec::new(),
             false => self.requests.inherited(Hybrid(self.state.stamp)),
         };
-        let beyond = self.intents.split_off(&split.at);
+        let child_intents = self.intents.split_off(&split.at);
         let intents = match active(Mutant::IntentsLostAtSplit) {
             true => Intents::default(),
-            false => beyond,
+            false => child_intents,
         };
         self.splits.last = Some(record_of(&child));
         if child.replica == 0 {
-            // No member any more: nobody here keeps what is behind the end.
+            // This replica is no longer a member, so this node does not keep the child's rows.
             fx.batch.delete_range(KeyRange {
                 keyspace: Keyspace::State,
                 start: intent_key(&child.start),
@@ -211,10 +220,11 @@ impl Partition {
                 campaigns: group.is_leader(),
             });
         }
-        self.turn_away(group, fx);
+        self.fail_in_flight(group, fx);
     }
 
-    /// The child's state at its birth, under the name of its replica on this node (0: there is none).
+    /// Returns the initial state of the child's replica on this node. Its replica ID is 0 if there
+    /// is none.
     fn child_of(&self, split: &records::Split, entry: &Entry) -> ReplicaState {
         let parent = &self.state;
         let node_of = |replica: u64| {
@@ -268,15 +278,16 @@ impl Partition {
         child
     }
 
-    /// Whatever is under way was asked of a range that is no more.
-    fn turn_away(&mut self, group: &Group, fx: &mut Effects) {
+    /// Fails all in-flight requests after a split, because they addressed the old range.
+    fn fail_in_flight(&mut self, group: &Group, fx: &mut Effects) {
         self.generation += 1;
         self.latches.clear();
         self.proposed.clear();
         let writes = std::mem::take(&mut self.writes).into_values();
-        let mut stale: Vec<(Forward, ReplyTo)> = self.take_held_reads();
+        let mut stale: Vec<(Forward, ReplyTo)> = self.take_blocked_reads();
         for writing in writes {
-            // Behind the split, and so never applied; but only its turn in the log will prove that to who asks again.
+            // A proposed write follows the split in the log and will not be applied. However, a
+            // retry can be sure of that only after the entry has been processed.
             let proposed = matches!(writing.stage, Stage::Proposed { .. });
             match proposed {
                 true => fx.reply(
@@ -286,19 +297,19 @@ impl Partition {
                 false => stale.push((writing.forward, writing.to)),
             }
         }
-        let confirming = std::mem::take(&mut self.confirming).into_values();
-        let guarded = std::mem::take(&mut self.unconfirmed)
+        let read_index_sent = std::mem::take(&mut self.read_index_sent).into_values();
+        let gated = std::mem::take(&mut self.read_index_queue)
             .into_iter()
-            .chain(confirming.flat_map(|c| c.guarded))
+            .chain(read_index_sent.flat_map(|c| c.gated))
             .chain(
                 std::mem::take(&mut self.confirmed)
                     .into_iter()
-                    .flat_map(|(_, guarded)| guarded),
+                    .flat_map(|(_, gated)| gated),
             );
-        for guarded in guarded {
-            match guarded {
-                Guarded::Read(forward, to) => stale.push((forward, to)),
-                Guarded::Reply(reply, to) => fx.reply(
+        for gated in gated {
+            match gated {
+                Gated::Read(forward, to) => stale.push((forward, to)),
+                Gated::Reply(reply, to) => fx.reply(
                     to,
                     ForwardReply {
                         refusal: Some(Refusal::StaleRoute as i32),
@@ -310,14 +321,14 @@ impl Partition {
             }
         }
         for (forward, to) in stale {
-            self.refuse_route(group, &forward, to, Refusal::StaleRoute, fx);
+            self.reject_misrouted(group, &forward, to, Refusal::StaleRoute, fx);
         }
         let leader = group.leader().map_or(0, |(_, node)| node.0);
-        self.drop_entries(leader, fx);
+        self.fail_entries(leader, fx);
     }
 
-    /// What was read came from a role or a range that has passed.
-    pub(super) fn refuse_late(
+    /// Rejects a read because the role or the range changed while it was in flight.
+    pub(super) fn reject_outdated_read(
         &self,
         group: &Group,
         forward: &Forward,
@@ -328,10 +339,10 @@ impl Partition {
             true => Refusal::NotLeader,
             false => Refusal::StaleRoute,
         };
-        self.refuse_route(group, forward, to, why, fx);
+        self.reject_misrouted(group, forward, to, why, fx);
     }
 
-    /// What somebody with an old route should know.
+    /// Returns the partition records that let the sender of a stale route update it.
     pub(super) fn records(&self, why: Refusal) -> Vec<records::Group> {
         if why != Refusal::StaleRoute || self.state.applied_index == 0 {
             return Vec::new();
@@ -342,50 +353,54 @@ impl Partition {
             .collect()
     }
 
-    /// It campaigns, and nobody else is known to.
+    /// Starts holding requests until an expected leader is elected, for example when this replica
+    /// is the only known candidate.
     pub fn hope(&mut self, now: Now) {
-        self.splits.hopeful_until = now.mono_us + HOPE_US;
+        self.splits.leader_wait_until = now.mono_us + LEADER_WAIT_US;
     }
 
-    /// It hands over: whoever leads next is known in a moment, and then told to those who wait.
+    /// Returns whether a request should wait for a leader transfer to finish, so that the response
+    /// can name the new leader.
     pub(super) fn waits_for_successor(&self, group: &Group, mood: Mood, now: Now) -> bool {
-        now.mono_us < self.splits.hopeful_until
+        now.mono_us < self.splits.leader_wait_until
             && group.hands_over()
             && !mood.clock_ahead
             && self.load() < REQUESTS_MAX
     }
 
+    /// Returns whether a request should wait because this replica expects to win the election.
     pub(super) fn waits_to_lead(&self, group: &Group, mood: Mood, now: Now) -> bool {
-        now.mono_us < self.splits.hopeful_until
+        now.mono_us < self.splits.leader_wait_until
             && !group.is_leader()
             && group.leader().is_none()
             && !mood.clock_ahead
             && self.load() < REQUESTS_MAX
     }
 
-    /// A hand-over gives hope, once. It may end without a leader.
+    /// Starts the wait for a leader once per leader transfer, and ends a wait that has succeeded or
+    /// timed out. The wait may end without a leader.
     pub fn end_hope(&mut self, group: &Group, now: Now, fx: &mut Effects) {
-        if group.hands_over() && self.splits.hopeful_until == 0 {
+        if group.hands_over() && self.splits.leader_wait_until == 0 {
             self.hope(now);
         }
-        let until = self.splits.hopeful_until;
-        let hopes = !group.is_leader() || group.hands_over();
-        if until == 0 || now.mono_us < until && hopes {
+        let until = self.splits.leader_wait_until;
+        let awaits_leader = !group.is_leader() || group.hands_over();
+        if until == 0 || now.mono_us < until && awaits_leader {
             return;
         }
         if group.hands_over() {
-            // It stays ended: a hand-over that takes longer than that fails.
-            self.refuse_waiting(group, fx);
+            // Keep the expired deadline, so that the wait does not restart during this transfer.
+            self.reject_waiting(group, fx);
             return;
         }
-        self.splits.hopeful_until = 0;
+        self.splits.leader_wait_until = 0;
         if !group.is_leader() {
-            self.refuse_waiting(group, fx);
+            self.reject_waiting(group, fx);
         }
     }
 
-    /// Names the leader, if that is another.
-    fn refuse_waiting(&mut self, group: &Group, fx: &mut Effects) {
+    /// Rejects the waiting requests with `NotLeader`, naming the leader if it is another replica.
+    fn reject_waiting(&mut self, group: &Group, fx: &mut Effects) {
         let leader = group.leader().filter(|_| !group.is_leader());
         for (forward, to) in std::mem::take(&mut self.waiting) {
             let reply = ForwardReply {
@@ -398,12 +413,12 @@ impl Partition {
     }
 }
 
-/// Range version of both sides of a split.
+/// Returns the range version of both partitions after a split.
 pub fn child_version(split: &records::Split) -> u64 {
     split.range_version + 1
 }
 
-/// Group of the partition that a split makes.
+/// Returns the group of the partition that a split creates.
 pub fn child_group(split: &records::Split) -> GroupId {
     GroupId(split.child)
 }

@@ -1,7 +1,8 @@
-//! Writes at a partition's leader: from the row's latch over the evaluation to the log.
+//! The write path of a partition's leader: admission, latching, evaluation and proposal.
 //!
 //! ```text
-//!   on_write ─► latch ─► start: read the record ─► on_record: decide ─► propose ─► (apply.rs) ─► finish: reply, next of the row
+//!   on_write ─► latch ─► start: read the record ─► on_record: evaluate ─► propose
+//!            ─► apply (apply.rs) ─► finish: respond, start the row's next write
 //! ```
 
 use bytes::Bytes;
@@ -13,9 +14,9 @@ use super::counts::Count;
 use super::intents::{Intent, PrepareRow};
 use super::latch::Acquired;
 use super::logging::Needed;
-use super::replies::{misdated, pressed, refusal, rests_on_read};
+use super::replies::{misdated, pressed, refusal, depends_on_read};
 use super::{
-    Effects, Guarded, Mood, Partition, ReadResult, Reading, ReplyTo, Stage, Writing, evaluate,
+    Effects, Gated, Mood, Partition, ReadResult, PendingRead, ReplyTo, Stage, PendingWrite, evaluate,
     feeds, record_of,
 };
 use crate::api::{
@@ -27,7 +28,7 @@ use crate::time::{Hybrid, Now};
 use crate::transactions::ATTEMPT_MS;
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
-/// Whether it deletes an item whose time has come.
+/// Returns whether the request deletes an item whose TTL has expired.
 pub(super) fn expires(forward: &Forward) -> bool {
     let caller = forward.caller.as_ref();
     caller.is_some_and(|caller| caller.class() == RequestClass::TimeToLive)
@@ -38,6 +39,7 @@ fn write_action(forward: &Forward) -> Option<&Action> {
 }
 
 impl Partition {
+    /// Admits, deduplicates or throttles a write or a prepare.
     pub(super) fn on_write(
         &mut self,
         forward: Forward,
@@ -52,8 +54,8 @@ impl Partition {
             return fx.reply(to, self.remembered(&forward, outcome.clone()));
         }
         if let Some(writing) = self.writes.get_mut(&id) {
-            // The same request again: it is under way, and the last attempt gets the answer. A refusal must then be for good, as that of any
-            // attempt but the first.
+            // This is a retry of an in-flight request. The latest attempt gets the response. A
+            // rejection must then be replicated, as for any attempt after the first.
             if to.attempt >= writing.to.attempt {
                 (writing.to, writing.forward.attempt) = (to, to.attempt);
             }
@@ -64,13 +66,13 @@ impl Partition {
             self.misdated += 1;
             return fx.reply(to, reply);
         }
-        if mood.refuse_writes && (mood.refuse_entries || !self.gives_space(&forward)) {
+        if mood.refuse_writes && (mood.refuse_entries || !self.frees_space(&forward)) {
             return fx.reply(
                 to,
                 refusal(
                     &forward,
                     Refusal::Throttled,
-                    "the disk is nearly full: writes are refused until there is space",
+                    "the disk is nearly full: writes are rejected until space is freed",
                 ),
             );
         }
@@ -87,14 +89,14 @@ impl Partition {
                 refusal(
                     &forward,
                     Refusal::Throttled,
-                    "too many recent requests are remembered in this partition",
+                    "too many recent requests in this partition: the deduplication table is full",
                 ),
             );
         }
         let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
         if prepares && self.intents.is_full() {
-            let words = "too many transactions are under way in this partition";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, words));
+            let message = "too many transactions are in progress in this partition";
+            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
         let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {
             return;
@@ -104,7 +106,7 @@ impl Partition {
         if acquired == Acquired::Full {
             return fx.reply(to, pressed(&forward, Pressed::Item));
         }
-        let writing = Writing {
+        let writing = PendingWrite {
             forward,
             to,
             stage: Stage::Queued,
@@ -116,19 +118,20 @@ impl Partition {
         }
     }
 
-    /// Whether there is more space after a write: expired items go, unless each would first be copied to the change log.
-    fn gives_space(&self, forward: &Forward) -> bool {
+    /// Returns whether a write frees disk space. A TTL delete does, unless the item is first copied
+    /// to the change log.
+    fn frees_space(&self, forward: &Forward) -> bool {
         expires(forward) && !self.is_logged()
     }
 
-    /// The write holds its row's latch: read what it is evaluated against.
+    /// Reads the current record for a write that holds its row's latch.
     pub(super) fn start(&mut self, id: RequestId, fx: &mut Effects) {
         let writing = self.writes.get(&id);
         let write = writing.and_then(|writing| writing.forward.operation.as_ref()?.write());
         let Some(row) = write.map(|write| write.row.clone()) else {
             return;
         };
-        if self.hold_write(id, &row, fx) {
+        if self.block_write(id, &row, fx) {
             return;
         }
         let Some(writing) = self.writes.get_mut(&id) else {
@@ -150,13 +153,14 @@ impl Partition {
         }));
         self.reading.insert(
             read,
-            Reading::Evaluate {
+            PendingRead::Evaluate {
                 id,
                 generation: self.generation,
             },
         );
     }
 
+    /// Evaluates a write after its record was read, and proposes or rejects it.
     pub(super) fn on_record(
         &mut self,
         group: &mut Group,
@@ -166,7 +170,7 @@ impl Partition {
         fx: &mut Effects,
     ) {
         if self.is_splitting() {
-            return self.put_off(id, fx);
+            return self.defer_write(id, fx);
         }
         let stamp = self.stamp(now);
         let Some(writing) = self.writes.get(&id) else {
@@ -177,25 +181,25 @@ impl Partition {
             return;
         };
         let decided = match result {
-            ReadResult::Record(old) => self.decide(forward, write, old, group.term(), stamp),
+            ReadResult::Record(old) => self.evaluate_write(forward, write, old, group.term(), stamp),
             ReadResult::Failed(message) | ReadResult::Invalid(message) => {
                 Err(refusal(forward, Refusal::Storage, message))
             }
             ReadResult::Answer(_) | ReadResult::Records(_) => Err(refusal(
                 forward,
                 Refusal::Storage,
-                "an answer where a raw record was due",
+                "unexpected read result: expected a raw record",
             )),
         };
         let row = write.row.clone();
         match decided {
             Ok((command, reply)) => self.propose(group, id, row, command, reply, fx),
-            Err(reply) => self.refuse_write(group, id, row, reply, now, fx),
+            Err(reply) => self.reject_write(group, id, row, reply, now, fx),
         }
     }
 
-    /// Refuses a write that holds its row's latch.
-    pub(super) fn refuse_write(
+    /// Rejects a write that holds its row's latch.
+    pub(super) fn reject_write(
         &mut self,
         group: &mut Group,
         id: RequestId,
@@ -208,21 +212,22 @@ impl Partition {
         let Some(writing) = self.writes.get(&id) else {
             return;
         };
-        if !rests_on_read(&reply) {
+        if !depends_on_read(&reply) {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
-            let command = self.refuse_for_good(&writing.forward, &reply, group.term(), stamp);
+            let command = self.rejection_command(&writing.forward, &reply, group.term(), stamp);
             self.propose(group, id, row, command, reply, fx);
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
         } else {
-            self.unconfirmed.push(Guarded::Reply(reply, writing.to));
+            self.read_index_queue.push(Gated::Reply(reply, writing.to));
             self.release(id, &row, fx);
         }
     }
 
-    /// Evaluates a write against the record that is there; gives the command and the answer, or the refusal.
-    pub(super) fn decide(
+    /// Evaluates a write against the current record. Returns the command and the response, or an
+    /// error response.
+    pub(super) fn evaluate_write(
         &self,
         forward: &Forward,
         write: &Write,
@@ -271,7 +276,7 @@ impl Partition {
                 stamp,
                 &mut counts,
             )
-            .map_err(|words| refusal(forward, Refusal::Validation, words))?;
+            .map_err(|message| refusal(forward, Refusal::Validation, message))?;
         if let Some(reply) = misdated(forward, stamp) {
             return Err(reply);
         }
@@ -298,10 +303,11 @@ impl Partition {
         };
         let is_read = self.is_logged() || self.definition.as_ref().is_some_and(|d| d.is_read());
         let needed = match (attempt, is_read) {
-            // Between a transaction's preparation and its end more readers of the change log may come. The first one waits for that end.
+            // More consumers may be registered before the intent is resolved. Only the first
+            // consumer waits for existing intents.
             (Some(_), true) => Needed::OldAndNew,
-            (None, true) => self.readers_need(&write.row, old_item.as_ref(), mutation.new.as_ref()),
-            // Apply logs nothing anyway.
+            (None, true) => self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref()),
+            // Nothing is logged at apply time anyway.
             (_, false) => Needed::New,
         };
         let lacks_old = old.is_some() && !is_read;
@@ -336,7 +342,7 @@ impl Partition {
                         attempt: attempt.clone(),
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
-                        late_from: stamp.0 + (ATTEMPT_MS << 16),
+                        expires_at: stamp.0 + (ATTEMPT_MS << 16),
                         lacks_old: lacks_old && !checks,
                     },
                 })
@@ -353,7 +359,8 @@ impl Partition {
         Ok((command, self.answer(forward, Answer::Written(written))))
     }
 
-    /// Entries of local indexes that change with an item, and what the write costs in all indexes.
+    /// Returns the local index rows that a write changes, and the capacity that it consumes per
+    /// index.
     fn index_changes(
         &self,
         write: &Write,
@@ -373,7 +380,7 @@ impl Partition {
             true => definition.count(&write.row, old, new),
             false => Ok(Vec::new()),
         };
-        let unreadable = |error| format!("an item can't be read: {error}");
+        let unreadable = |error| format!("cannot decode item: {error}");
         Ok((entries.map_err(unreadable)?, counted.map_err(unreadable)?))
     }
 
@@ -401,12 +408,13 @@ impl Partition {
                 let reply = refusal(
                     &writing.forward,
                     Refusal::Throttled,
-                    "too much is waiting to be replicated",
+                    "the replication backlog is too large",
                 );
                 self.finish(id, &row, reply, fx);
             }
-            // One that hands over proposes nothing more: whoever leads next will, and is known in a moment.
-            None if group.hands_over() && self.splits.hopeful_until > 0 => self.put_off(id, fx),
+            // A leader proposes nothing during a leader transfer. Hold the write until the next
+            // leader is known.
+            None if group.hands_over() && self.splits.leader_wait_until > 0 => self.defer_write(id, fx),
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
                 let reply = ForwardReply {
@@ -418,8 +426,9 @@ impl Partition {
         }
     }
 
-    /// An attempt before this one may still arrive: it must find the refusal.
-    fn refuse_for_good(
+    /// Builds the command that records a rejection in the dedup table. An earlier attempt of the
+    /// request may still arrive and must get the same rejection.
+    fn rejection_command(
         &self,
         forward: &Forward,
         reply: &ForwardReply,
@@ -438,11 +447,11 @@ impl Partition {
             stamp: stamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
-            what: Some(Do::Refuse(outcome.encode_to_vec().into())),
+            what: Some(Do::Reject(outcome.encode_to_vec().into())),
         }
     }
 
-    /// The answer that a request had before.
+    /// Rebuilds the original response of a request from its stored outcome.
     pub(super) fn remembered(&self, forward: &Forward, outcome: Bytes) -> ForwardReply {
         let Outcome {
             written,
@@ -491,8 +500,8 @@ mod tests {
     use crate::partition::command::ReplicaState;
     use crate::partition::feeds::{Feed, FeedKind};
 
-    /// Whether a leader takes a write of this class, with such a reader of its log.
-    fn is_taken(class: RequestClass, reader: Option<FeedKind>, mood: Mood) -> bool {
+    /// Returns whether a leader with this change log consumer admits a write of this class.
+    fn is_admitted(class: RequestClass, reader: Option<FeedKind>, mood: Mood) -> bool {
         let feed = |kind| Feed {
             id: 9,
             kind: kind as i32,
@@ -524,21 +533,21 @@ mod tests {
     }
 
     #[test]
-    fn expired_items_go_from_a_disk_that_is_nearly_full() {
-        let nearly = Mood {
+    fn admits_ttl_deletes_on_low_space() {
+        let low_space = Mood {
             refuse_writes: true,
             ..Default::default()
         };
-        let wholly = Mood {
+        let full = Mood {
             refuse_entries: true,
-            ..nearly
+            ..low_space
         };
         use RequestClass::{Foreground, TimeToLive};
-        assert!(is_taken(Foreground, None, Mood::default()));
-        assert!(!is_taken(Foreground, None, nearly));
-        assert!(is_taken(TimeToLive, None, nearly));
-        assert!(!is_taken(TimeToLive, Some(FeedKind::Index), nearly));
-        assert!(!is_taken(TimeToLive, Some(FeedKind::Stream), nearly));
-        assert!(!is_taken(TimeToLive, None, wholly));
+        assert!(is_admitted(Foreground, None, Mood::default()));
+        assert!(!is_admitted(Foreground, None, low_space));
+        assert!(is_admitted(TimeToLive, None, low_space));
+        assert!(!is_admitted(TimeToLive, Some(FeedKind::Index), low_space));
+        assert!(!is_admitted(TimeToLive, Some(FeedKind::Stream), low_space));
+        assert!(!is_admitted(TimeToLive, None, full));
     }
 }

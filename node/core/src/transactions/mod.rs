@@ -1,32 +1,42 @@
-//! Transactions over items of any partitions: two-phase commit with one record that decides.
+//! Transactions across partitions: two-phase commit, with one transaction record that decides the
+//! outcome.
+//!
+//! This module defines the internal table of transaction records, and [`record`] defines their
+//! format and the writes to them. The coordinator is in `shard/transactions`, and intents are in
+//! [`crate::partition::intents`].
 //!
 //! ```text
-//!   coordinator (shard/transactions)            partitions of the items (partition/intents.rs)      partition of the record
-//!     Prepare ───────────────────────────────►  evaluate, keep an intent beside the item
-//!     ◄── all prepared ──────────────────────
-//!     commit, unless the record says otherwise ─────────────────────────────────────────────────►  one conditional put
-//!     ◄── committed ────────────────────────────────────────────────────────────────────────────
-//!     Finish ────────────────────────────────►  the intent becomes the item
-//!     ◄── all finished ──────────────────────      ─► the client is answered
-//!     close the record, together with others: it may be forgotten in ten minutes ──────────────►  an expiry
+//!   coordinator                 item partitions                     record partition
+//!     Prepare ────────────────► evaluate, store an intent
+//!     ◄── all prepared ────────
+//!     commit, unless already decided ─────────────────────────────► one conditional put
+//!     ◄── committed ───────────────────────────────────────────────
+//!     Finish ─────────────────► the intent becomes the item
+//!     ◄── all finished ────────
+//!     respond to the client
+//!     close the record, in a batch ───────────────────────────────► expires in ten minutes
 //! ```
-//! Intents are locks that nobody waits for: whoever meets one asks the record, and conflicts if that has not decided. So the order in
-//! which transactions commit is an order that explains all that they, and single strong reads and writes, have seen.
-//! Whoever finds an intent past its time has the record abort the attempt, unless it has committed.
+//! Intents are no-wait locks. A request that meets one queries the record, and conflicts if the
+//! transaction is undecided. The commit order is therefore a valid serial order for all
+//! transactions, strong single-item reads and writes. A leader that finds an expired intent aborts
+//! the attempt in the record, unless it has committed.
 
 pub mod record;
 
 use crate::meta::records::{Expiry, KeyAttribute};
 use crate::meta::wire::{CreateTable, TableName};
 
-/// Account and name of the table that holds the records: no client's request can name them.
+/// The account of the table of transaction records. No client request can name it.
 pub const ACCOUNT: &str = "\u{1}ringkv";
+/// The name of the table of transaction records. No client request can name it.
 pub const TABLE: &str = "\u{1}transactions";
 
-/// An attempt may commit for so long, ms; its items are locked for about as long if its coordinator is gone.
+/// How long an attempt may take to commit, in milliseconds. If its coordinator fails, its items
+/// stay locked for about this long.
 pub const ATTEMPT_MS: u64 = 5_000;
 
-/// The table of records. It is made before the first transaction, and splits and moves as every table does.
+/// Returns the request that creates the table of transaction records. The table is created before
+/// the first transaction, and splits and moves like any other table.
 pub fn create_table(uuid: String, created_ms: u64) -> CreateTable {
     CreateTable {
         table: TableName {

@@ -1,17 +1,24 @@
-//! The record of a transaction: an item of the table of records, keyed by account and token.
+//! The transaction record: an item in the internal table, keyed by account and client token.
 //!
-//! | attribute | what |
+//! | Attribute | Content |
 //! | --- | --- |
-//! | `k` | account and token |
-//! | `s` | `c`: committed, `a`: aborted |
-//! | `a` | the attempt that it is about; of aborted ones the greatest |
-//! | `d` | digest of the request, `p`: its items, `t`: when it committed, ms (committed alone; the last two are needed until it is closed) |
-//! | `z` | the billed size of each item, by which a repetition under the token is charged (committed alone) |
-//! | `e` | from when on it may be forgotten, s; of a committed one not before all of its intents are finished: then it is *closed* |
+//! | `k` | The account and token. |
+//! | `s` | The state: `c` for committed, `a` for aborted. |
+//! | `a` | The committed attempt, or the greatest aborted attempt. |
+//! | `d` | The digest of the request. Committed records only. |
+//! | `p` | The transaction's items. Committed records only, needed until they are closed. |
+//! | `t` | The commit time in milliseconds. Committed records only, needed until they are closed. |
+//! | `z` | The billed size of each item, to charge a retry with the token. Committed records only. |
+//! | `e` | The expiry time in seconds. |
 //!
-//! Attempts under one token share the record. What it has once said of an attempt it never takes back:
-//! - committed by an attempt: final, until it is forgotten, and that is long after any other attempt's time to commit has passed;
-//! - aborted up to an attempt: that one and all before it can never commit, a later one may.
+//! A committed record gets its expiry only after all of its intents are resolved. It is then
+//! *closed*.
+//!
+//! All attempts with one token share the record, and a decision is never reversed:
+//! - A commit is final until the record expires, which is long after every other attempt's time to
+//!   commit has passed.
+//! - An abort prevents that attempt and all earlier ones from committing. A later attempt may
+//!   commit.
 
 use std::collections::BTreeMap;
 
@@ -37,28 +44,29 @@ const AT: &str = "t";
 const COMMITTED: &str = "c";
 const ABORTED: &str = "a";
 
-/// A token holds for so long after its transaction, s.
+/// How long a client token stays valid after its transaction, in seconds.
 pub const TOKEN_S: u64 = 600;
-/// The mark of an aborted attempt stays for so long, s: longer than any attempt can be on its way.
-const ABORTED_S: u64 = 3600;
-/// A committed record whose coordinator is silent for so long is taken over, ms.
-const SILENT_MS: u64 = 10_000;
-/// Records looked at in one go, bytes.
+/// How long the record of an aborted attempt is kept, in seconds. This is longer than any attempt
+/// can be in flight.
+const ABORTED_TTL_S: u64 = 3600;
+/// The age at which a committed record that is not closed counts as orphaned, in milliseconds.
+const ORPHANED_AFTER_MS: u64 = 10_000;
+/// The page size of the scan for orphaned records, in bytes.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// What a record says of an attempt.
+/// The status of an attempt according to its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Committed,
-    /// It never will.
+    /// The attempt can never commit.
     Aborted,
-    /// It still may.
+    /// The attempt may still commit.
     Open,
-    /// The record can't be read.
+    /// The record could not be read.
     Unknown,
 }
 
-/// An item of a transaction.
+/// The location of an item that a transaction includes.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Place {
     #[prost(uint64, tag = "1")]
@@ -79,7 +87,7 @@ struct Sizes {
     sizes: Vec<u64>,
 }
 
-/// A record, as far as it was understood.
+/// A parsed transaction record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     pub committed: bool,
@@ -88,35 +96,35 @@ pub struct Record {
     pub places: Vec<Place>,
     /// The billed size of each item in bytes; empty for a transaction without a token.
     pub sizes: Vec<u64>,
-    /// Encoded item with its key alone.
+    /// The encoded item that holds only the record's key.
     pub key: Bytes,
-    /// Its row's last part: the key's bytes.
+    /// The value of the key attribute, from which the row key is derived.
     name: Bytes,
 }
 
 impl Record {
-    /// Reads an encoded item.
+    /// Parses an encoded item.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the problem if the item is not a valid record.
     pub fn parse(encoded: &[u8]) -> Result<Record, String> {
         let mut item = item::decode(encoded).map_err(|error| error.to_string())?;
         let mut bytes = |name: &str| match item.remove(name) {
             Some(AttributeValue::B(bytes)) => Ok(Some(bytes)),
             None => Ok(None),
             Some(_) => Err(format!(
-                "the attribute {name} of a record is of another type"
+                "attribute {name} of the transaction record has the wrong type"
             )),
         };
-        let name = bytes(KEY)?.ok_or("a record without a key")?;
-        let attempt = bytes(ATTEMPT)?.ok_or("a record without an attempt")?;
+        let name = bytes(KEY)?.ok_or("the transaction record has no key")?;
+        let attempt = bytes(ATTEMPT)?.ok_or("the transaction record has no attempt")?;
         let digest = bytes(DIGEST)?.unwrap_or_default();
         let places = Places::decode(bytes(ITEMS)?.unwrap_or_default());
         let sizes = Sizes::decode(bytes(SIZES)?.unwrap_or_default());
         let committed = match item.get(STATE) {
             Some(AttributeValue::S(state)) if state == COMMITTED => true,
             Some(AttributeValue::S(state)) if state == ABORTED => false,
-            _ => return Err("a record in a state of another version".to_owned()),
+            _ => return Err("the transaction record has an unknown state".to_owned()),
         };
         Ok(Record {
             committed,
@@ -129,18 +137,19 @@ impl Record {
         })
     }
 
-    /// What it says of an attempt.
+    /// Returns the status of `attempt`.
     pub fn verdict(&self, attempt: &[u8]) -> Verdict {
         match self.committed {
             true if self.attempt == attempt => Verdict::Committed,
-            // Another attempt has used the token; as long as that is known this one can't commit, but it may be forgotten.
+            // Another attempt has used the token. This attempt cannot commit while the record
+            // exists, but the record may expire.
             true => Verdict::Open,
             false if &self.attempt[..] >= attempt => Verdict::Aborted,
             false => Verdict::Open,
         }
     }
 
-    /// The row of the record in the table.
+    /// Returns the record's row key in `table`.
     pub fn row(&self, table: u64) -> Bytes {
         row_of(table, &self.name)
     }
@@ -191,7 +200,8 @@ fn expression<const N: usize>(source: &str, values: [(&str, AttributeValue); N])
     }
 }
 
-/// Names an attempt: its record is that of `account` and `token`, or one of its own. When it expires is still to be said.
+/// Creates an attempt. Its record is keyed by `account` and `token`, or by `id` if there is no
+/// token. The caller must set `expires`.
 pub fn attempt(table: u64, account: &str, token: Option<&str>, id: Bytes) -> Attempt {
     let mut name = account.as_bytes().to_vec();
     match token {
@@ -213,7 +223,7 @@ pub fn attempt(table: u64, account: &str, token: Option<&str>, id: Bytes) -> Att
     }
 }
 
-/// Reads the record, as new as it is.
+/// Returns a strong read of the attempt's record.
 pub fn get(attempt: &Attempt) -> Get {
     Get {
         table: attempt.table,
@@ -242,7 +252,8 @@ fn decide(attempt: &Attempt, decided: Item) -> Write {
     }
 }
 
-/// Commits the attempt, unless the record says otherwise: then the condition fails with the record.
+/// Returns the write that commits the attempt. If the record forbids that, the condition fails and
+/// returns the record.
 pub fn commit(
     attempt: &Attempt,
     digest: &Bytes,
@@ -264,21 +275,24 @@ pub fn commit(
     )
 }
 
-/// Aborts the attempt, unless the record says otherwise.
+/// Returns the write that aborts the attempt, unless the record has already decided it or is
+/// committed.
 pub fn abort(attempt: &Attempt, now_ms: u64) -> Write {
-    // Were the mark gone while the attempt may still commit, it would: and the wall clock here may be hours behind.
+    // The record must outlive the attempt, or the attempt could still commit. The local wall clock
+    // may be hours behind.
     let now_ms = now_ms.max(Hybrid(attempt.expires).wall_ms());
     decide(
         attempt,
         as_item([
             (STATE, text(ABORTED)),
             (ATTEMPT, bytes(&attempt.id)),
-            (EXPIRES, number(now_ms / 1000 + ABORTED_S)),
+            (EXPIRES, number(now_ms / 1000 + ABORTED_TTL_S)),
         ]),
     )
 }
 
-/// Changes nothing but the version of a record that another attempt has committed: its hybrid time tells whether this attempt's is over.
+/// Returns a write that changes only the version of a record that another attempt has committed.
+/// The new HLC timestamp shows whether this attempt has expired.
 pub fn touch(attempt: &Attempt) -> Write {
     update(
         attempt.table,
@@ -289,8 +303,8 @@ pub fn touch(attempt: &Attempt) -> Write {
     )
 }
 
-/// What becomes of the record that an attempt has written as `version`, once all of its intents are finished: it may go `TOKEN_S` after
-/// the hybrid time `committed`.
+/// Returns the entry that closes a record once all of its intents are resolved. It applies only if
+/// the record still has `version`. The record expires [`TOKEN_S`] seconds after `committed`.
 pub fn closed(
     attempt: &Attempt,
     digest: &Bytes,
@@ -308,7 +322,8 @@ pub fn closed(
     ]));
     Entry {
         row: attempt.record.clone(),
-        // The command that carries it has a later time than `version`, and each write behind it a later one still.
+        // The command that carries this entry has a later timestamp than `version`, and every
+        // subsequent write has a later one still.
         record: record_of(Hybrid(version + 1), &item::encode(&whole)),
         purge: false,
         only_version: version,
@@ -319,7 +334,8 @@ fn expiry_s(committed: Hybrid) -> u64 {
     committed.wall_ms() / 1000 + TOKEN_S
 }
 
-/// As [`closed`], for who does not know the record's version.
+/// Like [`closed`], but returns a conditional write, for callers that do not know the record's
+/// version.
 pub fn close(table: u64, row: Bytes, key: Bytes, attempt: &Bytes, committed: Hybrid) -> Write {
     let at = expiry_s(committed);
     update(
@@ -352,9 +368,9 @@ fn update<const N: usize, const M: usize>(
     }
 }
 
-/// A page of committed records that nobody seems to look after.
+/// Returns a request for a page of orphaned records: committed long ago, but not closed.
 pub fn orphans(table: u64, start: Bytes, end: Bytes, now_ms: u64) -> Page {
-    let before = number(now_ms.saturating_sub(SILENT_MS));
+    let before = number(now_ms.saturating_sub(ORPHANED_AFTER_MS));
     Page {
         table,
         start,
@@ -382,7 +398,7 @@ mod tests {
         attempt(7, "account", Some("token"), vec![id].into())
     }
 
-    /// Applies a write to the record; gives what it says afterwards, and whether the condition held.
+    /// Applies a write to the record. Returns whether its condition held.
     fn apply(record: &mut Option<Bytes>, write: &Write) -> bool {
         match evaluate(record.as_deref(), write, &Parsed::of(write).unwrap()) {
             Ok(mutation) => {
@@ -421,8 +437,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decided_stays() {
-        // Every order of commits and aborts of three attempts, each decided at most one way.
+    fn decisions_are_final() {
+        // Try every sequence of four commits or aborts of three attempts. No attempt may be decided
+        // both ways.
         for steps in 0..6_u32.pow(4) {
             let mut record = None;
             let mut decided = [None; 3];
@@ -457,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_attempt_never_commits_and_a_later_one_may() {
+    fn abort_blocks_only_earlier_attempts() {
         let mut record = None;
         assert!(apply(&mut record, &abort(&named(2), 1000)));
         assert!(!apply(&mut record, &commit_of(1)) && !apply(&mut record, &commit_of(2)));
@@ -467,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_outlives_its_attempt_whatever_the_wall_clock_shows() {
+    fn abort_outlives_attempt_despite_clock_skew() {
         let attempt = Attempt {
             expires: Hybrid::from_wall(9_000_000).0,
             ..named(1)
@@ -476,12 +493,12 @@ mod tests {
             let mut record = None;
             assert!(apply(&mut record, &abort(&attempt, now_ms)));
             let expires = item::get(record.as_ref().unwrap(), EXPIRES).unwrap();
-            assert_eq!(expires, Some(number(from_s + ABORTED_S)));
+            assert_eq!(expires, Some(number(from_s + ABORTED_TTL_S)));
         }
     }
 
     #[test]
-    fn a_finished_record_says_when_it_may_go() {
+    fn closing_sets_expiry() {
         let mut record = None;
         apply(&mut record, &commit_of(3));
         let parsed = Record::parse(record.as_ref().unwrap()).unwrap();
@@ -502,7 +519,7 @@ mod tests {
         assert_eq!(expires, Some(number(605)));
         assert!(apply(&mut record, &touch(&named(4))));
         assert_eq!(verdict(&record, 3), Verdict::Committed);
-        // Both ways to close it say the same.
+        // Both ways of closing a record give the same result.
         let entry = closed(
             &named(3),
             &parsed.digest,
@@ -520,8 +537,8 @@ mod tests {
     }
 
     #[test]
-    fn a_record_holds_a_hundred_items_with_the_longest_keys() {
-        // Zero bytes take two each in a row.
+    fn holds_100_items_with_longest_keys() {
+        // A zero byte takes two bytes in a row key.
         let partition = partition_key(&[Part::B(&[0; 2048])]);
         let sort = tuple(&[Part::B(&[0; 1024])]);
         let place = |table| Place {
@@ -539,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_record_are_refused() {
+    fn rejects_invalid_records() {
         for bad in [&b""[..], b"\xff", &encode([("k", text("x"))])] {
             assert!(Record::parse(bad).is_err());
         }
