@@ -324,7 +324,9 @@ mod tests {
         let (plain, with_vector) = (item(None, "a"), item(Some(["1", "0", "0"]), "a"));
         let entries = |old, new| {
             let index = definition.index(2).expect("index exists");
-            definition.entries(index, &row(), old, new).expect("valid items")
+            definition
+                .entries(index, &row(), old, new)
+                .expect("valid items")
         };
         assert!(matches!(
             entries(Some(&with_vector), Some(&plain)),

@@ -201,7 +201,8 @@ impl Partition {
         // cause them are already being rejected.
         let caller = forward.caller.as_ref();
         if mood.refuse_writes && caller.is_some_and(|c| c.class() == RequestClass::Fill) {
-            let message = "the disk is nearly full: index backfills are paused until space is freed";
+            let message =
+                "the disk is nearly full: index backfills are paused until space is freed";
             return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
         }
         let is_record = |entry: &Entry| entry.only_version > 0;
@@ -476,7 +477,8 @@ mod tests {
     #[test]
     fn waits_only_for_overlapping_requests() {
         let mut queue = EntryQueue::default();
-        let mut insert = |rows: &[&'static str]| queue.insert(request(rows, RequestClass::Index), TO);
+        let mut insert =
+            |rows: &[&'static str]| queue.insert(request(rows, RequestClass::Index), TO);
         assert_eq!(insert(&["a", "b"]), Some(1));
         assert_eq!(insert(&["a", "b", "c"]), None);
         assert_eq!(insert(&["c"]), None, "its predecessor is still waiting");
@@ -574,7 +576,10 @@ mod tests {
         partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
         let is_done =
             |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.refusal.is_none());
-        assert!(fx.list.iter().any(is_done), "the request succeeds without a proposal");
+        assert!(
+            fx.list.iter().any(is_done),
+            "the request succeeds without a proposal"
+        );
         assert_eq!(fx.next_read, read + 1, "the write resumes");
     }
 

@@ -256,7 +256,8 @@ impl Partition {
 
     /// Returns whether the log holds changes that all consumers have processed.
     pub fn is_uncut(&self) -> bool {
-        self.state.consumers.is_empty() && self.min_checkpoint().is_some_and(|at| *at > self.state.cut)
+        self.state.consumers.is_empty()
+            && self.min_checkpoint().is_some_and(|at| *at > self.state.cut)
     }
 
     /// Returns the lowest checkpoint.
@@ -611,7 +612,9 @@ mod tests {
     fn disabled_stream_ends_and_is_not_inherited() {
         let mut partition = partition(vec![feed(9, FeedKind::Stream)]);
         let disabled = definition(&[], &[(9, 1)]);
-        let change = partition.wanted_feeds(&disabled, 10).expect("the stream ends");
+        let change = partition
+            .wanted_feeds(&disabled, 10)
+            .expect("the stream ends");
         assert_eq!((&change.end[..], &change.drop[..]), (&[9][..], &[][..]));
         assert!(partition.is_logged());
         apply(&mut partition, change, 30);

@@ -178,7 +178,10 @@ pub(super) struct Resolutions {
 
 impl Resolutions {
     pub fn len(&self) -> usize {
-        let reads = self.queries.values().map(|a| a.reads.len() + a.late_reads.len());
+        let reads = self
+            .queries
+            .values()
+            .map(|a| a.reads.len() + a.late_reads.len());
         self.proposed.len() + reads.sum::<usize>()
     }
 }
@@ -294,12 +297,15 @@ impl Partition {
             return;
         }
         let time = self.stamp(now);
-        let in_flight = self.resolutions.queries.values().filter(|query| query.abort);
+        let in_flight = self
+            .resolutions
+            .queries
+            .values()
+            .filter(|query| query.abort);
         let in_flight = in_flight.count();
-        let expired =
-            self.intents.by_row.iter().filter(|(row, intent)| {
-                intent.is_expired(time) && !self.resolutions.queries.contains_key(*row)
-            });
+        let expired = self.intents.by_row.iter().filter(|(row, intent)| {
+            intent.is_expired(time) && !self.resolutions.queries.contains_key(*row)
+        });
         let rows: Vec<Bytes> = expired
             .take(EXPIRED_MAX.saturating_sub(in_flight))
             .map(|(row, _)| row.clone())
@@ -455,7 +461,9 @@ impl Partition {
         let row = finish.row.clone();
         match self.propose_finish(group, finish.clone(), now) {
             Some(index) => {
-                self.resolutions.proposed.insert(index, (row, Some((forward, to))));
+                self.resolutions
+                    .proposed
+                    .insert(index, (row, Some((forward, to))));
             }
             None => {
                 let message = "the replication backlog is too large";
@@ -492,7 +500,8 @@ impl Partition {
         if applies {
             self.state.stamp = self.state.stamp.max(command.stamp);
             let is_same_attempt = self.intents.get(&row);
-            let is_same_attempt = is_same_attempt.is_some_and(|intent| intent.attempt.id == finish.attempt);
+            let is_same_attempt =
+                is_same_attempt.is_some_and(|intent| intent.attempt.id == finish.attempt);
             if is_same_attempt
                 && let Some(intent) = self.intents.take(&row, &mut fx.batch)
                 && let Some(write) = intent.write.filter(|_| finish.commit)

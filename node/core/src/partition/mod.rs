@@ -49,7 +49,7 @@ use self::collections::Collections;
 use self::command::ReplicaState;
 use self::deletes::DeleteVersions;
 use self::entries::EntryQueue;
-use self::intents::{Resolutions, Intents};
+use self::intents::{Intents, Resolutions};
 use self::latch::Latches;
 use self::replies::{misdated, refusal};
 use self::requests::RequestTable;

@@ -1,7 +1,7 @@
 //! Serves reads at a replica: eventual reads, lease reads and ReadIndex reads.
 
 use super::replies::refusal;
-use super::{PendingReadIndex, Effects, Gated, Partition, ReadResult, PendingRead, ReplyTo, feeds};
+use super::{Effects, Gated, Partition, PendingRead, PendingReadIndex, ReadResult, ReplyTo, feeds};
 use crate::api::{Answer, Get, Got, LogState, Operation, RowsRead};
 use crate::consensus::Group;
 use crate::time::Now;

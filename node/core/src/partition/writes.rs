@@ -14,10 +14,10 @@ use super::counts::Count;
 use super::intents::{Intent, PrepareRow};
 use super::latch::Acquired;
 use super::logging::Needed;
-use super::replies::{misdated, pressed, refusal, depends_on_read};
+use super::replies::{depends_on_read, misdated, pressed, refusal};
 use super::{
-    Effects, Gated, Mood, Partition, ReadResult, PendingRead, ReplyTo, Stage, PendingWrite, evaluate,
-    feeds, record_of,
+    Effects, Gated, Mood, Partition, PendingRead, PendingWrite, ReadResult, ReplyTo, Stage,
+    evaluate, feeds, record_of,
 };
 use crate::api::{
     Action, Answer, Error, Get, IndexUse, Operation, Pressed, RequestClass, Write, Written,
@@ -181,7 +181,9 @@ impl Partition {
             return;
         };
         let decided = match result {
-            ReadResult::Record(old) => self.evaluate_write(forward, write, old, group.term(), stamp),
+            ReadResult::Record(old) => {
+                self.evaluate_write(forward, write, old, group.term(), stamp)
+            }
             ReadResult::Failed(message) | ReadResult::Invalid(message) => {
                 Err(refusal(forward, Refusal::Storage, message))
             }
@@ -306,7 +308,9 @@ impl Partition {
             // More consumers may be registered before the intent is resolved. Only the first
             // consumer waits for existing intents.
             (Some(_), true) => Needed::OldAndNew,
-            (None, true) => self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref()),
+            (None, true) => {
+                self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref())
+            }
             // Nothing is logged at apply time anyway.
             (_, false) => Needed::New,
         };
@@ -414,7 +418,9 @@ impl Partition {
             }
             // A leader proposes nothing during a leader transfer. Hold the write until the next
             // leader is known.
-            None if group.hands_over() && self.splits.leader_wait_until > 0 => self.defer_write(id, fx),
+            None if group.hands_over() && self.splits.leader_wait_until > 0 => {
+                self.defer_write(id, fx)
+            }
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
                 let reply = ForwardReply {

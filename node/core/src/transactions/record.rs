@@ -8,7 +8,7 @@
 //! | `d` | The digest of the request. Committed records only. |
 //! | `p` | The transaction's items. Committed records only, needed until they are closed. |
 //! | `t` | The commit time in milliseconds. Committed records only, needed until they are closed. |
-//! | `z` | The billed size of each item, to charge a retry with the token. Committed records only. |
+//! | `z` | The billed size of each item, to charge a retry. Committed records only. |
 //! | `e` | The expiry time in seconds. |
 //!
 //! A committed record gets its expiry only after all of its intents are resolved. It is then
