@@ -1,4 +1,4 @@
-//! The scheduler for background work. Each shard has one.
+//! The scheduler for background work. Each reactor has one.
 //!
 //! ```text
 //!   late ticks, slow client writes ─► share of time (guaranteed share ..= 100%)
@@ -157,7 +157,7 @@ mod tests {
     const LATE_US: u64 = TICK_DELAY_MAX_US + 1;
 
     #[test]
-    fn the_share_falls_only_while_clients_are_delayed() {
+    fn share_falls_only_under_contention() {
         for (delay_us, reads, write_us, guaranteed, expected) in [
             (0, true, Some(WRITE_LATENCY_MAX_US), 0, 100),
             (LATE_US, false, None, 0, 100),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn work_gets_its_guaranteed_share_whatever_the_length_of_its_steps() {
+    fn guarantees_share_for_any_step_length() {
         for guaranteed in [1, 10, 25, 50, 99, 100] {
             let least = u64::from(guaranteed) - 1;
             for step_us in [1_000, 7_000] {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_never_ends_pauses_other_steps_for_a_bounded_time() {
+    fn stuck_step_pauses_work_for_bounded_time() {
         let mut scheduler = Scheduler::new(0);
         let admitted = (1..=100).filter(|tick| {
             scheduler.advance(tick * TICK_US, |_| 100);

@@ -1,4 +1,4 @@
-//! Decides when partitions get new positions so that all nodes hold their share.
+//! Decides when partitions get new placement tokens so that all nodes hold their share.
 //! [`kv_ring::balance`] chooses the partitions. This module is pure: its inputs are the metadata,
 //! the reports and the time.
 //!
@@ -8,7 +8,7 @@
 //!   only bytes are uneven, in every plan for 30 s ──► plan ─► ChangeRing
 //! ```
 //!
-//! A plan starts from the placement that the ring wants, and prices its steps by where the data is.
+//! A plan starts from the ring's desired placement, and prices its steps by where the data is.
 //! After a scale-out, each replica therefore goes straight to its final node.
 
 use std::collections::BTreeMap;
@@ -28,18 +28,20 @@ use crate::meta::records::{Group, Node, NodeState, Role};
 /// How long bytes must be uneven before they are moved, and how long moves are held at most, in
 /// microseconds. The other intervals of this module are fractions of it.
 pub const CALM_US: u64 = 30_000_000;
-/// The number of plans in that time while the cluster is balanced, and while it is not.
+/// The number of plans per [`CALM_US`] while the cluster is balanced.
 const IDLE_PLANS: u64 = 3;
+/// The number of plans per [`CALM_US`] while balancing is due.
 const BUSY_PLANS: u64 = 30;
-/// A plan is a pass over all partitions, so each further so many of them add one interval.
+/// A plan visits all partitions, so the time between plans grows by one interval for every this
+/// many partitions.
 const GROUPS_PER_INTERVAL: u64 = 20_000;
-/// The partitions in one plan. Larger clusters are balanced part by part.
+/// The maximum number of partitions in one plan. Larger clusters are balanced part by part.
 const PARTITIONS_MAX: usize = 50_000;
-/// The steps in one plan.
+/// The maximum number of steps in one plan.
 const STEPS_MAX: usize = 64;
 /// A node's excess bytes are ignored up to the maximum partition size divided by this: 1 MiB by
 /// default. The engine's estimates for nearly empty partitions are mostly noise.
-const IGNORED_PART: u64 = 10_240;
+const IGNORED_EXCESS_DIVISOR: u64 = 10_240;
 /// The longest cooldown of a partition, in microseconds.
 const COOLDOWN_MAX_US: u64 = 86_400_000_000;
 
@@ -143,8 +145,8 @@ impl Balance {
         self.is_holding() && state.groups.get(&group).is_some_and(only_rebalances)
     }
 
-    /// Returns the partitions that get new positions now. Call it on every tick, before moves are
-    /// planned.
+    /// Returns the partitions that get new placement tokens now. Call it on every tick, before
+    /// moves are planned.
     pub fn positions(
         &mut self,
         state: &MetaState,
@@ -242,7 +244,7 @@ impl Balance {
         let mut options = Options {
             replicas: state.cluster.replication_factor as usize,
             fixed: metadata_voters(state).into_iter().map(NodeId).collect(),
-            bytes_min: SplitSize::of(state).bytes_max.min(10 << 30) / IGNORED_PART,
+            bytes_min: SplitSize::of(state).bytes_max.min(10 << 30) / IGNORED_EXCESS_DIVISOR,
             steps_max: STEPS_MAX,
         };
         let mut plan = balance::plan(ring, &partitions, &options).unwrap_or_default();
@@ -342,8 +344,8 @@ fn partitions(
         let (_, report) = reports.fresh(group.id, now_us)?;
         let desired = desired(ring, group, replicas);
         // A move that waits for disk space may wait for long, and balancing may free that space.
-        let lacks_room = || desired.iter().any(|node| reports.crowded(*node));
-        if !report.measured || must_move(state, group) && !lacks_room() {
+        let lacks_space = || desired.iter().any(|node| reports.crowded(*node));
+        if !report.measured || must_move(state, group) && !lacks_space() {
             return None;
         }
         let mut holders = holders(group);
@@ -375,7 +377,7 @@ mod tests {
     const SECOND: u64 = 1_000_000;
     const HOUR: u64 = 3600 * SECOND;
 
-    /// Partitions of random sizes at random positions, and what leaders tell of them.
+    /// Partitions with random sizes and placement tokens, and their leaders' reports.
     struct World {
         state: MetaState,
         balance: Balance,
@@ -410,14 +412,15 @@ mod tests {
             world
         }
 
-        /// What leaders say; sizes are off by up to so many parts in a thousand.
-        fn reports(&mut self, waver: u64) -> Reports {
+        /// Returns the leaders' reports, with sizes that are off by up to `noise` parts per
+        /// thousand.
+        fn reports(&mut self, noise: u64) -> Reports {
             let mut groups = Vec::new();
             for (id, bytes) in &self.bytes {
-                let off = next_random(&mut self.random) % (2 * waver + 1);
+                let off = next_random(&mut self.random) % (2 * noise + 1);
                 groups.push(GroupReport {
                     group: *id,
-                    bytes: bytes / 1000 * (1000 - waver + off),
+                    bytes: bytes / 1000 * (1000 - noise + off),
                     measured: true,
                     ..Default::default()
                 });
@@ -432,12 +435,13 @@ mod tests {
             reports
         }
 
-        /// Looks for so long, and lets partitions move; returns how many replicas did.
-        fn run(&mut self, for_us: u64, waver: u64) -> usize {
+        /// Runs the balancer for `for_us` and completes its moves. Returns the number of moved
+        /// replicas.
+        fn run(&mut self, for_us: u64, noise: u64) -> usize {
             let (end, mut moved) = (self.now_us + for_us, 0);
             while self.now_us < end {
                 self.now_us += (CALM_US / IDLE_PLANS).max(for_us / 2000);
-                let reports = self.reports(waver);
+                let reports = self.reports(noise);
                 let positions = self
                     .balance
                     .positions(&self.state, &reports, CALM_US, self.now_us);
@@ -488,12 +492,12 @@ mod tests {
             self.state.nodes.keys().map(count).collect()
         }
 
-        /// Nodes above a tenth more than the best that zones allow, and above one partition more than it.
-        fn over(&self) -> Vec<(u64, f64, f64)> {
+        /// Returns the nodes that exceed their ideal share by both 10% and one partition.
+        fn overloaded_nodes(&self) -> Vec<(u64, f64, f64)> {
             let ring = self.state.ring().unwrap();
             let specs: Vec<NodeSpec> = ring.members().iter().map(NodeSpec::from).collect();
             let best = best_loads(&specs, 3).unwrap();
-            let mut over = Vec::new();
+            let mut overloaded_nodes = Vec::new();
             for weigh in [|_: u64| 1.0, |bytes: u64| bytes as f64] {
                 let of = |id: &u64| weigh(self.bytes[id]);
                 let sum: f64 = self.bytes.keys().map(of).sum();
@@ -506,16 +510,16 @@ mod tests {
                     let held: f64 = self.bytes.keys().filter(holds).map(of).sum();
                     let bound = (best * sum * 1.10).max(best * sum + largest);
                     if held > bound * (1.0 + 1e-9) {
-                        over.push((node.0, held, bound));
+                        overloaded_nodes.push((node.0, held, bound));
                     }
                 }
             }
-            over
+            overloaded_nodes
         }
     }
 
     #[test]
-    fn nodes_come_within_the_bound_and_stay_as_they_are_for_a_week() {
+    fn converges_and_stays_stable_for_a_week() {
         let mut uneven = 0;
         for (seed, nodes, partitions, spread) in [
             (1, 4, 20, 10),
@@ -527,12 +531,12 @@ mod tests {
             (7, 9, 30, 1),
         ] {
             let mut world = World::new(nodes, partitions, spread, seed);
-            uneven += world.over().len();
+            uneven += world.overloaded_nodes().len();
             let moved = world.run(HOUR, 0);
-            assert_eq!(world.over(), [], "{nodes} nodes");
+            assert_eq!(world.overloaded_nodes(), [], "{nodes} nodes");
             let replicas = 3 * partitions as usize;
             assert!(moved * 4 <= replicas, "{moved} of {replicas}");
-            // Sizes waver from now on: there may be one that was at its bound.
+            // Sizes fluctuate from now on, which may push a node over its bound.
             let few = world.run(24 * HOUR, 20);
             assert!(few <= 4, "{nodes} nodes: {few}");
             assert_eq!(world.run(7 * 24 * HOUR, 20), 0, "{nodes} nodes");
@@ -541,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_in_which_something_else_is_under_way_is_left_alone() {
+    fn waits_while_cluster_is_not_ready() {
         type Change = fn(&mut World);
         let changes: [Change; 5] = [
             |_| {},
@@ -580,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_that_waits_for_disk_space_does_not_block_balancing() {
+    fn blocked_drain_does_not_block_balancing() {
         let mut world = World::new(6, 20, 1, 1);
         let mut reports = world.reports(0);
         let node = world.state.nodes.get_mut(&1).unwrap();
@@ -599,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_out_is_due_until_it_is_balanced_and_copies_each_replica_once() {
+    fn scale_out_copies_each_replica_once() {
         for seed in 0..40 {
             let mut world = World::new(3, 14 + seed % 2, 1, seed);
             if seed % 4 < 2 {
@@ -611,7 +615,7 @@ mod tests {
             let mut moved = 0;
             for _ in 0..5 {
                 if world.due() > 0 {
-                    // Writes go on meanwhile.
+                    // Writes continue during the scale-out.
                     world
                         .bytes
                         .values_mut()
@@ -633,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_wait_for_splits_for_a_limited_time_and_repairs_never_wait() {
+    fn holds_moves_for_splits_but_not_repairs() {
         let mut world = World::new(3, 4, 1, 1);
         world.state.cluster.settings = None;
         world.scale_out(6);
@@ -645,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn uneven_bytes_are_due_at_once_and_move_after_a_delay_even_while_they_grow() {
+    fn moves_uneven_bytes_after_delay() {
         let mut world = World::new(6, 16, 1, 2);
         world.bytes.values_mut().for_each(|bytes| *bytes = 0);
         world.run(HOUR, 0);
@@ -665,10 +669,10 @@ mod tests {
     }
 
     #[test]
-    fn of_many_partitions_each_part_is_balanced_in_its_turn() {
+    fn balances_large_cluster_in_parts() {
         let count = 2 * PARTITIONS_MAX as u64 + 10;
         let mut world = World::new(4, 0, 1, 1);
-        // All at one place.
+        // All partitions have the same placement token.
         let group = with_partitions(cluster(4), 1).groups[&10].clone();
         for id in 10..10 + count {
             world.bytes.insert(id, 1 << 30);

@@ -1,4 +1,4 @@
-//! Clusters for the tests of planners: nodes, partitions, and a world in which whatever is aimed at comes true at once.
+//! Test clusters for the planners, in which every planned move completes immediately.
 
 use bytes::Bytes;
 use kv_ring::{NodeSpec, Token};
@@ -19,7 +19,7 @@ pub fn next_random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Nodes over three zones, with planned tokens.
+/// Returns a cluster whose nodes are spread over three zones and have planned tokens.
 pub fn cluster(nodes: u64) -> MetaState {
     let specs: Vec<NodeSpec> = (1..=nodes)
         .map(|id| NodeSpec {
@@ -52,7 +52,7 @@ pub fn zone(id: u64) -> &'static str {
     ["a", "b", "c"][(id as usize - 1) % 3]
 }
 
-/// With so many partitions, evenly over the ring, where it wants them.
+/// Adds `count` partitions, evenly spaced on the ring and at their desired placement.
 pub fn with_partitions(mut state: MetaState, count: u64) -> MetaState {
     let ring = state.ring().unwrap();
     for i in 0..count {
@@ -83,7 +83,7 @@ pub fn with_partitions(mut state: MetaState, count: u64) -> MetaState {
     state
 }
 
-/// What is reported where all groups are led and nothing else is to be said.
+/// Returns reports in which every group has a leader and all other fields are defaults.
 pub fn led(state: &MetaState) -> Reports {
     let report = |group: &u64| GroupReport {
         group: *group,
@@ -98,7 +98,7 @@ pub fn led(state: &MetaState) -> Reports {
     reports
 }
 
-/// Sets an aim as if everybody had done what it takes.
+/// Makes a group's members equal to the target, as if the move had completed.
 fn carry_out(state: &mut MetaState, aim: &Aim) {
     let mut next = state.cluster.next_replica;
     let group = state.groups.get_mut(&aim.group).unwrap();
@@ -122,7 +122,7 @@ fn carry_out(state: &mut MetaState, aim: &Aim) {
     state.cluster.next_replica = next;
 }
 
-/// Carries out aims until none is left; returns how many there were.
+/// Plans and completes moves until none is left. Returns the number of moves.
 pub fn settle(state: &mut MetaState) -> usize {
     let mut moves = 0;
     for _ in 0..1000 {
@@ -141,5 +141,5 @@ pub fn settle(state: &mut MetaState) -> usize {
             carry_out(state, &aim);
         }
     }
-    panic!("it never ends");
+    panic!("the planner did not converge");
 }

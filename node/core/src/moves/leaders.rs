@@ -30,8 +30,9 @@ impl Count {
         (self.leaders * other.weight).cmp(&(other.leaders * self.weight))
     }
 
-    /// Whether `other` would have fewer leaders per weight with one more than this node has now.
-    /// Each such transfer reduces the sum of `leaders * (leaders + 1) / weight`, so they end.
+    /// Whether `other`, with one more leader, would have fewer leaders per weight than this node
+    /// has now. Each such transfer reduces the sum of `leaders * (leaders + 1) / weight`, so the
+    /// transfers terminate.
     fn can_give_to(self, other: Count) -> bool {
         (other.leaders + 1) * self.weight < self.leaders * other.weight
     }
@@ -43,24 +44,25 @@ pub fn chain(
     counts: &BTreeMap<u64, Count>,
     possible: &BTreeMap<u64, Vec<Transfer>>,
 ) -> Option<Vec<Transfer>> {
-    let mut givers: Vec<(u64, Count)> = counts.iter().map(|(id, count)| (*id, *count)).collect();
-    givers.sort_by(|a, b| b.1.compare(a.1));
-    // A node that was of no use to a fuller giver is of no use to the following ones.
+    let mut sources: Vec<(u64, Count)> = counts.iter().map(|(id, count)| (*id, *count)).collect();
+    sources.sort_by(|a, b| b.1.compare(a.1));
+    // A node that could not help a source with more leaders cannot help the following sources
+    // either.
     let mut seen = BTreeSet::new();
-    for (giver, count) in givers {
-        if !seen.insert(giver) {
+    for (source, count) in sources {
+        if !seen.insert(source) {
             continue;
         }
         let mut reached_by: BTreeMap<u64, Transfer> = BTreeMap::new();
-        let mut queue = VecDeque::from([giver]);
+        let mut queue = VecDeque::from([source]);
         while let Some(from) = queue.pop_front() {
             let transfers = possible.get(&from).map_or(&[][..], Vec::as_slice);
-            let takers = transfers.iter().filter_map(|transfer| {
-                let taker = *counts.get(&transfer.to.node)?;
+            let targets = transfers.iter().filter_map(|transfer| {
+                let target = *counts.get(&transfer.to.node)?;
                 let is_new = !seen.contains(&transfer.to.node);
-                (is_new && count.can_give_to(taker)).then_some((taker, *transfer))
+                (is_new && count.can_give_to(target)).then_some((target, *transfer))
             });
-            if let Some((_, last)) = takers.min_by(|a, b| a.0.compare(b.0)) {
+            if let Some((_, last)) = targets.min_by(|a, b| a.0.compare(b.0)) {
                 let before = |next: &Transfer| reached_by.get(&next.from).copied();
                 return Some(std::iter::successors(Some(last), before).collect());
             }
@@ -102,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_passes_through_a_node_in_between() {
+    fn chains_transfers_through_intermediate_node() {
         assert_eq!(groups(&[(3, 1), (2, 1), (1, 1)], &[(0, 1), (1, 2)]), [1, 0]);
         assert!(groups(&[(3, 1), (2, 1), (2, 1)], &[(0, 1), (1, 2)]).is_empty());
     }
 
     #[test]
-    fn leaders_follow_the_weights() {
+    fn respects_node_weights() {
         assert_eq!(groups(&[(3, 1), (3, 2)], &[(1, 0), (0, 1)]), [1]);
         assert!(groups(&[(2, 1), (4, 2)], &[(1, 0), (0, 1)]).is_empty());
     }

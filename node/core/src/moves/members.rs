@@ -1,4 +1,4 @@
-//! A change of members in a group's log: what it carries, and what applying it does to a replica's state.
+//! Membership changes in a group's Raft log: their payload, and their effect on a replica's state.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +11,31 @@ use crate::meta::records::{Member, Role};
 use crate::partition::command::{Place, ReplicaState};
 use crate::wire::codec;
 
-/// What a change says beside the replica ids: where they live.
+/// The context of a membership change: the node of each replica.
 #[derive(Clone, PartialEq, Message)]
 pub struct Places {
     #[prost(message, repeated, tag = "1")]
     pub places: Vec<Place>,
 }
 
-/// The context of a change that may bring these members in.
+/// Encodes the context for a change that may add these members.
 pub fn context(target: &[Member]) -> Vec<u8> {
     let places = target.iter().map(Place::from).collect();
     Places { places }.encode_to_vec()
 }
 
-/// Applies an entry that changes members; returns false for any other.
+/// Applies `entry` if it is a membership change. Returns `false` for any other entry.
 pub fn apply(state: &mut ReplicaState, group: &mut Group, entry: &Entry) -> bool {
     if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
         return false;
     }
-    // Entries come from this group's own leaders; what can't be read changes nothing, alike on all replicas.
+    // The group's own leaders wrote the entry. If it cannot be decoded, all replicas skip it alike.
     let Ok(change) = codec::conf_change(&entry.data) else {
         return true;
     };
-    let brought = Places::decode(entry.context.clone()).unwrap_or_default();
+    let added = Places::decode(entry.context.clone()).unwrap_or_default();
     let mut places: BTreeMap<u64, u64> = state.places.iter().map(|p| (p.replica, p.node)).collect();
-    places.extend(brought.places.iter().map(|p| (p.replica, p.node)));
+    places.extend(added.places.iter().map(|p| (p.replica, p.node)));
     let node_of = places
         .iter()
         .map(|(replica, node)| (ReplicaId(*replica), NodeId(*node)))
@@ -69,19 +69,21 @@ pub fn apply(state: &mut ReplicaState, group: &mut Group, entry: &Entry) -> bool
     true
 }
 
-/// The greatest replica id that the group ever had.
+/// Returns the greatest replica ID that the group ever had.
 pub fn newest(state: &ReplicaState) -> u64 {
     let now = state.places.iter().map(|p| p.replica).max();
     now.unwrap_or(0).max(state.newest_replica)
 }
 
-/// Whether a group can take a newcomer in. If not, the metadata have planned it before they knew of the group's last changes, and plan again
-/// once they do: its id was here before, or another replica has reached its node, which can hold one of a group.
-pub fn can_come(state: &ReplicaState, newcomer: &Member) -> bool {
-    newcomer.replica > newest(state) && state.places.iter().all(|p| p.node != newcomer.node)
+/// Returns whether the group can add `learner`. It cannot if the replica ID was used before, or if
+/// the node already has a replica of the group. The metadata leader then planned from an outdated
+/// membership, and plans again once it is up to date.
+pub fn can_come(state: &ReplicaState, learner: &Member) -> bool {
+    learner.replica > newest(state) && state.places.iter().all(|p| p.node != learner.node)
 }
 
-/// Members as the metadata record them; in a joint configuration whoever votes in either half is a voter.
+/// Returns the members in the form of the metadata record. In a joint configuration, a voter of
+/// either half counts as a voter.
 pub fn members(state: &ReplicaState) -> Vec<Member> {
     state
         .places
@@ -104,23 +106,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newcomer_has_a_new_id_and_a_node_of_its_own() {
+    fn learner_needs_new_id_and_free_node() {
         let place = |replica, node| Place { replica, node };
         let state = ReplicaState {
             places: vec![place(11, 1), place(12, 2)],
             newest_replica: 14,
             ..Default::default()
         };
-        let comes = |replica, node| {
-            let newcomer = Member {
+        let can_add = |replica, node| {
+            let learner = Member {
                 node,
                 replica,
                 role: Role::Voter as i32,
             };
-            can_come(&state, &newcomer)
+            can_come(&state, &learner)
         };
-        assert!(comes(15, 3));
-        assert!(!comes(13, 3), "it came and left");
-        assert!(!comes(15, 2), "12 is there");
+        assert!(can_add(15, 3));
+        assert!(!can_add(13, 3), "replica 13 was already removed");
+        assert!(!can_add(15, 2), "node 2 already has a replica");
     }
 }

@@ -1,11 +1,23 @@
-//! Actual replicas towards desired ones (`DESIGN.md` of this crate, "A move").
+//! The scheduler: it moves replicas and leaders toward their desired placement and decides when
+//! partitions split. See "A move" in this crate's `DESIGN.md`. The planners do no I/O.
 //!
-//! [`plan`] says which group is to have which members, [`heirs`] who takes the place of a node whose disk has no room, [`voters`] who votes on the
-//! metadata, [`step`] what a group's leader does about it, [`members`] what applying such a change does, [`reports`] what the metadata leader knows, [`progress`] how far moves are,
-//! [`permit`] who may be restarted, [`relief`] which leaders go elsewhere and which partitions are split for
-//! their load, [`pauses`] how soon again, and [`places`] where to.
-//! [`balance`] decides when partitions get new positions to even out the nodes, [`leaders`] evens
-//! out the number of leaders, and [`split_size`] sets the size at which a partition splits.
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`balance`] | Decides when partitions get new placement tokens to even out the nodes. |
+//! | `example` | Builds clusters for tests. |
+//! | [`heirs`] | Chooses fallback nodes for nodes that are low on space. |
+//! | [`leaders`] | Evens out the number of leaders per node. |
+//! | [`members`] | Applies membership changes to a replica's state. |
+//! | [`pauses`] | Enforces cooldowns between load-based splits. |
+//! | [`permit`] | Checks whether a node can be restarted or removed safely. |
+//! | [`places`] | Chooses the placement token for the child of a load-based split. |
+//! | [`plan`] | Sets the next target replicas of each group. |
+//! | [`progress`] | Tracks the bytes that replica moves have sent. |
+//! | [`relief`] | Transfers leaders and splits partitions to even out load. |
+//! | [`reports`] | Holds the latest reports of the nodes and group leaders. |
+//! | [`split_size`] | Computes the size at which a partition splits. |
+//! | [`step`] | Computes a group leader's next membership change. |
+//! | [`voters`] | Chooses the voters of the metadata group. |
 
 pub mod balance;
 #[cfg(test)]

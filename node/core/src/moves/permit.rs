@@ -1,4 +1,5 @@
-//! Whether a node may be taken away for a moment (DESIGN §5, "Restart permits"), or for good: pure.
+//! Checks whether a node can be restarted under the restart lock, or removed permanently, without
+//! costing any group its quorum.
 
 use std::collections::BTreeSet;
 
@@ -9,52 +10,57 @@ use crate::meta::records::{Group, Member, Role};
 use crate::meta::wire::GroupReport;
 use crate::mutants::{Mutant, active};
 
-/// Why no permit is given, in words for people.
+/// The reason why a node cannot be restarted or removed. The messages are shown to users.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("the leader of {} has not reported lately", told(*.0))]
+    #[error("the leader of {} has not reported recently", describe(*.0))]
     Unknown(u64),
-    #[error("{} would have {left} of the {quorum} copies that are needed", told(*.group))]
+    #[error("{} would have {left} of the {quorum} replicas that a quorum requires", describe(*.group))]
     Quorum {
         group: u64,
         left: usize,
         quorum: usize,
     },
-    #[error("the copy of {} on node {node} is away or has not caught up", told(*.group))]
+    #[error("the replica of {} on node {node} is down or has not caught up", describe(*.group))]
     Behind { group: u64, node: u64 },
-    #[error("copies of {} are being moved", told(*.0))]
+    #[error("replicas of {} are being moved", describe(*.0))]
     Changing(u64),
-    #[error("node {node} still holds a copy of {}", told(*.group))]
+    #[error("node {node} still holds a replica of {}", describe(*.group))]
     Holds { group: u64, node: u64 },
 }
 
-/// What a group keeps copies of.
-fn told(group: u64) -> String {
+/// Describes a group in an error message.
+fn describe(group: u64) -> String {
     match GroupId(group) {
-        GroupId::META => "the cluster's own metadata".to_owned(),
+        GroupId::META => "the cluster metadata".to_owned(),
         GroupId(id) => format!("partition {id}"),
     }
 }
 
-/// Whether every group that has a replica on `node`, or is about to, keeps a quorum of healthy voters without it.
+/// Checks that every group with a current or target replica on `node` keeps a quorum of healthy
+/// voters without it.
+///
+/// # Errors
+/// Returns the reason for the first group that would lose its quorum, is in a joint configuration,
+/// or has no recent report.
 pub fn spare(state: &MetaState, reports: &Reports, node: u64, now_us: u64) -> Result<(), Refused> {
-    let concerned = |group: &&Group| named(group).any(|m| m.node == node);
-    let mut groups = state.groups.values().filter(concerned);
+    let has_replica = |group: &&Group| members_and_target(group).any(|m| m.node == node);
+    let mut groups = state.groups.values().filter(has_replica);
     groups.try_for_each(|group| {
         let report = reports.fresh(group.id, now_us);
         let (_, report) = report.ok_or(Refused::Unknown(group.id))?;
-        does_without(group, report, node)
+        check_stop(group, report, node)
     })
 }
 
-/// The nodes that can't be spared.
+/// Returns the nodes that cannot be stopped safely.
 pub fn needed(state: &MetaState, reports: &Reports, now_us: u64) -> BTreeSet<u64> {
     let mut needed = BTreeSet::new();
     for group in state.groups.values() {
         let report = reports.fresh(group.id, now_us).map(|(_, report)| report);
-        for node in named(group).map(|m| m.node) {
-            let is_spared = report.is_some_and(|r| does_without(group, r, node).is_ok());
-            if !is_spared {
+        for node in members_and_target(group).map(|m| m.node) {
+            let can_stop = report.is_some_and(|r| check_stop(group, r, node).is_ok());
+            if !can_stop {
                 needed.insert(node);
             }
         }
@@ -62,12 +68,13 @@ pub fn needed(state: &MetaState, reports: &Reports, now_us: u64) -> BTreeSet<u64
     needed
 }
 
-fn named(group: &Group) -> impl Iterator<Item = &Member> {
+fn members_and_target(group: &Group) -> impl Iterator<Item = &Member> {
     group.members.iter().chain(&group.target)
 }
 
-/// Whether a group keeps a quorum of healthy voters without a node, as it is and as it may be any moment, since a move is under way.
-fn does_without(group: &Group, report: &GroupReport, node: u64) -> Result<(), Refused> {
+/// Checks that a group keeps a quorum of healthy voters without `node`, both with its current
+/// members and with its target, because a move may complete at any moment.
+fn check_stop(group: &Group, report: &GroupReport, node: u64) -> Result<(), Refused> {
     if report.joint {
         return Err(Refused::Changing(group.id));
     }
@@ -76,7 +83,7 @@ fn does_without(group: &Group, report: &GroupReport, node: u64) -> Result<(), Re
         members.any(|m| m.replica == replica && m.role() == Role::Voter)
     };
     let is_healthy = |m: &Member| report.healthy.contains(&m.replica);
-    // A newcomer votes only once it is close behind.
+    // A learner is promoted only once it has caught up.
     let will_be = |m: &Member| is_healthy(m) || !votes(m.replica);
     keeps_quorum(group.id, &report.members, node, is_healthy)?;
     keeps_quorum(group.id, &group.target, node, will_be)
@@ -101,7 +108,10 @@ fn keeps_quorum(
     }
 }
 
-/// Whether all replicas on `node` live and follow closely, as their leaders see them.
+/// Checks that all replicas on `node` are alive and caught up, according to their leaders.
+///
+/// # Errors
+/// Returns the reason for the first group whose replica lags or that has no recent report.
 pub fn caught_up(
     state: &MetaState,
     reports: &Reports,
@@ -122,8 +132,12 @@ pub fn caught_up(
     Ok(())
 }
 
-/// Whether the leaders of all groups have lately said that they have no replica on `node`. Records may be behind the groups' own logs: a move to
-/// the node that was called off may have begun all the same. A node that has never started holds nothing.
+/// Checks that the leaders of all groups have recently reported no replica on `node`. The metadata
+/// may lag behind the groups' logs, because a cancelled move to the node may have started anyway. A
+/// node that has never started holds no replicas.
+///
+/// # Errors
+/// Returns the reason for the first group that has a replica there or has no recent report.
 pub fn holds_nothing(
     state: &MetaState,
     reports: &Reports,
@@ -151,7 +165,7 @@ mod tests {
     use crate::moves::example::{cluster, with_partitions};
 
     #[test]
-    fn a_move_that_may_end_any_moment_counts_as_ended() {
+    fn checks_quorum_of_move_target() {
         let mut state = with_partitions(cluster(5), 1);
         let member = |node: u64, replica| Member {
             node,
@@ -167,19 +181,19 @@ mod tests {
         let group = state.groups.values_mut().last().unwrap();
         group.members = vec![member(1, 11), member(3, 13), member(5, 15)];
         group.target = vec![member(1, 11), member(3, 13), member(2, 12)];
-        let spares =
-            |healthy: &[u64], node| does_without(group, &report(group, healthy), node).is_ok();
+        let can_stop =
+            |healthy: &[u64], node| check_stop(group, &report(group, healthy), node).is_ok();
         let all = [11, 13, 15];
-        assert!([1, 2, 3, 5].iter().all(|node| spares(&all, *node)));
-        // Node 1 is away: two of three are left now, and also once node 2 has taken over from node 5.
+        assert!([1, 2, 3, 5].iter().all(|node| can_stop(&all, *node)));
+        // Node 1 is down. Two of three voters remain, both now and after node 2 replaces node 5.
         let rest = [13, 15];
-        assert!(!spares(&rest, 2), "it may vote by then");
-        assert!(!spares(&rest, 3) && !spares(&rest, 5));
-        assert!(spares(&rest, 1));
+        assert!(!can_stop(&rest, 2), "node 2 may be a voter by then");
+        assert!(!can_stop(&rest, 3) && !can_stop(&rest, 5));
+        assert!(can_stop(&rest, 1));
     }
 
     #[test]
-    fn people_are_told_of_copies_and_partitions() {
+    fn error_messages_name_the_group() {
         let few = |group| Refused::Quorum {
             group,
             left: 1,
@@ -187,24 +201,24 @@ mod tests {
         };
         assert_eq!(
             few(1).to_string(),
-            "the cluster's own metadata would have 1 of the 2 copies that are needed"
+            "the cluster metadata would have 1 of the 2 replicas that a quorum requires"
         );
         assert_eq!(
             few(7).to_string(),
-            "partition 7 would have 1 of the 2 copies that are needed"
+            "partition 7 would have 1 of the 2 replicas that a quorum requires"
         );
     }
 
     #[test]
-    fn a_node_goes_for_good_once_all_leaders_say_that_it_holds_nothing() {
+    fn removal_requires_reports_without_replicas() {
         let mut state = cluster(4);
-        let told = |state: &MetaState, on: &[u64]| {
+        let check = |state: &MetaState, on: &[u64]| {
             let members = on.iter().map(|&node| Member {
                 node,
                 replica: node,
                 ..Default::default()
             });
-            // The metadata group is the only one there is.
+            // The metadata group is the only group.
             let report = GroupReport {
                 group: 1,
                 members: members.collect(),
@@ -219,12 +233,16 @@ mod tests {
             reports.take(report, state, 1);
             holds_nothing(state, &reports, 4, 1)
         };
-        assert_eq!(told(&state, &[1, 2, 4]), Ok(()), "it has never started");
+        assert_eq!(
+            check(&state, &[1, 2, 4]),
+            Ok(()),
+            "the node has never started"
+        );
         state.nodes.get_mut(&4).unwrap().incarnation = 1;
         let holds = Refused::Holds { group: 1, node: 4 };
-        assert_eq!(told(&state, &[1, 2, 4]), Err(holds));
-        assert_eq!(told(&state, &[1, 2, 3]), Ok(()));
-        let unheard = holds_nothing(&state, &Reports::default(), 4, 1);
-        assert_eq!(unheard, Err(Refused::Unknown(1)));
+        assert_eq!(check(&state, &[1, 2, 4]), Err(holds));
+        assert_eq!(check(&state, &[1, 2, 3]), Ok(()));
+        let unreported = holds_nothing(&state, &Reports::default(), 4, 1);
+        assert_eq!(unreported, Err(Refused::Unknown(1)));
     }
 }

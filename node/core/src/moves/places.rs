@@ -1,7 +1,8 @@
-//! Where the ring places the parts that splits for load make: pure.
+//! Chooses the placement token for the child of a load-based split.
 //!
-//! A part that was placed a moment ago is still copied, and led where its parent is. So nodes are compared by what they will have once all
-//! partitions are where the ring wants them; else one split after another would choose the same cold nodes.
+//! A recently placed child is still being copied, and is still led on its parent's node. Nodes are
+//! therefore compared by their projected load once all partitions reach their desired placement.
+//! Otherwise, consecutive splits would all choose the same cold nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +13,25 @@ use super::plan::desired;
 use crate::ids::NodeId;
 use crate::meta::records::Group;
 
-/// Positions on the ring that are looked at for a new part.
-const POSITIONS: u128 = 64;
+/// The number of candidate tokens for a child.
+const CANDIDATES: u128 = 64;
 
-/// Loads by node, once all partitions are where the ring wants them.
+/// The projected load of each node, once all partitions reach their desired placement.
 #[derive(Debug)]
-pub struct Places {
+pub struct ProjectedLoads {
     ring: Ring,
     replicas: usize,
     loads: BTreeMap<u64, f64>,
 }
 
-impl Places {
-    /// `led` are partitions with the nodes that lead them and their loads.
+impl ProjectedLoads {
+    /// Projects the loads from `led`: the partitions, each with its leader's node and its load.
     pub fn new<'a>(
         ring: Ring,
         replicas: usize,
         led: impl Iterator<Item = (&'a Group, u64, f64)>,
-    ) -> Places {
-        let mut places = Places {
+    ) -> ProjectedLoads {
+        let mut projected = ProjectedLoads {
             ring,
             replicas,
             loads: BTreeMap::new(),
@@ -39,22 +40,22 @@ impl Places {
             let split = group.valid_split().and_then(|split| token(&split.position));
             let load = match split {
                 Some(position) => {
-                    places.spread(&places.nodes(position), load / 2.0);
+                    projected.spread(&projected.nodes(position), load / 2.0);
                     load / 2.0
                 }
                 None => load,
             };
-            let wanted = desired(&places.ring, group, replicas);
+            let wanted = desired(&projected.ring, group, replicas);
             let now: BTreeSet<u64> = group.members.iter().map(|m| m.node).collect();
             match wanted.iter().all(|node| now.contains(node)) {
-                true => places.spread(&[leader], load),
-                false => places.spread(&wanted, load),
+                true => projected.spread(&[leader], load),
+                false => projected.spread(&wanted, load),
             }
         }
-        places
+        projected
     }
 
-    /// Who will lead is not known yet: each a part of the time.
+    /// Divides `load` evenly among `nodes`, because the future leader is not known yet.
     fn spread(&mut self, nodes: &[u64], load: f64) {
         for node in nodes {
             *self.loads.entry(*node).or_default() += load / nodes.len() as f64;
@@ -66,12 +67,12 @@ impl Places {
         nodes.into_iter().map(|NodeId(id)| id).collect()
     }
 
-    /// The position of a part that begins at a row and takes so much load along: on the nodes that have least to do, and shared with no
-    /// other part.
+    /// Chooses the placement token for a child that starts at row `at` and takes `load` with it.
+    /// The token is unique to the child and selects the least loaded nodes.
     pub fn choose(&mut self, at: &[u8], load: f64) -> Token {
         let first = Token::of(at).0;
         let positions =
-            (0..POSITIONS).map(|n| Token(first.wrapping_add(u128::MAX / POSITIONS * n)));
+            (0..CANDIDATES).map(|n| Token(first.wrapping_add(u128::MAX / CANDIDATES * n)));
         let load_of = |node: &u64| self.loads.get(node).copied().unwrap_or(0.0);
         let sums = positions.map(|position| {
             let sum: f64 = self.nodes(position).iter().map(load_of).sum();
@@ -97,18 +98,18 @@ mod tests {
     use crate::meta::records::Split;
     use crate::moves::example::{cluster, with_partitions};
 
-    fn places(state: &MetaState) -> Places {
+    fn projected(state: &MetaState) -> ProjectedLoads {
         let groups = state.groups.values().filter(|group| group.table > 0);
         let led = groups.map(|group| (group, group.members[0].node, 100.0));
-        Places::new(state.ring().unwrap(), 3, led)
+        ProjectedLoads::new(state.ring().unwrap(), 3, led)
     }
 
-    /// How many of the parts each node gets.
-    fn counts(places: &Places, positions: &[Token]) -> Vec<usize> {
+    /// Returns the number of children that each node gets.
+    fn counts(projected: &ProjectedLoads, positions: &[Token]) -> Vec<usize> {
         let mut counts = BTreeMap::from_iter((1..=9).map(|node| (node, 0)));
         for node in positions
             .iter()
-            .flat_map(|position| places.nodes(*position))
+            .flat_map(|position| projected.nodes(*position))
         {
             *counts.entry(node).or_default() += 1;
         }
@@ -116,11 +117,11 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_one_look_go_to_different_nodes() {
+    fn simultaneous_splits_use_different_nodes() {
         let state = with_partitions(cluster(9), 9);
-        let mut places = places(&state);
-        let positions: Vec<Token> = (0..12_u8).map(|n| places.choose(&[n], 1000.0)).collect();
-        let counts = counts(&places, &positions);
+        let mut projected = projected(&state);
+        let positions: Vec<Token> = (0..12_u8).map(|n| projected.choose(&[n], 1000.0)).collect();
+        let counts = counts(&projected, &positions);
         assert!(
             counts.iter().all(|count| (3..=5).contains(count)),
             "{counts:?}"
@@ -128,17 +129,17 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_are_not_there_yet_count_where_they_will_be() {
+    fn counts_pending_children_at_their_destination() {
         let mut state = with_partitions(cluster(9), 12);
         let ids: Vec<u64> = state.groups.keys().copied().filter(|id| *id > 1).collect();
         let mut positions = Vec::new();
         for id in &ids {
-            let position = places(&state).choose(&id.to_be_bytes(), 50.0);
+            let position = projected(&state).choose(&id.to_be_bytes(), 50.0);
             positions.push(position);
             let group = state.groups.get_mut(id).unwrap();
             let bytes = Bytes::copy_from_slice(&position.0.to_be_bytes());
             if id % 2 == 0 {
-                // Still to be split.
+                // The split is planned but has not happened.
                 group.split = Some(Split {
                     position: bytes,
                     range_version: group.range_version,
@@ -146,7 +147,7 @@ mod tests {
                     ..Default::default()
                 });
             } else {
-                // It was split, and nothing is copied yet.
+                // The split has happened, but no data has been copied.
                 let child = Group {
                     id: id + 100,
                     position: bytes,
@@ -155,7 +156,7 @@ mod tests {
                 state.groups.insert(child.id, child);
             }
         }
-        let counts = counts(&places(&state), &positions);
+        let counts = counts(&projected(&state), &positions);
         assert!(counts.iter().all(|count| *count <= 7), "{counts:?}");
         let distinct: BTreeSet<Token> = positions.iter().copied().collect();
         assert_eq!(distinct.len(), positions.len());

@@ -1,14 +1,16 @@
-//! Which group is to have which members next: pure, from the metadata, what leaders report, and the time.
+//! Plans the next target replicas of each group, from the metadata, the leaders' reports and the
+//! time.
 //!
-//! A group's target differs from its members by one replica, or by two that come or go together. Who is gone or leaves is replaced first, then what
-//! only evens loads out. A group without a leader takes no step, and holds up nobody else's.
+//! A group's target differs from its members by one replica, or by two that are added or removed
+//! together. Replicas on lost or draining nodes move first, and rebalancing comes last. A group
+//! without a leader is skipped and does not count against the move limits.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_ring::{Ring, Token};
 
-use super::heirs::{heirs, roomy};
+use super::heirs::{fallback_nodes, ring_with_space};
 use super::reports::Reports;
 use super::voters;
 use crate::ids::{GroupId, NodeId};
@@ -16,28 +18,30 @@ use crate::meta::MetaState;
 use crate::meta::records::{Group, Member, Node, NodeState, Role};
 use crate::time::Now;
 
-/// Moves that a node may be part of, unless set.
+/// The default number of replicas that may be moving to one node at a time.
 const MOVES_PER_NODE: u32 = 2;
-/// Targets set in one round.
-const AIMS_MAX: usize = 64;
-/// A voter on metadata that is down for so long is replaced, ms.
+/// The maximum number of targets that one planning pass sets.
+const TARGETS_MAX: usize = 64;
+/// How long a metadata voter may be down before it is replaced, in milliseconds.
 const META_VOTER_DOWN_MS: u64 = 30_000;
-/// A newcomer that a group has taken in is waited for while its node is down, since it would copy all again: for so long, and no longer than any node
-/// that is down, ms.
-const NEWCOMER_DOWN_MS: u64 = 300_000;
+/// How long a move waits for an added learner whose node is down, in milliseconds, because a
+/// replacement would have to copy everything again. The cluster's repair delay applies if it is
+/// shorter.
+const LEARNER_DOWN_MS: u64 = 300_000;
 
-/// Other members for a group.
+/// A new target for a group's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aim {
     pub group: u64,
-    /// Nodes that keep or get a replica.
+    /// The nodes that keep or get a replica.
     pub nodes: Vec<u64>,
-    /// Member version that this was planned at.
+    /// The member version that the target was planned for.
     pub member_version: u64,
 }
 
-/// The next aims. Empty in a cluster whose members are as desired. Nodes may hold moves back; what has too few replicas, or some on a node that is gone,
-/// is not held back.
+/// Returns the next targets, most urgent first, or none if all groups are placed as desired. A move
+/// waits while its destination is low on space, unless it repairs a group that has too few replicas
+/// or one on a lost node.
 pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<Aim> {
     let mut load: BTreeMap<u64, u32> = BTreeMap::new();
     let is_led = |group: &&Group| {
@@ -45,9 +49,9 @@ pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<
     };
     let led = || state.groups.values().filter(is_led);
     for group in led().filter(|g| !g.target.is_empty()) {
-        // One that has its copy only waits for another to have it too.
-        let copies = newcomers(group).filter(|new| !has_copy(reports, group, new, now));
-        for new in copies {
+        // A learner that has caught up only waits for another learner, so it does not count.
+        let copying = incoming(group).filter(|new| !is_caught_up(reports, group, new, now));
+        for new in copying {
             *load.entry(new.node).or_default() += 1;
         }
     }
@@ -61,13 +65,13 @@ pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<
         set => set,
     };
     let mut wanted: Vec<(u32, Aim)> = Vec::new();
-    wanted.extend(meta_aim(state, now.wall_ms).map(|aim| (0, aim)));
-    let roomy = roomy(ring, reports);
+    wanted.extend(meta_target(state, now.wall_ms).map(|aim| (0, aim)));
+    let fallback_ring = ring_with_space(ring, reports);
     for group in led().filter(|g| g.id != GroupId::META.0) {
-        let aim = partition_aim(state, ring, roomy.as_ref(), group, reports, now);
+        let aim = partition_target(state, ring, fallback_ring.as_ref(), group, reports, now);
         wanted.extend(aim);
     }
-    wanted.sort_by_key(|(urgency, aim)| (*urgency, aim.group));
+    wanted.sort_by_key(|(priority, aim)| (*priority, aim.group));
     let mut aims = Vec::new();
     for (_, aim) in wanted {
         let Some(group) = state.groups.get(&aim.group) else {
@@ -86,25 +90,25 @@ pub fn aims(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<
             *load.entry(node).or_default() += 1;
         }
         aims.push(aim);
-        if aims.len() == AIMS_MAX {
+        if aims.len() == TARGETS_MAX {
             break;
         }
     }
     aims
 }
 
-/// How many groups' members are not as desired, or are on their way.
+/// Returns the number of partitions that are moving or are not placed as desired.
 pub fn left(state: &MetaState, ring: &Ring) -> u64 {
     off(state, ring).count() as u64
 }
 
-/// Groups whose members are not as desired, or are on their way.
+/// Returns the partitions that are moving or are not placed as desired.
 pub fn off<'a>(state: &'a MetaState, ring: &'a Ring) -> impl Iterator<Item = &'a Group> {
     let rf = state.cluster.replication_factor as usize;
     let off = move |group: &&Group| {
         !group.target.is_empty() || {
             let desired = desired(ring, group, rf);
-            // What waits for room on a disk is left as well.
+            // Moves that wait for disk space count too.
             !partition_swap(state, group, &desired, rf, |node| is_up(state, node)).is_empty()
         }
     };
@@ -115,7 +119,7 @@ pub fn off<'a>(state: &'a MetaState, ring: &'a Ring) -> impl Iterator<Item = &'a
         .filter(off)
 }
 
-/// Groups whose members are on their way.
+/// Returns the groups that have a move in progress.
 pub fn under_way(state: &MetaState) -> impl Iterator<Item = &Group> {
     state
         .groups
@@ -123,14 +127,14 @@ pub fn under_way(state: &MetaState) -> impl Iterator<Item = &Group> {
         .filter(|group| !group.target.is_empty())
 }
 
-/// Whether a group has too few replicas, or some on a node that is gone.
+/// Returns whether a group needs repair: it has too few replicas, or one on a lost node.
 pub fn is_repaired(state: &MetaState, group: &Group) -> bool {
     let nodes: Vec<u64> = group.members.iter().map(|member| member.node).collect();
-    need(state, &voters_of(group), &nodes) == 1
+    change_priority(state, &voters_of(group), &nodes) == 1
 }
 
-/// Replicas of a target that do not vote yet.
-fn newcomers(group: &Group) -> impl Iterator<Item = &Member> {
+/// Returns the target replicas that are not voters yet.
+fn incoming(group: &Group) -> impl Iterator<Item = &Member> {
     let votes = |m: &Member| {
         group
             .members
@@ -140,8 +144,8 @@ fn newcomers(group: &Group) -> impl Iterator<Item = &Member> {
     group.target.iter().filter(move |m| !votes(m))
 }
 
-/// Whether a newcomer has nearly all that its group has, as the leader says.
-fn has_copy(reports: &Reports, group: &Group, new: &Member, now: Now) -> bool {
+/// Returns whether a new replica has caught up, according to its leader.
+fn is_caught_up(reports: &Reports, group: &Group, new: &Member, now: Now) -> bool {
     let report = reports.fresh(group.id, now.mono_us);
     report.is_some_and(|(_, report)| report.healthy.contains(&new.replica))
 }
@@ -155,7 +159,7 @@ pub(super) fn voters_of(group: &Group) -> Vec<u64> {
         .collect()
 }
 
-/// The nodes that the ring wants for a group.
+/// Returns the nodes on which the ring places a group, with replication factor `rf`.
 pub fn desired(ring: &Ring, group: &Group, rf: usize) -> Vec<u64> {
     let Ok(position) = <[u8; 16]>::try_from(&group.position[..]) else {
         return Vec::new();
@@ -173,8 +177,9 @@ fn is_up(state: &MetaState, node: u64) -> bool {
         .is_some_and(|n| n.state() == NodeState::Up)
 }
 
-/// How badly a node should be left: the less, the sooner.
-fn urgency(node: Option<&Node>) -> u32 {
+/// Returns the priority of moving replicas off a node: 1 if it is lost or removed, 2 if it is
+/// draining, and otherwise 3. Lower values go first.
+fn node_priority(node: Option<&Node>) -> u32 {
     match node {
         None => 1,
         Some(node) if node.lost || node.state() == NodeState::Removed => 1,
@@ -183,19 +188,20 @@ fn urgency(node: Option<&Node>) -> u32 {
     }
 }
 
-/// How badly a change is needed that lets these voters of a group go.
-fn need(state: &MetaState, voters: &[u64], out: &[u64]) -> u32 {
+/// Returns the priority of a change that removes the voters `out`, on the scale of
+/// [`node_priority`]. A group with too few voters has priority 1.
+fn change_priority(state: &MetaState, voters: &[u64], out: &[u64]) -> u32 {
     if voters.len() < state.cluster.replication_factor as usize {
         return 1;
     }
-    let urgencies = out.iter().map(|node| urgency(state.nodes.get(node)));
-    urgencies.min().unwrap_or(3)
+    let priorities = out.iter().map(|node| node_priority(state.nodes.get(node)));
+    priorities.min().unwrap_or(3)
 }
 
-fn partition_aim(
+fn partition_target(
     state: &MetaState,
     ring: &Ring,
-    roomy: Option<&Ring>,
+    fallback_ring: Option<&Ring>,
     group: &Group,
     reports: &Reports,
     now: Now,
@@ -212,65 +218,66 @@ fn partition_aim(
     };
     let voters = voters_of(group);
     if !group.target.is_empty() {
-        let turns = is_to_turn(state, &desired, roomy, group, reports, now);
-        return turns.then(|| (0, aim(voters)));
+        let cancels = should_cancel(state, &desired, fallback_ring, group, reports, now);
+        return cancels.then(|| (0, aim(voters)));
     }
     if group.members.iter().any(|m| m.role() == Role::Learner) {
-        // Left over from a move that was called off while its first step was under way.
+        // The learner is left over from a move that was cancelled during its first step.
         return Some((0, aim(voters)));
     }
-    let mut swap = roomy_swap(state, &desired, roomy, group, reports);
-    if swap.is_empty() && roomy.is_some() && is_repaired(state, group) {
-        // Nobody has room: copies that are missing may use what disks keep in reserve.
-        let may_come = |node| is_up(state, node) && !reports.full(node);
-        swap = partition_swap(state, group, &desired, rf, may_come);
+    let mut swap = swap_with_space(state, &desired, fallback_ring, group, reports);
+    if swap.is_empty() && fallback_ring.is_some() && is_repaired(state, group) {
+        // No node has space, so missing replicas may use the disks' reserve.
+        let is_eligible = |node| is_up(state, node) && !reports.full(node);
+        swap = partition_swap(state, group, &desired, rf, is_eligible);
     }
     if swap.is_empty() {
         return None;
     }
     let Swap { out, new } = swap;
-    let urgency = need(state, &voters, &out);
+    let priority = change_priority(state, &voters, &out);
     let paused = state
         .cluster
         .settings
         .as_ref()
         .is_some_and(|s| s.rebalance_paused);
-    if paused && urgency == 3 && voters.len() == rf {
+    if paused && priority == 3 && voters.len() == rf {
         return None;
     }
     let mut nodes = voters;
     nodes.retain(|node| !out.contains(node));
     nodes.extend(new);
-    Some((urgency, aim(nodes)))
+    Some((priority, aim(nodes)))
 }
 
-/// What changes next where only nodes come that have room. Who is missing or has to go waits for no disk, if others have room.
-fn roomy_swap(
+/// Returns the next change that adds replicas only on nodes with space. Repairs and drains use
+/// fallback nodes if the desired ones are low on space.
+fn swap_with_space(
     state: &MetaState,
     desired: &[u64],
-    roomy: Option<&Ring>,
+    fallback_ring: Option<&Ring>,
     group: &Group,
     reports: &Reports,
 ) -> Swap {
     let rf = state.cluster.replication_factor as usize;
-    let has_room = |node| is_up(state, node) && !reports.crowded(node);
-    let swap = partition_swap(state, group, desired, rf, has_room);
-    let Some(roomy) = roomy.filter(|_| swap.is_empty()) else {
+    let has_space = |node| is_up(state, node) && !reports.crowded(node);
+    let swap = partition_swap(state, group, desired, rf, has_space);
+    let Some(fallback_ring) = fallback_ring.filter(|_| swap.is_empty()) else {
         return swap;
     };
     let voters = voters_of(group);
-    if need(state, &voters, &voters) > 2 {
+    if change_priority(state, &voters, &voters) > 2 {
         return swap;
     }
-    let heirs = heirs(state, roomy, group, desired, reports);
-    partition_swap(state, group, &heirs, rf, has_room)
+    let fallbacks = fallback_nodes(state, fallback_ring, group, desired, reports);
+    partition_swap(state, group, &fallbacks, rf, has_space)
 }
 
-/// Whether a move that is under way turns round.
-fn is_to_turn(
+/// Returns whether a move in progress should be cancelled.
+fn should_cancel(
     state: &MetaState,
     desired: &[u64],
-    roomy: Option<&Ring>,
+    fallback_ring: Option<&Ring>,
     group: &Group,
     reports: &Reports,
     now: Now,
@@ -278,45 +285,52 @@ fn is_to_turn(
     let voters = voters_of(group);
     let mut out = voters.clone();
     out.retain(|node| !group.target.iter().any(|m| m.node == *node));
-    let need = need(state, &voters, &out);
-    let patience_ms = state.cluster.repair_after_ms().min(NEWCOMER_DOWN_MS);
-    let is_taken_in = |new: &Member| group.members.iter().any(|m| m.replica == new.replica);
-    let is_heir = |node: &u64| {
-        roomy.is_some_and(|roomy| heirs(state, roomy, group, desired, reports).contains(node))
+    let priority = change_priority(state, &voters, &out);
+    let timeout_ms = state.cluster.repair_after_ms().min(LEARNER_DOWN_MS);
+    let is_added = |new: &Member| group.members.iter().any(|m| m.replica == new.replica);
+    let is_fallback = |node: &u64| {
+        fallback_ring.is_some_and(|fallback_ring| {
+            fallback_nodes(state, fallback_ring, group, desired, reports).contains(node)
+        })
     };
-    // A copy that is needed ends where it was begun: a disk that has room now and then would have it begin anew each time.
+    // A repair or drain finishes on the node where it started. Otherwise, a disk that has space
+    // only intermittently would restart the copy each time.
     let is_wanted = |new: &Member| {
-        desired.contains(&new.node) || need < 3 && (is_taken_in(new) || is_heir(&new.node))
+        desired.contains(&new.node) || priority < 3 && (is_added(new) || is_fallback(&new.node))
     };
-    let nobody_has_room = || roomy_swap(state, desired, roomy, group, reports).is_empty();
-    let can_come = |node: &Node, new: &Member| match node.state() {
-        NodeState::Up if !reports.crowded(node.id) || has_copy(reports, group, new, now) => true,
-        NodeState::Up => need == 1 && !reports.full(node.id) && nobody_has_room(),
-        NodeState::Down => is_taken_in(new) && now.wall_ms < node.down_since_ms + patience_ms,
+    let no_node_has_space =
+        || swap_with_space(state, desired, fallback_ring, group, reports).is_empty();
+    let can_accept = |node: &Node, new: &Member| match node.state() {
+        NodeState::Up if !reports.crowded(node.id) || is_caught_up(reports, group, new, now) => {
+            true
+        }
+        NodeState::Up => priority == 1 && !reports.full(node.id) && no_node_has_space(),
+        NodeState::Down => is_added(new) && now.wall_ms < node.down_since_ms + timeout_ms,
         _ => false,
     };
-    let may_come = |new: &Member| {
+    let is_eligible = |new: &Member| {
         let node = state.nodes.get(&new.node);
-        is_wanted(new) && node.is_some_and(|node| can_come(node, new))
+        is_wanted(new) && node.is_some_and(|node| can_accept(node, new))
     };
-    is_pointless(state, group, may_come)
+    is_obsolete(state, group, is_eligible)
 }
 
-/// Whether to turn round: a newcomer is not wanted any more or can't come, or somebody who lives is to go and somebody who is gone to stay.
-fn is_pointless(state: &MetaState, group: &Group, may_come: impl Fn(&Member) -> bool) -> bool {
-    let mut new = newcomers(group).peekable();
+/// Returns whether a group's target is obsolete: a new replica is no longer wanted or cannot be
+/// added, or the target removes a live replica while it keeps a lost one.
+fn is_obsolete(state: &MetaState, group: &Group, is_eligible: impl Fn(&Member) -> bool) -> bool {
+    let mut new = incoming(group).peekable();
     let target: BTreeSet<u64> = group.target.iter().map(|m| m.node).collect();
     let now: BTreeSet<u64> = voters_of(group).into_iter().collect();
-    let is_gone = |node: &u64| urgency(state.nodes.get(node)) == 1;
-    let keeps_wrong = || target.iter().any(is_gone) && !now.difference(&target).all(is_gone);
-    let is_off = match new.peek() {
-        None => keeps_wrong(),
-        Some(_) => !new.all(may_come),
+    let is_lost = |node: &u64| node_priority(state.nodes.get(node)) == 1;
+    let keeps_lost_node = || target.iter().any(is_lost) && !now.difference(&target).all(is_lost);
+    let is_invalid = match new.peek() {
+        None => keeps_lost_node(),
+        Some(_) => !new.all(is_eligible),
     };
-    is_off && target != now
+    is_invalid && target != now
 }
 
-/// Nodes whose replicas go, and nodes that get one.
+/// The nodes that lose a replica and the nodes that get one.
 #[derive(Debug, Default)]
 struct Swap {
     out: Vec<u64>,
@@ -329,9 +343,10 @@ impl Swap {
     }
 }
 
-/// How many voters come or go together on the way from one number to another. An even number spares no more than the odd one below it, and two
-/// spare none: whoever died there would take the group with it.
-fn stride(have: usize, wanted: usize) -> usize {
+/// Returns how many voters are added or removed in one step from `have` toward `wanted`. Even sizes
+/// are skipped: they tolerate no more failures than the odd size below, and a group of two loses
+/// its quorum with either node.
+fn step_size(have: usize, wanted: usize) -> usize {
     match have.abs_diff(wanted) {
         0 => 0,
         1 => 1,
@@ -339,29 +354,31 @@ fn stride(have: usize, wanted: usize) -> usize {
     }
 }
 
-/// Who comes now, of those who may. To a lone voter only as many come as it is to have, or nobody yet.
-fn coming(have: usize, wanted: usize, mut new: Vec<u64>) -> Vec<u64> {
-    let stride = stride(have, wanted);
-    new.truncate(stride);
-    if have == 1 && new.len() < stride {
+/// Selects the nodes that get a replica now from the candidates `new`. A group with a single voter
+/// grows by a full step or not at all.
+fn nodes_to_add(have: usize, wanted: usize, mut new: Vec<u64>) -> Vec<u64> {
+    let step_size = step_size(have, wanted);
+    new.truncate(step_size);
+    if have == 1 && new.len() < step_size {
         new.clear();
     }
     new
 }
 
-/// One replica out and one in, or only some of either where the number is not as wanted. `may_come` says which nodes can get one.
+/// Returns a change that replaces one replica, or that only adds or only removes replicas if their
+/// number is wrong. `is_eligible` says which nodes can get a replica.
 fn partition_swap(
     state: &MetaState,
     group: &Group,
     desired: &[u64],
     rf: usize,
-    may_come: impl Fn(u64) -> bool,
+    is_eligible: impl Fn(u64) -> bool,
 ) -> Swap {
     let have = voters_of(group);
     let new: Vec<u64> = desired
         .iter()
         .copied()
-        .filter(|n| !have.contains(n) && may_come(*n))
+        .filter(|n| !have.contains(n) && is_eligible(*n))
         .collect();
     let mut out: Vec<u64> = have
         .iter()
@@ -370,13 +387,13 @@ fn partition_swap(
         .collect();
     if have.len() < rf {
         return Swap {
-            new: coming(have.len(), desired.len(), new),
+            new: nodes_to_add(have.len(), desired.len(), new),
             ..Default::default()
         };
     }
     if have.len() > rf {
-        out.sort_by_key(|n| (urgency(state.nodes.get(n)), is_up(state, *n), *n));
-        out.truncate(stride(have.len(), rf));
+        out.sort_by_key(|n| (node_priority(state.nodes.get(n)), is_up(state, *n), *n));
+        out.truncate(step_size(have.len(), rf));
         return Swap {
             out,
             ..Default::default()
@@ -396,7 +413,7 @@ fn partition_swap(
     pairs
         .min_by_key(|&(out, new)| {
             (
-                urgency(state.nodes.get(&out)),
+                node_priority(state.nodes.get(&out)),
                 is_up(state, out),
                 std::cmp::Reverse(zones(out, new)),
                 out,
@@ -409,13 +426,13 @@ fn partition_swap(
         })
 }
 
-/// The next change of those who vote on the metadata.
-fn meta_aim(state: &MetaState, now_ms: u64) -> Option<Aim> {
+/// Returns the next target of the metadata group.
+fn meta_target(state: &MetaState, now_ms: u64) -> Option<Aim> {
     let group = state.groups.get(&GroupId::META.0)?;
     let votes = voters_of(group);
     let fit = |node: &Node| match node.state() {
         NodeState::Up => true,
-        // It may only be restarting.
+        // The node may only be restarting.
         NodeState::Down => {
             votes.contains(&node.id) && now_ms < node.down_since_ms + META_VOTER_DOWN_MS
         }
@@ -429,26 +446,26 @@ fn meta_aim(state: &MetaState, now_ms: u64) -> Option<Aim> {
         })
     };
     if !group.target.is_empty() {
-        return is_pointless(state, group, |new| is_up(state, new.node))
+        return is_obsolete(state, group, |new| is_up(state, new.node))
             .then(|| aim(votes))
             .flatten();
     }
     if group.members.iter().any(|m| m.role() == Role::Learner) {
-        // Left over from a move that was called off while its first step was under way.
+        // The learner is left over from a move that was cancelled during its first step.
         return aim(votes);
     }
     let desired = voters::voters(state.nodes.values(), &votes, fit);
-    // Fewer voters only for fewer nodes, not because some are away.
+    // The number of voters shrinks only when nodes leave, and not when they are down.
     let wanted = voters::wanted(state.nodes.values().filter(|n| voters::stays(n)).count());
     let mut new = desired.clone();
     new.retain(|n| !votes.contains(n) && is_up(state, *n));
     let mut out = votes.clone();
     out.retain(|n| !desired.contains(n));
-    out.sort_by_key(|n| (urgency(state.nodes.get(n)), is_up(state, *n), *n));
+    out.sort_by_key(|n| (node_priority(state.nodes.get(n)), is_up(state, *n), *n));
     match votes.len().cmp(&wanted) {
         Ordering::Less => {
             out.clear();
-            new = coming(votes.len(), wanted, new);
+            new = nodes_to_add(votes.len(), wanted, new);
         }
         Ordering::Equal => {
             let swapped = out.len().min(new.len()).min(1);
@@ -456,7 +473,7 @@ fn meta_aim(state: &MetaState, now_ms: u64) -> Option<Aim> {
             new.truncate(swapped);
         }
         Ordering::Greater => {
-            out.truncate(stride(votes.len(), wanted));
+            out.truncate(step_size(votes.len(), wanted));
             new.clear();
         }
     }

@@ -1,30 +1,33 @@
-//! How many bytes moves have sent, as the leaders of groups count them.
+//! Tracks the bytes that replica moves have sent, as reported by the group leaders.
 
 use std::collections::BTreeMap;
 
 use super::reports::Reports;
 use crate::meta::MetaState;
 
-/// Time in which a rate loses most of its weight, µs.
+/// The time constant of the rate's moving average, in microseconds.
 const DECAY_US: u64 = 5_000_000;
 
-/// Kept by the metadata's leader, since the last time that nothing was left to do.
+/// The progress of replica moves since the last time that none were pending. The metadata leader
+/// keeps it in memory.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// By group: the term of its leader, and what that has counted so far.
+    /// For each group, its leader's term and the bytes that this leader has reported.
     known: BTreeMap<u64, (u64, u64)>,
     at_us: u64,
+    /// The total number of bytes sent.
     pub done: u64,
-    /// Bytes a second.
+    /// The moving average of the rate, in bytes per second.
     pub rate: f64,
 }
 
 impl Progress {
-    /// Nothing is left to do: what comes is counted anew.
+    /// Resets the totals, because no moves are pending.
     pub fn begin(&mut self) {
         (self.done, self.rate) = (0, 0.0);
     }
 
+    /// Adds the bytes that the leaders have reported since the last call.
     pub fn update(&mut self, state: &MetaState, reports: &Reports, now_us: u64) {
         self.known.retain(|id, _| state.groups.contains_key(id));
         let mut gained = 0;
@@ -35,15 +38,15 @@ impl Progress {
             let (term, moved) = (report.term, report.moved_bytes);
             match self.known.insert(*id, (term, moved)) {
                 Some((known, before)) if known == term => gained += moved.saturating_sub(before),
-                // A leader counts what it sends itself.
+                // A new leader counts from zero.
                 _ => gained += moved,
             }
         }
         self.done += gained;
-        let past = now_us.saturating_sub(std::mem::replace(&mut self.at_us, now_us));
-        if past > 0 {
-            let weight = past as f64 / (past + DECAY_US) as f64;
-            self.rate += (gained as f64 * 1e6 / past as f64 - self.rate) * weight;
+        let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.at_us, now_us));
+        if elapsed_us > 0 {
+            let weight = elapsed_us as f64 / (elapsed_us + DECAY_US) as f64;
+            self.rate += (gained as f64 * 1e6 / elapsed_us as f64 - self.rate) * weight;
         }
     }
 }
@@ -55,7 +58,7 @@ mod tests {
     use crate::meta::wire::{GroupReport, NodeReport};
 
     #[test]
-    fn what_each_leader_sends_is_counted_once() {
+    fn counts_each_leaders_bytes_once() {
         let mut state = MetaState::default();
         let group = Group {
             id: 7,

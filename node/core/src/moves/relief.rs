@@ -1,10 +1,11 @@
-//! Which leaders go elsewhere and which partitions are split, so that no node is driven much harder than others: pure, from what leaders
-//! report.
+//! The load-based scheduler. It transfers leaders and splits hot partitions, based on the leaders'
+//! reports, so that no node is much busier than the others.
 //!
-//! A leader that can go to a colder replica goes there first. A partition that alone is too much for its node is split, and the leaders of its
-//! parts go apart. Moving one group between two nodes is worth it only if it leaves them closer by more than what rates tell by chance, so
-//! steady load moves nothing for long. The number of leaders per node is then evened out with transfers
-//! that do not make the load less even.
+//! It first transfers leaders to replicas on colder nodes. A partition that overloads its node on
+//! its own is split, and the leaders of the two halves are then separated. A transfer must narrow
+//! the gap between two nodes by more than the noise in the measured rates, so steady load causes no
+//! lasting movement. Finally, the number of leaders per node is evened out with transfers that do
+//! not make the load less even.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,8 @@ use bytes::Bytes;
 use kv_ring::Token;
 
 use super::leaders::{self, Count, Transfer};
-use super::pauses::Pauses;
-use super::places::Places;
+use super::pauses::SplitCooldowns;
+use super::places::ProjectedLoads;
 use super::reports::Reports;
 use crate::heat::cost;
 use crate::ids::{GroupId, ReplicaId};
@@ -21,8 +22,8 @@ use crate::meta::MetaState;
 use crate::meta::records::{Group, Member, Node, NodeState, Role};
 use crate::meta::wire::{GroupReport, Heat};
 
-/// A leader that went elsewhere stays there for so long, µs.
-const STAY_US: u64 = 20_000_000;
+/// The cooldown after a leader transfer, in microseconds.
+const TRANSFER_COOLDOWN_US: u64 = 20_000_000;
 /// A transfer shows in the reports within this time, in microseconds.
 const REPORTED_US: u64 = 2_000_000;
 /// After the last replica move, the status reports leader transfers as due for at most this time,
@@ -33,29 +34,30 @@ const FOLLOW_US: u64 = 30_000_000;
 /// from undoing each other.
 const BUSY: f64 = 0.04;
 const QUIET: f64 = 0.004;
-/// Steps in one round.
+/// The number of steps after which a scheduling pass stops.
 const STEPS_MAX: usize = 8;
-/// A partition is hot for so long before it is split, µs.
+/// How long a partition must be hot before it is split, in microseconds.
 const HOT_US: u64 = 2_000_000;
-/// What a leader costs without a request, in requests a second.
-const LEADER: f64 = 1.0;
-/// A node that has so much more than all have on average is hot.
+/// The load of an idle leader, in requests per second.
+const IDLE_LEADER_LOAD: f64 = 1.0;
+/// A node is hot if its load exceeds this multiple of the mean.
 const HOT_RATIO: f64 = 1.25;
 
-/// What to do next.
+/// An action of the load-based scheduler.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Leadership of a group goes from a node, in this term, to another replica.
+    /// Transfer a group's leadership from node `from` to replica `to`, if the term is still `term`.
     Lead {
         group: GroupId,
         from: u64,
         term: u64,
         to: ReplicaId,
     },
+    /// Split a partition at row `at`.
     Split {
         group: GroupId,
         at: Bytes,
-        /// Where the ring places the new part: on the coldest nodes.
+        /// The child's placement token, which selects the coldest nodes.
         position: Option<Token>,
     },
 }
@@ -69,23 +71,24 @@ struct Requested {
     to: u64,
 }
 
-/// What a leader of the metadata remembers of what it did.
+/// The state of the load-based scheduler on the metadata leader.
 #[derive(Debug, Default)]
 pub struct Relief {
-    /// The transfers of the last [`STAY_US`], by group.
-    stay: BTreeMap<u64, Requested>,
-    /// When a replica last moved, in microseconds, until the leaders have been spread after that.
+    /// The transfers of the last [`TRANSFER_COOLDOWN_US`], by group.
+    transfers: BTreeMap<u64, Requested>,
+    /// When a replica last moved, in microseconds. Cleared once the leaders have been spread
+    /// afterwards.
     moved_at_us: Option<u64>,
-    /// Since when partitions are too much for their nodes, µs.
+    /// The time since which each hot partition has overloaded its node, in microseconds.
     hot: BTreeMap<u64, u64>,
-    /// Partitions that were split wait.
-    pauses: Pauses,
-    /// Rows of partition keys that no split relieves, by partition.
+    /// The cooldowns of recently split partitions.
+    split_cooldowns: SplitCooldowns,
+    /// The hot keys that no split can relieve, as a row per partition.
     pub keys: BTreeMap<u64, Bytes>,
 }
 
-/// Requests a second of a group, and what they cost, in small requests.
-pub(super) fn asked(report: &GroupReport) -> (f64, f64) {
+/// Returns a group's requests per second, and their cost in equivalent small requests per second.
+pub(super) fn request_load(report: &GroupReport) -> (f64, f64) {
     let heat = report.heat.as_ref();
     heat.map_or((0.0, 0.0), |heat| {
         let requests = heat.reads_per_second + heat.writes_per_second;
@@ -93,53 +96,54 @@ pub(super) fn asked(report: &GroupReport) -> (f64, f64) {
     })
 }
 
-/// What a group costs in a second, and its leadership.
+/// Returns a group's load: the cost of its requests plus that of an idle leader.
 fn load(report: &GroupReport) -> f64 {
-    LEADER + asked(report).1
+    IDLE_LEADER_LOAD + request_load(report).1
 }
 
-/// A difference of loads that chance alone may make: rates are of about one second, and requests come as they like.
-fn chance(load: f64, variance: f64) -> f64 {
+/// Returns the load difference that noise alone may cause. Rates cover about one second, and
+/// requests arrive at random.
+fn noise_margin(load: f64, variance: f64) -> f64 {
     0.5 + 0.03 * load + 3.0 * variance.max(0.0).sqrt()
 }
 
-/// What the leaders of a node do.
+/// The combined load of the leaders on a node.
 #[derive(Clone, Copy, Debug, Default)]
-struct Work {
+struct NodeLoad {
     load: f64,
-    /// Of the load in a second, if each request comes by chance.
+    /// The variance of the load over one second, if requests arrive as a Poisson process.
     variance: f64,
 }
 
-impl Work {
+impl NodeLoad {
     fn add(&mut self, report: &GroupReport, sign: f64) {
         self.load += sign * load(report);
-        let (requests, cost) = asked(report);
+        let (requests, cost) = request_load(report);
         if requests > 0.0 {
             self.variance += sign * cost * cost / requests;
         }
     }
 }
 
-type Works = BTreeMap<u64, Work>;
+type NodeLoads = BTreeMap<u64, NodeLoad>;
 
-/// Nodes that may be given leaders.
-fn takers(state: &MetaState, shuns: impl Fn(u64) -> bool) -> BTreeSet<u64> {
+/// Returns the nodes that may receive leaders.
+fn eligible_nodes(state: &MetaState, rejects_leaders: impl Fn(u64) -> bool) -> BTreeSet<u64> {
     let permit = state.cluster.permit.as_ref().map(|permit| permit.node);
     let fit = |node: &&Node| {
         node.state() == NodeState::Up
             && node.down_since_ms == 0
             && !node.lost
             && permit != Some(node.id)
-            && !shuns(node.id)
+            && !rejects_leaders(node.id)
     };
     let fit: Vec<&Node> = state.nodes.values().filter(fit).collect();
     let zones = state.cluster.settings.as_ref();
     let zones = zones.map_or(&[][..], |settings| &settings.leader_zones);
-    let liked = |node: &Node| zones.contains(&node.zone);
-    // A preference that nobody meets is none.
-    let any = fit.iter().any(|node| liked(node));
-    let fit = fit.into_iter().filter(|node| !any || liked(node));
+    let is_preferred = |node: &Node| zones.contains(&node.zone);
+    // Ignore the preferred zones if they have no eligible node.
+    let any = fit.iter().any(|node| is_preferred(node));
+    let fit = fit.into_iter().filter(|node| !any || is_preferred(node));
     fit.map(|node| node.id).collect()
 }
 
@@ -153,7 +157,8 @@ impl Relief {
         self.moved_at_us.is_some()
     }
 
-    /// The next steps; none in a cluster whose load is as even as it gets. A partition with fewer than `hot` requests a second is not split.
+    /// Returns the next steps, or none if the load cannot be made more even. A partition with a
+    /// load below `hot` requests per second is not split.
     pub fn steps(
         &mut self,
         state: &MetaState,
@@ -162,11 +167,11 @@ impl Relief {
         now_us: u64,
     ) -> Vec<Step> {
         let known = |id: &u64| state.groups.contains_key(id);
-        self.stay
-            .retain(|id, stay| known(id) && now_us < stay.at_us + STAY_US);
-        let load_of = |group| Some(asked(reports.fresh(group, now_us)?.1).1);
-        self.pauses.look(state, load_of, now_us);
-        let takers = takers(state, |node| reports.shuns(node));
+        self.transfers
+            .retain(|id, recent| known(id) && now_us < recent.at_us + TRANSFER_COOLDOWN_US);
+        let load_of = |group| Some(request_load(reports.fresh(group, now_us)?.1).1);
+        self.split_cooldowns.update(state, load_of, now_us);
+        let eligible = eligible_nodes(state, |node| reports.shuns(node));
         let led: Vec<(&Group, u64, &GroupReport)> = state
             .groups
             .values()
@@ -176,8 +181,8 @@ impl Relief {
                 Some((group, node, report))
             })
             .collect();
-        let idle = |node: &u64| (*node, Work::default());
-        let mut loads: Works = takers.iter().map(idle).collect();
+        let idle = |node: &u64| (*node, NodeLoad::default());
+        let mut loads: NodeLoads = eligible.iter().map(idle).collect();
         for (_, node, report) in &led {
             loads.entry(*node).or_default().add(report, 1.0);
         }
@@ -187,10 +192,12 @@ impl Relief {
             let best = led
                 .iter()
                 .filter(|(group, ..)| !moved.contains(&group.id))
-                .filter(|(group, ..)| !self.stay.contains_key(&group.id))
-                .filter(|(_, from, report)| asked(report).1 >= hot * BUSY || !takers.contains(from))
+                .filter(|(group, ..)| !self.transfers.contains_key(&group.id))
+                .filter(|(_, from, report)| {
+                    request_load(report).1 >= hot * BUSY || !eligible.contains(from)
+                })
                 .filter_map(|(group, from, report)| {
-                    let (to, gain) = best_taker(group, *from, report, &takers, &loads)?;
+                    let (to, gain) = best_target(group, *from, report, &eligible, &loads)?;
                     Some((gain, group.id, *from, report, to))
                 })
                 .max_by(|a, b| a.0.total_cmp(&b.0).then(b.1.cmp(&a.1)));
@@ -212,7 +219,7 @@ impl Relief {
             ));
         }
         let weight = |node: &u64| state.nodes.get(node).map_or(1, |node| node.weight.max(1));
-        let weights = takers
+        let weights = eligible
             .iter()
             .map(|node| (*node, weight(node).into()))
             .collect();
@@ -230,8 +237,9 @@ impl Relief {
             }
         }
         self.follow_moves(state, now_us);
-        let too_much = |group: u64, mine: f64| mine >= hot && !moved.contains(&group);
-        self.split_hot(state, &led, &loads, too_much, now_us, &mut steps);
+        let may_split =
+            |group: u64, partition_load: f64| partition_load >= hot && !moved.contains(&group);
+        self.split_hot(state, &led, &loads, may_split, now_us, &mut steps);
         steps
     }
 
@@ -242,7 +250,7 @@ impl Relief {
             from,
             to,
         } = transfer;
-        self.stay.insert(
+        self.transfers.insert(
             group,
             Requested {
                 at_us,
@@ -263,29 +271,33 @@ impl Relief {
         &self,
         led: &[(&Group, u64, &GroupReport)],
         weights: &BTreeMap<u64, u64>,
-        loads: &Works,
+        loads: &NodeLoads,
         hot: f64,
         now_us: u64,
     ) -> Option<Vec<Transfer>> {
         let none = |(node, &weight): (&u64, &u64)| (*node, Count { leaders: 0, weight });
         let mut counts: BTreeMap<u64, Count> = weights.iter().map(none).collect();
         let mut possible: BTreeMap<u64, Vec<Transfer>> = BTreeMap::new();
-        let load_of = |node: u64| loads.get(&node).map_or(0.0, |work| work.load);
+        let load_of = |node: u64| loads.get(&node).map_or(0.0, |node_load| node_load.load);
         for &(group, from, report) in led {
-            let stay = self.stay.get(&group.id);
-            let is_recent = |stay: &Requested| now_us < stay.at_us + REPORTED_US;
-            let pending = stay.filter(|stay| stay.term == report.term && is_recent(stay));
-            if let Some(count) = counts.get_mut(&pending.map_or(from, |stay| stay.to)) {
+            let recent = self.transfers.get(&group.id);
+            let is_recent = |recent: &Requested| now_us < recent.at_us + REPORTED_US;
+            let pending = recent.filter(|recent| recent.term == report.term && is_recent(recent));
+            if let Some(count) = counts.get_mut(&pending.map_or(from, |recent| recent.to)) {
                 count.leaders += 1;
             }
-            let is_quiet = asked(report).1 < hot * QUIET;
+            let is_quiet = request_load(report).1 < hot * QUIET;
             // A quiet leader may move again soon, unless its last transfer failed.
-            if stay.is_some_and(|stay| !is_quiet || stay.term == report.term || is_recent(stay)) {
+            if recent
+                .is_some_and(|recent| !is_quiet || recent.term == report.term || is_recent(recent))
+            {
                 continue;
             }
             // In a steady state, noise in the rates must not cause a transfer that the load undoes.
             let margin = match loads.get(&from) {
-                Some(work) if !self.is_following_moves() => chance(work.load, work.variance),
+                Some(node_load) if !self.is_following_moves() => {
+                    noise_margin(node_load.load, node_load.variance)
+                }
                 _ => 0.0,
             };
             let fits = |to: &&Member| {
@@ -311,40 +323,42 @@ impl Relief {
         if state.groups.values().any(is_moving) {
             self.moved_at_us = Some(now_us);
         }
-        let transferred_at_us = self.stay.values().map(|stay| stay.at_us).max();
+        let transferred_at_us = self.transfers.values().map(|recent| recent.at_us).max();
         self.moved_at_us.take_if(|moved_at_us| {
             let last_us = transferred_at_us.unwrap_or(0).max(*moved_at_us);
             now_us >= (last_us + REPORTED_US).min(*moved_at_us + FOLLOW_US)
         });
     }
 
-    /// Partitions that alone are too much for the nodes that lead them.
+    /// Splits the partitions that overload their leader's node on their own, and records hot keys.
     fn split_hot(
         &mut self,
         state: &MetaState,
         led: &[(&Group, u64, &GroupReport)],
-        loads: &Works,
-        may: impl Fn(u64, f64) -> bool,
+        loads: &NodeLoads,
+        may_split: impl Fn(u64, f64) -> bool,
         now_us: u64,
         steps: &mut Vec<Step>,
     ) {
-        let sum: f64 = loads.values().map(|work| work.load).sum();
+        let sum: f64 = loads.values().map(|node_load| node_load.load).sum();
         let mean = sum / loads.len().max(1) as f64;
         let mut hot = BTreeMap::new();
-        let mut places = None;
+        let mut projected = None;
         self.keys.clear();
         let mut heaviest = led.to_vec();
-        heaviest.retain(|(group, _, report)| may(group.id, load(report)));
+        heaviest.retain(|(group, _, report)| may_split(group.id, load(report)));
         heaviest.sort_by(|a, b| load(b.2).total_cmp(&load(a.2)));
-        let mut relieved = BTreeSet::new();
+        let mut splitting_nodes = BTreeSet::new();
         for (group, node, report) in &heaviest {
-            let (mine, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
-            let is_hot = all > mean * HOT_RATIO && mine > (all - mean) / 2.0;
+            let (partition_load, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
+            let is_hot = all > mean * HOT_RATIO && partition_load > (all - mean) / 2.0;
             let heat = report.heat.as_ref();
-            let cut = heat.and_then(|heat| cut_of(heat, mine / mean));
-            let is_futile = cut.is_none() || self.pauses.futile(group.id) > 0;
-            // One split may be enough for a node, and none is taken back: its other partitions have to be too much anew. A key stays named.
-            if !is_hot || relieved.contains(node) && !is_futile {
+            let cut = heat.and_then(|heat| split_point(heat, partition_load / mean));
+            let is_unsplittable =
+                cut.is_none() || self.split_cooldowns.ineffective_splits(group.id) > 0;
+            // One split may be enough for a node, and splits cannot be undone, so its other
+            // partitions must qualify as hot again. Hot keys stay reported.
+            if !is_hot || splitting_nodes.contains(node) && !is_unsplittable {
                 continue;
             }
             let since = self.hot.get(&group.id).copied().unwrap_or(now_us);
@@ -352,7 +366,7 @@ impl Relief {
             if now_us < since + HOT_US {
                 continue;
             }
-            if is_futile {
+            if is_unsplittable {
                 let key = heat.map(|heat| heat.hot.clone()).filter(|k| !k.is_empty());
                 self.keys.extend(key.map(|key| (group.id, key)));
             }
@@ -363,11 +377,13 @@ impl Relief {
             let free = !settings.is_some_and(|settings| settings.split_paused)
                 && group.split.is_none()
                 && group.target.is_empty()
-                && !self.pauses.holds(group.id, now_us);
-            if free && steps.len() < STEPS_MAX && relieved.insert(*node) {
-                self.pauses.begin(group.id, at.clone(), now_us);
-                let places = places.get_or_insert_with(|| choice(state, led, loads));
-                let position = places.as_mut().map(|p| p.choose(at, mine / parts));
+                && !self.split_cooldowns.is_cooling_down(group.id, now_us);
+            if free && steps.len() < STEPS_MAX && splitting_nodes.insert(*node) {
+                self.split_cooldowns.begin(group.id, at.clone(), now_us);
+                let projected = projected.get_or_insert_with(|| projected_loads(state, led, loads));
+                let position = projected
+                    .as_mut()
+                    .map(|p| p.choose(at, partition_load / parts));
                 let (group, at) = (GroupId(group.id), at.clone());
                 steps.push(Step::Split {
                     group,
@@ -380,9 +396,11 @@ impl Relief {
     }
 }
 
-/// Where a partition is cut that has the load of so many nodes, and which part of that goes. Halves of three nodes' load would both be cut again, and
-/// their halves too: each part more has messages and engine writes of its own, which cost what the split was to save.
-fn cut_of(heat: &Heat, nodes: f64) -> Option<(&Bytes, f64)> {
+/// Returns the split row for a partition that has the mean load of `nodes` nodes, and the divisor
+/// of the load that the child takes. The load of three nodes is split at a third, because both
+/// halves and then their halves would be split again. Each extra partition has its own messages and
+/// engine writes, which would cancel the benefit.
+fn split_point(heat: &Heat, nodes: f64) -> Option<(&Bytes, f64)> {
     let cut = match nodes.round() == 3.0 && !heat.third.is_empty() {
         true => (&heat.third, 3.0),
         false => (&heat.cut, 2.0),
@@ -390,15 +408,19 @@ fn cut_of(heat: &Heat, nodes: f64) -> Option<(&Bytes, f64)> {
     (!cut.0.is_empty()).then_some(cut)
 }
 
-/// Where new parts can go; none where the ring has no choice.
-fn choice(state: &MetaState, led: &[(&Group, u64, &GroupReport)], loads: &Works) -> Option<Places> {
+/// Returns the projected loads for placing children, or `None` if the ring has no choice of nodes.
+fn projected_loads(
+    state: &MetaState,
+    led: &[(&Group, u64, &GroupReport)],
+    loads: &NodeLoads,
+) -> Option<ProjectedLoads> {
     let replicas = state.cluster.replication_factor as usize;
     if loads.len() <= replicas {
         return None;
     }
     let led = led.iter();
     let led = led.map(|(group, node, report)| (*group, *node, load(report)));
-    Some(Places::new(state.ring().ok()?, replicas, led))
+    Some(ProjectedLoads::new(state.ring().ok()?, replicas, led))
 }
 
 /// The healthy voters that could take over from the leader on `from`; none during a move or split.
@@ -416,26 +438,28 @@ fn successors<'a>(
     })
 }
 
-/// The healthy voter elsewhere that leads a group with most gain, if there is one that is worth it.
-fn best_taker<'a>(
+/// Returns the healthy voter that is the best target for a leader transfer and the gain, if a
+/// transfer is worthwhile.
+fn best_target<'a>(
     group: &Group,
     from: u64,
     report: &'a GroupReport,
-    takers: &BTreeSet<u64>,
-    loads: &Works,
+    eligible: &BTreeSet<u64>,
+    loads: &NodeLoads,
 ) -> Option<(&'a Member, f64)> {
-    let load_of = |node: u64| loads.get(&node).map_or(0.0, |work| work.load);
-    let busy = loads.get(&from).map_or(0.0, |work| work.variance);
-    let (mine, before) = (load(report), load_of(from));
-    let leaves = !takers.contains(&from);
+    let load_of = |node: u64| loads.get(&node).map_or(0.0, |node_load| node_load.load);
+    let busy = loads.get(&from).map_or(0.0, |node_load| node_load.variance);
+    let (partition_load, before) = (load(report), load_of(from));
+    let leaves = !eligible.contains(&from);
     successors(group, from, report)
-        .filter(|m| takers.contains(&m.node))
+        .filter(|m| eligible.contains(&m.node))
         .filter_map(|to| {
             let gap = before - load_of(to.node);
-            // What both ends are closer to each other afterwards.
-            let gain = gap - (gap - 2.0 * mine).abs();
-            let worth = gap - mine > chance(before, busy) && gain > 0.02 * before;
-            (worth || leaves).then_some((to, if leaves { f64::MAX } else { gain }))
+            // How much the transfer narrows the gap between the two nodes.
+            let gain = gap - (gap - 2.0 * partition_load).abs();
+            let is_worthwhile =
+                gap - partition_load > noise_margin(before, busy) && gain > 0.02 * before;
+            (is_worthwhile || leaves).then_some((to, if leaves { f64::MAX } else { gain }))
         })
         .max_by(|a, b| {
             let colder = load_of(b.0.node).total_cmp(&load_of(a.0.node));
@@ -454,19 +478,19 @@ mod tests {
         state: MetaState,
         reports: Reports,
         relief: Relief,
-        /// By group: leader and load.
+        /// The leader's node and the load of each group.
         led: BTreeMap<u64, (u64, f64)>,
         now_us: u64,
         cut: Bytes,
         third: Bytes,
-        /// A group whose load is of one key.
-        of_one_key: Option<u64>,
-        /// Of a request.
+        /// A group whose load comes from a single key.
+        hot_key_group: Option<u64>,
+        /// The size of a request in bytes.
         bytes: f64,
     }
 
     impl Cluster {
-        /// Three nodes; each group has a replica on all.
+        /// Creates three nodes, each with a replica of every group.
         fn new(led: &[(u64, f64)]) -> Cluster {
             let node = |id| Node {
                 id,
@@ -494,13 +518,14 @@ mod tests {
                 now_us: SECOND,
                 cut: Bytes::new(),
                 third: Bytes::new(),
-                of_one_key: None,
+                hot_key_group: None,
                 bytes: 0.0,
             }
         }
 
-        /// A round: reports, steps, and leaders that went.
-        fn round(&mut self, noise: impl Fn(f64) -> f64) -> Vec<Step> {
+        /// Runs one scheduling pass: sends reports, computes the steps and applies the leader
+        /// transfers.
+        fn schedule(&mut self, noise: impl Fn(f64) -> f64) -> Vec<Step> {
             self.now_us += SECOND / 2;
             for node in 1..=3 {
                 let report = NodeReport {
@@ -522,7 +547,7 @@ mod tests {
                     heat: Some(Heat {
                         reads_per_second: noise(*load),
                         bytes_per_second: *load * self.bytes,
-                        cut: match self.of_one_key == Some(*group) {
+                        cut: match self.hot_key_group == Some(*group) {
                             true => Bytes::new(),
                             false => self.cut.clone(),
                         },
@@ -564,20 +589,20 @@ mod tests {
     }
 
     #[test]
-    fn idle_leaders_are_spread_by_their_number() {
+    fn spreads_idle_leaders_by_count() {
         let mut cluster = Cluster::new(&[(1, 0.0); 12]);
         for _ in 0..10 {
-            cluster.round(|load| load);
+            cluster.schedule(|load| load);
         }
         for node in 1..=3 {
             let led = cluster.led.values().filter(|led| led.0 == node).count();
             assert!((3..=5).contains(&led), "{:?}", cluster.led);
         }
-        assert_eq!(leads(&cluster.round(|load| load)), 0);
+        assert_eq!(leads(&cluster.schedule(|load| load)), 0);
     }
 
     #[test]
-    fn idle_leaders_are_spread_beside_busy_ones() {
+    fn spreads_idle_leaders_beside_busy_ones() {
         for busy in [
             [75.0, 75.0, 0.0],
             [400.0, 400.0, 400.0],
@@ -587,19 +612,21 @@ mod tests {
             led.extend((1..).zip(busy));
             let mut cluster = Cluster::new(&led);
             for _ in 0..100 {
-                cluster.round(|load| load);
+                cluster.schedule(|load| load);
             }
             for node in 1..=3 {
                 let led = cluster.led.values().filter(|led| led.0 == node).count();
                 assert_eq!(led, 5, "{:?}", cluster.led);
             }
-            let moves: usize = (0..200).map(|_| leads(&cluster.round(|load| load))).sum();
+            let moves: usize = (0..200)
+                .map(|_| leads(&cluster.schedule(|load| load)))
+                .sum();
             assert_eq!(moves, 0);
         }
     }
 
     #[test]
-    fn lightly_loaded_leaders_are_due_after_a_move_until_they_are_spread() {
+    fn spreads_light_leaders_after_replica_move() {
         let mut cluster = Cluster::new(&[
             (1, 10.0),
             (1, 10.0),
@@ -609,20 +636,20 @@ mod tests {
             (3, 10.0),
         ]);
         cluster.state.groups.get_mut(&10).unwrap().target = vec![Member::default()];
-        cluster.round(|load| load);
+        cluster.schedule(|load| load);
         cluster.state.groups.get_mut(&10).unwrap().target.clear();
         assert!(cluster.relief.is_following_moves());
         for _ in 0..10 {
-            cluster.round(|load| load);
+            cluster.schedule(|load| load);
         }
         assert!(!cluster.relief.is_following_moves());
         assert_eq!(cluster.loads(), [20.0; 3]);
     }
 
     #[test]
-    fn a_hot_leader_goes_in_the_first_round() {
+    fn transfers_hot_leader_immediately() {
         let mut cluster = Cluster::new(&[(1, 2000.0), (1, 1800.0), (2, 10.0), (3, 10.0)]);
-        assert_eq!(leads(&cluster.round(|load| load)), 1);
+        assert_eq!(leads(&cluster.schedule(|load| load)), 1);
         let loads = cluster.loads();
         assert!(loads.iter().all(|load| *load < 2500.0), "{loads:?}");
     }
@@ -638,8 +665,8 @@ mod tests {
         let mut round = |cluster: &mut Cluster| {
             random = random.wrapping_mul(6364136223846793005).wrapping_add(1);
             let seed = random;
-            // About as far off as a Poisson process seen for a second.
-            cluster.round(|load| {
+            // Add about as much noise as a Poisson process has over one second.
+            cluster.schedule(|load| {
                 let mut mixed = seed ^ load.to_bits();
                 mixed = (mixed ^ (mixed >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 let unit = (mixed >> 11) as f64 / (1_u64 << 53) as f64;
@@ -659,10 +686,10 @@ mod tests {
     }
 
     #[test]
-    fn one_partition_that_is_too_much_is_split_or_its_key_is_named() {
+    fn splits_hot_partition_or_reports_hot_key() {
         let mut cluster = Cluster::new(&[(1, 3000.0), (2, 10.0), (3, 10.0)]);
         cluster.cut = Bytes::from_static(b"m");
-        let steps: Vec<Step> = (0..6).flat_map(|_| cluster.round(|load| load)).collect();
+        let steps: Vec<Step> = (0..6).flat_map(|_| cluster.schedule(|load| load)).collect();
         let (group, at) = (GroupId(10), Bytes::from_static(b"m"));
         let position = None;
         assert_eq!(
@@ -675,17 +702,17 @@ mod tests {
         );
         let mut cluster = Cluster::new(&[(1, 3000.0), (2, 10.0), (3, 10.0)]);
         for _ in 0..6 {
-            assert_eq!(cluster.round(|load| load), []);
+            assert_eq!(cluster.schedule(|load| load), []);
         }
         assert_eq!(cluster.relief.keys[&10], "key");
     }
 
     #[test]
-    fn a_load_is_spread_by_as_few_splits_as_it_takes() {
+    fn uses_fewest_splits() {
         let cuts = |led: &[(u64, f64)]| {
             let mut cluster = Cluster::new(led);
             (cluster.cut, cluster.third) = ("half".into(), "third".into());
-            let steps = (0..7).flat_map(|_| cluster.round(|load| load));
+            let steps = (0..7).flat_map(|_| cluster.schedule(|load| load));
             let cut = |step| match step {
                 Step::Split { group, at, .. } => Some((group.0, at)),
                 Step::Lead { .. } => None,
@@ -699,20 +726,20 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_named_also_while_another_partition_of_its_node_is_split() {
+    fn reports_hot_key_during_other_split() {
         let mut cluster = Cluster::new(&[(1, 980.0), (1, 1000.0), (2, 1000.0), (3, 1000.0)]);
-        (cluster.cut, cluster.of_one_key) = ("half".into(), Some(10));
+        (cluster.cut, cluster.hot_key_group) = ("half".into(), Some(10));
         let is_split =
-            (0..7).any(|_| matches!(cluster.round(|load| load)[..], [Step::Split { .. }]));
+            (0..7).any(|_| matches!(cluster.schedule(|load| load)[..], [Step::Split { .. }]));
         assert!(is_split && cluster.relief.keys.contains_key(&10));
     }
 
     #[test]
-    fn large_pages_are_as_much_as_many_small_requests() {
+    fn counts_bytes_as_load() {
         let splits = |bytes| {
             let mut cluster = Cluster::new(&[(1, 200.0), (2, 1.0), (3, 1.0)]);
             (cluster.cut, cluster.bytes) = (Bytes::from_static(b"m"), bytes);
-            let steps = (0..6).flat_map(|_| cluster.round(|load| load));
+            let steps = (0..6).flat_map(|_| cluster.schedule(|load| load));
             steps
                 .filter(|step| matches!(step, Step::Split { .. }))
                 .count()
@@ -721,12 +748,12 @@ mod tests {
     }
 
     #[test]
-    fn rows_written_in_their_order_are_named_and_seldom_split() {
+    fn rarely_splits_sequential_writes() {
         let mut cluster = Cluster::new(&[(1, 3000.0), (2, 10.0), (3, 10.0)]);
         let mut splits = 0;
         for round in 0..7200 {
             cluster.cut = Bytes::from(format!("{round:04}"));
-            for step in cluster.round(|load| load) {
+            for step in cluster.schedule(|load| load) {
                 let Step::Split { group, at, .. } = step else {
                     continue;
                 };
@@ -737,7 +764,7 @@ mod tests {
                     start: at,
                     ..Default::default()
                 };
-                // Whatever is written from now on lies behind the cut.
+                // All later writes go to the child.
                 let all = cluster.led.insert(group.0, (1, 0.0)).unwrap();
                 cluster.led.insert(child.id, all);
                 cluster.state.groups.insert(child.id, child);
@@ -749,7 +776,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_leave_nodes_that_shun_them_or_lie_outside_the_preferred_zones() {
+    fn moves_leaders_into_preferred_zones() {
         let mut cluster = Cluster::new(&[(1, 5.0), (2, 5.0), (3, 5.0)]);
         for node in cluster.state.nodes.values_mut() {
             node.zone = ["", "a", "b", "b"][node.id as usize].into();
@@ -759,7 +786,7 @@ mod tests {
             ..Default::default()
         };
         cluster.state.cluster.settings = Some(settings);
-        cluster.round(|load| load);
+        cluster.schedule(|load| load);
         assert!(
             cluster.led.values().all(|led| led.0 != 1),
             "{:?}",

@@ -1,37 +1,40 @@
-//! What the leaders of groups told the leader of the metadata. In memory, gone with its leadership, bounded by the nodes and groups there are.
+//! The latest reports that the metadata leader has received. They are kept only in memory, are lost
+//! with the leadership, and are bounded by the number of nodes and groups.
 
 use std::collections::BTreeMap;
 
-use super::relief::asked;
+use super::relief::request_load;
 use crate::meta::MetaState;
 use crate::meta::records::Role;
 use crate::meta::wire::{GroupReport, NodeReport};
 
-/// A node that was not heard for so long is down, µs.
+/// A node that has not reported for this long is down, in microseconds.
 pub const DOWN_US: u64 = 5_000_000;
-/// What was reported this long ago says nothing about now, µs.
+/// A report older than this is stale, in microseconds.
 pub const FRESH_US: u64 = 3_500_000;
 
-/// When a node was last heard, and which start of it.
+/// The time and contents of a node's latest report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
     pub at_us: u64,
     pub incarnation: u64,
-    /// It gives leadership away, and wants none.
+    /// Whether the node is transferring its leaders away and rejects new ones.
     pub shuns: bool,
-    /// Its disk has no room for newcomers.
+    /// Whether the node is low on disk space and rejects new replicas, except for repairs.
     pub crowded: bool,
-    /// Not even for copies that are missing.
+    /// Whether the node has no space even for repairs.
     pub full: bool,
-    /// Processor time a second, µs.
+    /// CPU time used per second, in microseconds.
     pub cpu_us: u64,
 }
 
+/// The latest report of each node and each group.
 #[derive(Debug, Default)]
 pub struct Reports {
     nodes: BTreeMap<u64, Heard>,
+    /// For each group, the time of its report in microseconds, the leader's node and the report.
     groups: BTreeMap<u64, (u64, u64, GroupReport)>,
-    /// When something was last reported that may be worth another leader or a split, µs.
+    /// The time of the last report that may justify a leader transfer or a split, in microseconds.
     news_us: u64,
 }
 
@@ -40,7 +43,7 @@ impl Reports {
         *self = Reports::default();
     }
 
-    /// Takes a report over; of two about a group the one of the later term counts.
+    /// Stores a node's report. A group's report is ignored if one from a later term is known.
     pub fn take(&mut self, report: NodeReport, state: &MetaState, now_us: u64) {
         let node = report.node;
         if state.nodes.contains_key(&node) {
@@ -59,7 +62,8 @@ impl Reports {
         for mut group in report.groups {
             let known = self.groups.get(&group.group).map(|(_, _, known)| known);
             let later = known.is_none_or(|known| known.term <= group.term);
-            // A new leader has yet to measure what its predecessor has. One of an older build tells a size and does not say so.
+            // Keep the previous size until a new leader has measured it. An older build reports a
+            // size without setting `measured`.
             let is_unknown = !group.measured && group.bytes == 0;
             if let Some(known) = known.filter(|known| known.range_version == group.range_version)
                 && is_unknown
@@ -69,7 +73,7 @@ impl Reports {
             if later && state.groups.contains_key(&group.group) {
                 let before = self.groups.get(&group.group);
                 let before = before.map(|(_, node, known)| (*node, known.moved_bytes));
-                if asked(&group).1 >= 1.0 || before != Some((node, group.moved_bytes)) {
+                if request_load(&group).1 >= 1.0 || before != Some((node, group.moved_bytes)) {
                     self.news_us = now_us;
                 }
                 self.groups.insert(group.group, (now_us, node, group));
@@ -77,13 +81,13 @@ impl Reports {
         }
     }
 
-    /// Forgets groups and nodes that are no more.
+    /// Drops the reports of groups and nodes that no longer exist.
     pub fn retain(&mut self, state: &MetaState) {
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
         self.groups.retain(|id, _| state.groups.contains_key(id));
     }
 
-    /// When a group was last reported that does something, or is led by another node than before, µs.
+    /// Returns when a group last reported load, move progress or a new leader, in microseconds.
     pub fn news_us(&self) -> u64 {
         self.news_us
     }
@@ -92,11 +96,12 @@ impl Reports {
         self.nodes.get(&node).copied()
     }
 
+    /// Returns whether a node rejects leaders. A node that has not reported does.
     pub fn shuns(&self, node: u64) -> bool {
         self.heard(node).is_none_or(|heard| heard.shuns)
     }
 
-    /// Whether a node takes no newcomers for now, but for copies that are missing.
+    /// Returns whether a node is low on space and accepts new replicas only for repairs.
     pub fn crowded(&self, node: u64) -> bool {
         self.heard(node).is_some_and(|heard| heard.crowded)
     }
@@ -105,19 +110,19 @@ impl Reports {
         self.nodes.values().any(|heard| heard.crowded)
     }
 
-    /// Whether a node takes none at all.
+    /// Returns whether a node accepts no new replicas at all.
     pub fn full(&self, node: u64) -> bool {
         self.heard(node).is_some_and(|heard| heard.full)
     }
 
-    /// Node that leads a group and its report, whatever its age.
+    /// Returns the node that leads a group and its report, regardless of the report's age.
     pub fn group(&self, group: u64) -> Option<(u64, &GroupReport)> {
         self.groups
             .get(&group)
             .map(|(_, node, report)| (*node, report))
     }
 
-    /// The report of a group's leader, if it is of now.
+    /// Returns the node that leads a group and its report, if the report is recent.
     pub fn fresh(&self, group: u64, now_us: u64) -> Option<(u64, &GroupReport)> {
         self.groups
             .get(&group)
@@ -125,12 +130,13 @@ impl Reports {
             .map(|(_, node, report)| (*node, report))
     }
 
+    /// Returns each node's CPU time per second, in microseconds.
     pub fn cpu_us(&self) -> BTreeMap<u64, u64> {
         let nodes = self.nodes.iter();
         nodes.map(|(node, heard)| (*node, heard.cpu_us)).collect()
     }
 
-    /// Groups by their leaders: node → how many.
+    /// Returns the number of partition leaders on each node.
     pub fn leaders(&self) -> BTreeMap<u64, u64> {
         let mut leaders = BTreeMap::new();
         for (_, node, report) in self.groups.values() {
@@ -142,17 +148,18 @@ impl Reports {
     }
 }
 
-/// How the groups are, as far as their leaders say.
+/// A summary of the groups' health, according to their leaders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Groups of which a voter is missing or far behind.
+    /// The number of under-replicated groups, in which a voter is down or far behind.
     pub weakened: u64,
-    /// Groups whose leader was not heard lately.
+    /// The number of groups whose leader has not reported recently.
     pub without_quorum: u64,
-    /// All groups were heard of.
+    /// Whether every group has reported at least once.
     pub is_informed: bool,
 }
 
+/// Summarizes the health of all groups.
 pub fn health(state: &MetaState, reports: &Reports, now_us: u64) -> Health {
     let mut health = Health {
         is_informed: true,
@@ -164,12 +171,12 @@ pub fn health(state: &MetaState, reports: &Reports, now_us: u64) -> Health {
             health.without_quorum += 1;
             continue;
         };
-        let weak = report
+        let is_under_replicated = report
             .members
             .iter()
             .filter(|m| m.role() == Role::Voter)
             .any(|m| !report.healthy.contains(&m.replica));
-        health.weakened += u64::from(weak);
+        health.weakened += u64::from(is_under_replicated);
     }
     health
 }
@@ -180,11 +187,11 @@ mod tests {
     use crate::meta::records::Group;
 
     #[test]
-    fn a_size_is_known_until_a_new_leader_has_measured() {
+    fn keeps_size_until_new_leader_measures() {
         let mut state = MetaState::default();
         state.groups.insert(7, Group::default());
         let mut reports = Reports::default();
-        let mut told = |term, range_version, bytes, measured| {
+        let mut size_after = |term, range_version, bytes, measured| {
             let group = GroupReport {
                 group: 7,
                 term,
@@ -203,13 +210,17 @@ mod tests {
                 .map(|(_, known)| (known.bytes, known.measured));
             known.unwrap_or_default()
         };
-        assert_eq!(told(1, 1, 0, false), (0, false));
-        assert_eq!(told(1, 1, 50, true), (50, true));
-        assert_eq!(told(2, 1, 0, false), (50, true));
-        assert_eq!(told(2, 1, 60, true), (60, true));
-        assert_eq!(told(2, 2, 0, false), (0, false), "a split takes some away");
+        assert_eq!(size_after(1, 1, 0, false), (0, false));
+        assert_eq!(size_after(1, 1, 50, true), (50, true));
+        assert_eq!(size_after(2, 1, 0, false), (50, true));
+        assert_eq!(size_after(2, 1, 60, true), (60, true));
+        assert_eq!(
+            size_after(2, 2, 0, false),
+            (0, false),
+            "a split invalidates the size"
+        );
         for bytes in [70, 80] {
-            let of_older_build = told(2, 2, bytes, false);
+            let of_older_build = size_after(2, 2, bytes, false);
             assert_eq!(of_older_build, (bytes, false));
         }
     }

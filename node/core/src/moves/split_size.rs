@@ -55,7 +55,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_threshold_rises_with_the_partitions_per_node_up_to_the_maximum() {
+    fn threshold_rises_with_partitions_per_node() {
         for (partition_bytes_max, expected) in [
             (0, [128, 128, 1024, 1024, 10_240]),
             (512 * MIB, [128, 128, 512, 512, 512]),
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draining_node_does_not_count() {
+    fn ignores_draining_nodes() {
         let mut state = cluster(6);
         let node = state.nodes.get_mut(&6).unwrap();
         node.set_state(NodeState::Draining);

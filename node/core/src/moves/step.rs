@@ -1,11 +1,16 @@
-//! The next change of a group's members, from what its log says to what is wanted: pure.
+//! Computes the next membership change that takes a group from its Raft configuration toward its
+//! target.
 //!
 //! ```text
-//!   not a member ─ AddLearner ─► learner ─ caught up ─► one joint change: newcomer votes, old voter learns ─► left by itself ─► RemoveNode(old)
+//!   add learner ─► wait until it catches up ─► joint change: promote it, demote the old voter
+//!               ─► leave the joint configuration automatically ─► remove the old replica
 //! ```
-//! Invariants: voters are replaced by joint changes, one for one; a group never has a voter more than both before and after. Where a group grows
-//! or shrinks by two, one change does both: in between it would need more replicas than it can spare. Nobody is let go without whom those who are
-//! left, and live, are no quorum.
+//! Invariants:
+//! - Voters are replaced one for one by joint changes. A group never has more voters than the
+//!   larger of its sizes before and after the move.
+//! - A group grows or shrinks by two in a single change, because the even size in between has a
+//!   larger quorum and tolerates no more failures than the smaller size.
+//! - A voter is not removed unless the remaining live voters form a quorum.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
@@ -13,14 +18,14 @@ use crate::ids::ReplicaId;
 use crate::meta::records::Member;
 use crate::mutants::{Mutant, active};
 
-/// What the leader of a group is to do.
+/// The next action of a group's leader.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Nothing now: it is as wanted, or something is under way.
+    /// Do nothing now. The group matches its target or is waiting for a step to finish.
     Rest,
     /// Propose this change.
     Change(ConfChangeV2),
-    /// Let one of these lead first.
+    /// Transfer leadership to one of these replicas first.
     HandOver(Vec<ReplicaId>),
 }
 
@@ -41,13 +46,13 @@ fn change(singles: &[(ConfChangeType, u64)]) -> Step {
     Step::Change(change)
 }
 
-/// The next step towards `target`. `can_come` says whether a newcomer may be taken in now; `caught_up` whether a replica has nearly all of the
-/// log and lives.
+/// Returns the next step toward `target`. `can_add` says whether a replica may be added now.
+/// `caught_up` says whether a replica is alive and has nearly all of the log.
 pub fn next_step(
     conf: &ConfState,
     target: &[Member],
     leader: ReplicaId,
-    can_come: impl Fn(&Member) -> bool,
+    can_add: impl Fn(&Member) -> bool,
     caught_up: impl Fn(ReplicaId) -> bool,
 ) -> Step {
     if target.is_empty() || !conf.voters_outgoing.is_empty() {
@@ -56,7 +61,7 @@ pub fn next_step(
     let wanted = |replica: u64| target.iter().any(|m| m.replica == replica);
     let known = |replica: u64| conf.voters.contains(&replica) || conf.learners.contains(&replica);
     if conf.learners.contains(&leader.0) {
-        // It came to lead between the proposal that demotes it and its commit.
+        // The replica became leader between the proposal and the commit of its demotion.
         let voters = conf.voters.iter().filter(|id| wanted(**id));
         return Step::HandOver(voters.map(|id| ReplicaId(*id)).collect());
     }
@@ -64,7 +69,7 @@ pub fn next_step(
         return change(&[(ConfChangeType::RemoveNode, *old)]);
     }
     if let Some(new) = target.iter().find(|m| !known(m.replica)) {
-        return match can_come(new) {
+        return match can_add(new) {
             true => change(&[(ConfChangeType::AddLearnerNode, new.replica)]),
             false => Step::Rest,
         };
@@ -75,12 +80,12 @@ pub fn next_step(
         .copied()
         .filter(|id| !wanted(*id))
         .collect();
-    // A follower goes before the leader, who has to hand over first.
+    // Remove a follower before the leader, which needs a leader transfer first.
     let out = leaving
         .iter()
         .find(|id| **id != leader.0)
         .or(leaving.first());
-    let hand_over = || {
+    let transfer_leader = || {
         let others = conf.voters.iter().filter(|id| **id != leader.0);
         Step::HandOver(
             others
@@ -93,12 +98,12 @@ pub fn next_step(
         let all_caught_up = || conf.learners.iter().all(|id| caught_up(ReplicaId(*id)));
         return match out {
             None if all_caught_up() => {
-                let vote = |id: &u64| (ConfChangeType::AddNode, *id);
-                change(&conf.learners.iter().map(vote).collect::<Vec<_>>())
+                let promote = |id: &u64| (ConfChangeType::AddNode, *id);
+                change(&conf.learners.iter().map(promote).collect::<Vec<_>>())
             }
             None => Step::Rest,
             _ if !caught_up(ReplicaId(*new)) => Step::Rest,
-            Some(out) if *out == leader.0 && conf.voters.len() > 1 => hand_over(),
+            Some(out) if *out == leader.0 && conf.voters.len() > 1 => transfer_leader(),
             Some(_) if active(Mutant::FourVoters) => change(&[(ConfChangeType::AddNode, *new)]),
             Some(out) if active(Mutant::RemovesBeforeJoint) => {
                 change(&[(ConfChangeType::RemoveNode, *out)])
@@ -114,11 +119,12 @@ pub fn next_step(
     match out {
         None => Step::Rest,
         Some(_) if alive <= staying().count() / 2 => Step::Rest,
-        Some(_) if leaving.contains(&leader.0) => hand_over(),
-        // They learn before they are removed: one that came to lead meanwhile can still hand over.
+        Some(_) if leaving.contains(&leader.0) => transfer_leader(),
+        // Demote the voters before removing them, so that one that becomes leader meanwhile can
+        // still transfer its leadership.
         Some(_) => {
-            let learn = |id: &u64| (ConfChangeType::AddLearnerNode, *id);
-            change(&leaving.iter().map(learn).collect::<Vec<_>>())
+            let demote = |id: &u64| (ConfChangeType::AddLearnerNode, *id);
+            change(&leaving.iter().map(demote).collect::<Vec<_>>())
         }
     }
 }
@@ -160,16 +166,16 @@ mod tests {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
 
     #[test]
-    fn a_voter_is_replaced_by_one_joint_change() {
+    fn replaces_voter_with_joint_change() {
         let start = conf(&[1, 2, 3], &[]);
         assert_eq!(
             step(&start, &[1, 2, 4], 1, true),
             change(&[(AddLearnerNode, 4)])
         );
-        let learning = conf(&[1, 2, 3], &[4]);
-        assert_eq!(step(&learning, &[1, 2, 4], 1, false), Step::Rest);
+        let with_learner = conf(&[1, 2, 3], &[4]);
+        assert_eq!(step(&with_learner, &[1, 2, 4], 1, false), Step::Rest);
         assert_eq!(
-            step(&learning, &[1, 2, 4], 1, true),
+            step(&with_learner, &[1, 2, 4], 1, true),
             change(&[(AddNode, 4), (AddLearnerNode, 3)])
         );
         let joint = ConfState {
@@ -189,12 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_hands_over_before_it_leaves() {
-        let learning = conf(&[1, 2, 3], &[4]);
+    fn transfers_leadership_before_removing_leader() {
+        let with_learner = conf(&[1, 2, 3], &[4]);
         let to = Step::HandOver(vec![ReplicaId(2), ReplicaId(3)]);
-        assert_eq!(step(&learning, &[2, 3, 4], 1, true), to);
-        assert_eq!(step(&learning, &[2, 3, 4], 1, false), Step::Rest);
-        // A lone voter can hand over to nobody: its successor votes first.
+        assert_eq!(step(&with_learner, &[2, 3, 4], 1, true), to);
+        assert_eq!(step(&with_learner, &[2, 3, 4], 1, false), Step::Rest);
+        // A single voter has no transfer target, so its successor is promoted first.
         assert_eq!(
             step(&conf(&[1], &[2]), &[2], 1, true),
             change(&[(AddNode, 2), (AddLearnerNode, 1)])
@@ -202,29 +208,29 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_demoted_hands_over_and_never_removes_itself() {
+    fn demoted_leader_transfers_leadership() {
         let demoted = conf(&[1, 2, 4], &[3]);
         let to = Step::HandOver(vec![ReplicaId(1), ReplicaId(2), ReplicaId(4)]);
         assert_eq!(step(&demoted, &[1, 2, 4], 3, true), to);
     }
 
     #[test]
-    fn another_mind_turns_round_from_what_is_there() {
-        let learning = conf(&[1, 2, 3], &[4]);
+    fn reverses_cancelled_move() {
+        let with_learner = conf(&[1, 2, 3], &[4]);
         assert_eq!(
-            step(&learning, &[1, 2, 3], 1, true),
+            step(&with_learner, &[1, 2, 3], 1, true),
             change(&[(RemoveNode, 4)])
         );
-        // Already switched: the old one is a learner again and takes its place back.
+        // The joint change is already done, so the demoted replica is promoted again.
         assert_eq!(
             step(&conf(&[1, 2, 4], &[3]), &[1, 2, 3], 1, true),
             change(&[(AddNode, 3), (AddLearnerNode, 4)])
         );
-        assert_eq!(step(&learning, &[], 1, true), Step::Rest);
+        assert_eq!(step(&with_learner, &[], 1, true), Step::Rest);
     }
 
     #[test]
-    fn a_newcomer_waits_until_it_can_come() {
+    fn waits_until_learner_can_be_added() {
         let now = conf(&[1, 2, 4], &[]);
         let wanted = target(&[1, 2, 3]);
         assert_eq!(
@@ -254,12 +260,12 @@ mod tests {
     }
 
     #[test]
-    fn two_come_and_go_in_one_change() {
+    fn adds_or_removes_two_voters_at_once() {
         let grows = conf(&[1], &[2, 3]);
         assert_eq!(
             step(&conf(&[1], &[2]), &[1, 2, 3], 1, true),
             change(&[(AddLearnerNode, 3)]),
-            "both learn first"
+            "both are added as learners first"
         );
         assert_eq!(step(&grows, &[1, 2, 3], 1, false), Step::Rest);
         assert_eq!(
@@ -277,14 +283,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_goes_without_whom_there_is_no_quorum() {
+    fn keeps_voter_needed_for_quorum() {
         let three = conf(&[1, 2, 3], &[]);
-        let away = |away: u64, to: &[u64]| {
-            let lives = |id: ReplicaId| id.0 != away;
-            next_step(&three, &target(to), ReplicaId(2), |_| true, lives)
+        let down = |down: u64, to: &[u64]| {
+            let is_alive = |id: ReplicaId| id.0 != down;
+            next_step(&three, &target(to), ReplicaId(2), |_| true, is_alive)
         };
-        assert_eq!(away(3, &[2, 3]), Step::Rest);
-        assert_eq!(away(3, &[1, 2]), change(&[(AddLearnerNode, 3)]));
-        assert_eq!(away(1, &[2, 3]), change(&[(AddLearnerNode, 1)]));
+        assert_eq!(down(3, &[2, 3]), Step::Rest);
+        assert_eq!(down(3, &[1, 2]), change(&[(AddLearnerNode, 3)]));
+        assert_eq!(down(1, &[2, 3]), change(&[(AddLearnerNode, 1)]));
     }
 }

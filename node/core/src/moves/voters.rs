@@ -1,8 +1,9 @@
-//! Which nodes vote on the metadata (DESIGN §5): one, three or five, over zones, then hosts; whoever votes stays while it can.
+//! Chooses the voters of the metadata group: one, three or five nodes, spread over zones and then
+//! over hosts. Current voters are kept where possible.
 
 use crate::meta::records::{Node, NodeState};
 
-/// Voters for so many nodes.
+/// Returns the number of voters for a cluster of `nodes` nodes.
 pub fn wanted(nodes: usize) -> usize {
     match nodes {
         0..=2 => 1,
@@ -11,37 +12,40 @@ pub fn wanted(nodes: usize) -> usize {
     }
 }
 
-/// The nodes that should vote, ascending; fewer than wanted where not enough are fit. `votes` are those that do now; `may` says who is fit to.
+/// Returns the IDs of the nodes that should vote, in ascending order. `votes` lists the current
+/// voters, and `is_eligible` says which nodes may vote. The result is short if too few nodes are
+/// eligible.
 pub fn voters<'a>(
     nodes: impl Iterator<Item = &'a Node>,
     votes: &[u64],
-    may: impl Fn(&Node) -> bool,
+    is_eligible: impl Fn(&Node) -> bool,
 ) -> Vec<u64> {
     let all: Vec<&Node> = nodes.filter(|n| stays(n)).collect();
     let wanted = wanted(all.len());
-    let mut left: Vec<&Node> = all.into_iter().filter(|n| may(n)).collect();
-    left.sort_by_key(|n| n.id);
+    let mut candidates: Vec<&Node> = all.into_iter().filter(|n| is_eligible(n)).collect();
+    candidates.sort_by_key(|n| n.id);
     let mut chosen: Vec<&Node> = Vec::new();
-    while chosen.len() < wanted && !left.is_empty() {
+    while chosen.len() < wanted && !candidates.is_empty() {
         let count =
             |n: &Node, same: fn(&Node, &Node) -> bool| chosen.iter().filter(|c| same(c, n)).count();
-        let best = (0..left.len()).min_by_key(|&i| {
+        let best = (0..candidates.len()).min_by_key(|&i| {
             (
-                count(left[i], |a, b| a.zone == b.zone),
-                count(left[i], |a, b| a.host == b.host),
-                !votes.contains(&left[i].id),
-                left[i].id,
+                count(candidates[i], |a, b| a.zone == b.zone),
+                count(candidates[i], |a, b| a.host == b.host),
+                !votes.contains(&candidates[i].id),
+                candidates[i].id,
             )
         });
-        chosen.push(left.remove(best.unwrap_or(0)));
+        chosen.push(candidates.remove(best.unwrap_or(0)));
     }
     let mut ids: Vec<u64> = chosen.iter().map(|n| n.id).collect();
     ids.sort_unstable();
     ids
 }
 
-/// Whether a node counts: it is not leaving, though it may be away, or one of the first that has yet to start. An id that is only reserved has no
-/// tokens.
+/// Returns whether a node counts toward the cluster's size. It must not be leaving, but it may be
+/// down, or be an initial node that has not started yet. An ID that is only reserved has no tokens
+/// and does not count.
 pub fn stays(node: &Node) -> bool {
     match node.state() {
         NodeState::Up | NodeState::Down => true,
@@ -64,21 +68,21 @@ mod tests {
         }
     }
 
-    fn up_now(node: &Node) -> bool {
+    fn is_up(node: &Node) -> bool {
         node.state() == NodeState::Up
     }
 
     #[test]
-    fn voters_spread_over_zones_and_stay() {
+    fn spreads_over_zones_and_keeps_current_voters() {
         let up = |id, zone| node(id, zone, NodeState::Up);
         let nodes = [up(1, "a"), up(2, "a"), up(3, "b"), up(4, "c"), up(5, "c")];
-        assert_eq!(voters(nodes.iter(), &[], up_now), [1, 3, 4]);
-        assert_eq!(voters(nodes.iter(), &[2, 3, 5], up_now), [2, 3, 5]);
-        assert_eq!(voters(nodes[..2].iter(), &[2], up_now), [2]);
+        assert_eq!(voters(nodes.iter(), &[], is_up), [1, 3, 4]);
+        assert_eq!(voters(nodes.iter(), &[2, 3, 5], is_up), [2, 3, 5]);
+        assert_eq!(voters(nodes[..2].iter(), &[2], is_up), [2]);
     }
 
     #[test]
-    fn who_leaves_or_is_down_does_not_vote() {
+    fn excludes_draining_and_down_nodes() {
         let nodes = [
             node(1, "a", NodeState::Draining),
             node(2, "b", NodeState::Up),
@@ -86,6 +90,6 @@ mod tests {
             node(4, "a", NodeState::Up),
             node(5, "c", NodeState::Up),
         ];
-        assert_eq!(voters(nodes.iter(), &[1, 2, 3], up_now), [2, 4, 5]);
+        assert_eq!(voters(nodes.iter(), &[1, 2, 3], is_up), [2, 4, 5]);
     }
 }

@@ -1,4 +1,4 @@
-//! Which targets are set, and in which order, as nodes come, go and fail.
+//! Tests which targets are set, and in which order, as nodes join, drain and fail.
 
 use super::*;
 use crate::meta::records::Settings;
@@ -11,12 +11,12 @@ fn planned(state: &MetaState) -> Vec<Aim> {
 }
 
 #[test]
-fn a_balanced_cluster_moves_nothing() {
+fn balanced_cluster_moves_nothing() {
     assert_eq!(settle(&mut with_partitions(cluster(5), 50)), 0);
 }
 
 #[test]
-fn a_draining_node_is_emptied_and_zones_are_kept() {
+fn drain_preserves_zone_diversity() {
     let mut state = with_partitions(cluster(6), 50);
     state
         .nodes
@@ -34,7 +34,7 @@ fn a_draining_node_is_emptied_and_zones_are_kept() {
 }
 
 #[test]
-fn nothing_leaves_a_node_that_nobody_can_replace() {
+fn keeps_replicas_without_replacement_node() {
     let mut state = with_partitions(cluster(3), 10);
     let node = state.nodes.get_mut(&3).unwrap();
     node.set_state(NodeState::Draining);
@@ -47,7 +47,7 @@ fn nothing_leaves_a_node_that_nobody_can_replace() {
 }
 
 #[test]
-fn moves_of_a_node_are_bounded_and_can_be_paused() {
+fn limits_moves_per_node_and_drains_while_paused() {
     let mut state = with_partitions(cluster(6), 50);
     state
         .nodes
@@ -72,12 +72,12 @@ fn moves_of_a_node_are_bounded_and_can_be_paused() {
     });
     assert!(
         !planned(&state).is_empty(),
-        "who drains is left all the same"
+        "a drain continues while rebalancing is paused"
     );
 }
 
 #[test]
-fn a_move_to_a_node_that_died_is_turned_round() {
+fn cancels_move_to_undesired_node() {
     let mut state = with_partitions(cluster(4), 1);
     let group = state.groups.get_mut(&10).unwrap();
     let new = (1..=4)
@@ -94,7 +94,7 @@ fn a_move_to_a_node_that_died_is_turned_round() {
     assert_eq!(planned(&state)[0].nodes, members);
 }
 
-/// Has the first replica of a partition moved to where the ring wants it; the newcomer is taken in already.
+/// Starts a move of a partition's first replica to its desired node. The learner is already added.
 fn move_first(state: &mut MetaState) -> Member {
     let group = state.groups.get_mut(&10).unwrap();
     let is_free = |node: &u64| !group.members.iter().any(|m| m.node == *node);
@@ -113,8 +113,13 @@ fn move_first(state: &mut MetaState) -> Member {
     new
 }
 
-/// What is aimed at for a partition.
-fn aimed(state: &MetaState, group: u64, reports: &Reports, wall_ms: u64) -> Option<Vec<u64>> {
+/// Returns the planned target nodes of a partition.
+fn planned_nodes(
+    state: &MetaState,
+    group: u64,
+    reports: &Reports,
+    wall_ms: u64,
+) -> Option<Vec<u64>> {
     let now = Now {
         mono_us: 0,
         wall_ms,
@@ -124,7 +129,8 @@ fn aimed(state: &MetaState, group: u64, reports: &Reports, wall_ms: u64) -> Opti
     aim.map(|aim| aim.nodes)
 }
 
-/// Reports of led groups, of a crowded node, and of who has its copy.
+/// Returns reports in which all groups have leaders, one node is low on space, and the `healthy`
+/// replicas have caught up.
 fn reported(state: &MetaState, crowded: u64, healthy: &[u64]) -> Reports {
     let mut reports = led(state);
     let group = GroupReport {
@@ -143,49 +149,54 @@ fn reported(state: &MetaState, crowded: u64, healthy: &[u64]) -> Reports {
 }
 
 #[test]
-fn a_newcomer_that_was_taken_in_is_waited_for_while_its_node_is_down() {
+fn waits_for_learner_on_down_node() {
     let mut state = with_partitions(cluster(6), 1);
     let new = move_first(&mut state);
     let node = state.nodes.get_mut(&new.node).unwrap();
     node.set_state(NodeState::Down);
     node.down_since_ms = 1;
     let members = voters_of(&state.groups[&10]);
-    let turned = |state: &MetaState, wall_ms| {
-        let aimed = aimed(state, 10, &led(state), wall_ms);
-        assert!(aimed.is_none() || aimed.as_ref() == Some(&members));
-        aimed.is_some()
+    let cancelled = |state: &MetaState, wall_ms| {
+        let planned_nodes = planned_nodes(state, 10, &led(state), wall_ms);
+        assert!(planned_nodes.is_none() || planned_nodes.as_ref() == Some(&members));
+        planned_nodes.is_some()
     };
-    assert!(!turned(&state, NEWCOMER_DOWN_MS));
-    assert!(turned(&state, NEWCOMER_DOWN_MS + 1));
+    assert!(!cancelled(&state, LEARNER_DOWN_MS));
+    assert!(cancelled(&state, LEARNER_DOWN_MS + 1));
     state.cluster.settings = Some(Settings {
         repair_after_ms: 1000,
         ..Default::default()
     });
-    assert!(!turned(&state, 1000) && turned(&state, 1001));
+    assert!(!cancelled(&state, 1000) && cancelled(&state, 1001));
     state.groups.get_mut(&10).unwrap().members.pop();
-    assert!(turned(&state, 1), "it has copied nothing");
+    assert!(cancelled(&state, 1), "the learner was not added yet");
 }
 
 #[test]
-fn nothing_comes_to_a_node_without_room_and_its_moves_are_left() {
+fn defers_move_to_low_space_node() {
     let mut state = with_partitions(cluster(6), 1);
     let new = move_first(&mut state);
     let members = voters_of(&state.groups[&10]);
     let full = |state: &MetaState, healthy: &[u64]| {
-        aimed(state, 10, &reported(state, new.node, healthy), 0)
+        planned_nodes(state, 10, &reported(state, new.node, healthy), 0)
     };
-    assert_eq!(full(&state, &[new.replica]), None, "it has its copy");
+    assert_eq!(
+        full(&state, &[new.replica]),
+        None,
+        "the learner has caught up"
+    );
     assert_eq!(full(&state, &[]), Some(members));
     let group = state.groups.get_mut(&10).unwrap();
     group.target.clear();
     group.members.pop();
     assert_eq!(full(&state, &[]), None);
-    assert!(aimed(&state, 10, &led(&state), 0).is_some());
+    assert!(planned_nodes(&state, 10, &led(&state), 0).is_some());
     assert_eq!(left(&state, &state.ring().unwrap()), 1);
 }
 
-/// Reports of led groups, and of nodes without room: the latter have none for copies that are missing either.
-fn short_of_room(state: &MetaState, crowded: &[u64], full: &[u64]) -> Reports {
+/// Returns reports in which all groups have leaders and some nodes are low on space. The `full`
+/// ones have no space for repairs either.
+fn low_space_reports(state: &MetaState, crowded: &[u64], full: &[u64]) -> Reports {
     let mut reports = led(state);
     for node in crowded {
         let report = NodeReport {
@@ -200,7 +211,7 @@ fn short_of_room(state: &MetaState, crowded: &[u64], full: &[u64]) -> Reports {
 }
 
 #[test]
-fn who_has_to_go_or_is_missing_waits_for_no_disk_while_others_have_room() {
+fn repairs_and_drains_use_fallback_nodes() {
     let mut state = with_partitions(cluster(9), 1);
     let members = voters_of(&state.groups[&10]);
     let others: Vec<u64> = (1..=9).filter(|node| !members.contains(node)).collect();
@@ -209,27 +220,31 @@ fn who_has_to_go_or_is_missing_waits_for_no_disk_while_others_have_room() {
         node.set_state(NodeState::Draining);
         node.lost = lost;
     };
-    let heir = |state: &MetaState, crowded: &[u64], full: &[u64]| {
-        let reports = short_of_room(state, crowded, full);
-        let nodes = aimed(state, 10, &reports, 0)?;
+    let destination = |state: &MetaState, crowded: &[u64], full: &[u64]| {
+        let reports = low_space_reports(state, crowded, full);
+        let nodes = planned_nodes(state, 10, &reports, 0)?;
         assert!(!nodes.contains(&members[0]) && nodes.len() == 3);
         nodes.into_iter().find(|node| others.contains(node))
     };
     leave(&mut state, false);
-    let first = heir(&state, &[], &[]).unwrap();
-    let second = heir(&state, &[first], &[]).unwrap();
+    let first = destination(&state, &[], &[]).unwrap();
+    let second = destination(&state, &[first], &[]).unwrap();
     assert!(first != second && zone(first) == zone(second));
-    // Nor does a member without room make others leave.
-    assert_eq!(heir(&state, &[first, members[1]], &[]), Some(second));
-    assert_eq!(heir(&state, &others, &[]), None);
+    // A current member that is low on space does not change the choice.
+    assert_eq!(destination(&state, &[first, members[1]], &[]), Some(second));
+    assert_eq!(destination(&state, &others, &[]), None);
     leave(&mut state, true);
-    assert_eq!(heir(&state, &[first], &[]), Some(second));
-    assert_eq!(heir(&state, &others, &[]), Some(first), "by the reserve");
-    assert_eq!(heir(&state, &others, &others), None);
+    assert_eq!(destination(&state, &[first], &[]), Some(second));
+    assert_eq!(
+        destination(&state, &others, &[]),
+        Some(first),
+        "a repair may use the reserve"
+    );
+    assert_eq!(destination(&state, &others, &others), None);
 }
 
 #[test]
-fn a_copy_that_is_missing_turns_round_only_where_it_can_be_made_elsewhere() {
+fn cancels_repair_only_with_alternative() {
     let mut state = with_partitions(cluster(9), 1);
     let members = state.groups[&10].members.clone();
     let others: Vec<u64> = (1..=9)
@@ -238,13 +253,13 @@ fn a_copy_that_is_missing_turns_round_only_where_it_can_be_made_elsewhere() {
     let gone = state.nodes.get_mut(&members[0].node).unwrap();
     gone.set_state(NodeState::Draining);
     gone.lost = true;
-    let heir = |state: &MetaState, crowded: &[u64]| {
-        let nodes = aimed(state, 10, &short_of_room(state, crowded, &[]), 0).unwrap();
+    let destination = |state: &MetaState, crowded: &[u64]| {
+        let nodes = planned_nodes(state, 10, &low_space_reports(state, crowded, &[]), 0).unwrap();
         nodes.into_iter().find(|node| others.contains(node))
     };
-    let first = heir(&state, &[]).unwrap();
-    let second = heir(&state, &[first]).unwrap();
-    let turns = |node, is_taken_in: bool, crowded: &[u64], full: &[u64]| {
+    let first = destination(&state, &[]).unwrap();
+    let second = destination(&state, &[first]).unwrap();
+    let cancels = |node, is_added: bool, crowded: &[u64], full: &[u64]| {
         let mut state = state.clone();
         let new = Member {
             node,
@@ -253,25 +268,31 @@ fn a_copy_that_is_missing_turns_round_only_where_it_can_be_made_elsewhere() {
         };
         let group = state.groups.get_mut(&10).unwrap();
         group.target = vec![members[1], members[2], new];
-        if is_taken_in {
+        if is_added {
             group.members.push(Member {
                 role: Role::Learner as i32,
                 ..new
             });
         }
-        aimed(&state, 10, &short_of_room(&state, crowded, full), 0).is_some()
+        planned_nodes(&state, 10, &low_space_reports(&state, crowded, full), 0).is_some()
     };
-    assert!(!turns(first, true, &[], &[]));
-    assert!(turns(first, true, &[first], &[]));
-    assert!(!turns(first, true, &others, &[]), "by the reserve");
-    assert!(turns(first, true, &others, &others));
-    assert!(!turns(second, false, &[first], &[]));
-    assert!(turns(second, false, &[], &[]));
-    assert!(!turns(second, true, &[], &[]), "it would begin anew");
+    assert!(!cancels(first, true, &[], &[]));
+    assert!(cancels(first, true, &[first], &[]));
+    assert!(
+        !cancels(first, true, &others, &[]),
+        "a repair may use the reserve"
+    );
+    assert!(cancels(first, true, &others, &others));
+    assert!(!cancels(second, false, &[first], &[]));
+    assert!(cancels(second, false, &[], &[]));
+    assert!(
+        !cancels(second, true, &[], &[]),
+        "cancelling would restart the copy"
+    );
 }
 
 #[test]
-fn a_newcomer_that_has_its_copy_takes_up_no_move() {
+fn caught_up_learner_frees_move_slot() {
     let mut state = with_partitions(cluster(6), 50);
     state.cluster.settings = Some(Settings {
         moves_per_node: 1,
@@ -286,20 +307,22 @@ fn a_newcomer_that_has_its_copy_takes_up_no_move() {
     let mut members = other.members.iter_mut();
     members.find(|m| m.node == new.node).unwrap().node = elsewhere;
     let other = other.id;
-    let nobody = 0;
-    let comes = |healthy| aimed(&state, other, &reported(&state, nobody, healthy), 0);
-    assert_eq!(comes(&[]), None);
-    assert!(comes(&[new.replica]).is_some_and(|nodes| nodes.contains(&new.node)));
+    let no_node = 0;
+    let target_with =
+        |healthy| planned_nodes(&state, other, &reported(&state, no_node, healthy), 0);
+    assert_eq!(target_with(&[]), None);
+    assert!(target_with(&[new.replica]).is_some_and(|nodes| nodes.contains(&new.node)));
 }
 
 #[test]
-fn groups_without_a_leader_hold_up_nobody() {
+fn leaderless_groups_use_no_move_slots() {
     let mut state = with_partitions(cluster(6), 50);
     let lost = state.nodes.get_mut(&2).unwrap();
     lost.set_state(NodeState::Draining);
     lost.lost = true;
     let on = |group: &Group, node| group.members.iter().any(|m| m.node == node);
-    // Those that had a replica on node 3 too have lost their quorum; their targets would take up all moves that a node may be part of.
+    // The groups that also had a replica on node 3 have lost their quorum. Their targets would use
+    // up the move limit of every node.
     let dead = |id: &u64| on(&state.groups[id], 2) && on(&state.groups[id], 3);
     let dead: BTreeSet<u64> = { state.groups.keys() }.copied().filter(dead).collect();
     assert!(!dead.is_empty());
@@ -318,17 +341,17 @@ fn groups_without_a_leader_hold_up_nobody() {
     let mut alive = stuck.clone();
     alive.groups.retain(|id, _| !dead.contains(id));
     let ring = stuck.ring().unwrap();
-    let aimed = aims(&stuck, &ring, &led(&alive), Now::default());
-    assert!(!aimed.is_empty());
-    assert!(aimed.iter().all(|aim| !dead.contains(&aim.group)));
+    let planned_nodes = aims(&stuck, &ring, &led(&alive), Now::default());
+    assert!(!planned_nodes.is_empty());
+    assert!(planned_nodes.iter().all(|aim| !dead.contains(&aim.group)));
 }
 
 #[test]
-fn one_copy_becomes_three_and_three_one_without_a_pair_in_between() {
+fn skips_two_replicas_between_one_and_three() {
     let mut state = with_partitions(cluster(3), 1);
     let three = state.groups[&10].members.clone();
-    let mut to = |copies: u32, members: &[Member]| {
-        state.cluster.replication_factor = copies;
+    let mut to = |replication_factor: u32, members: &[Member]| {
+        state.cluster.replication_factor = replication_factor;
         state.groups.get_mut(&10).unwrap().members = members.to_vec();
         let aims = planned(&state);
         aims.iter().find(|aim| aim.group == 10).unwrap().nodes.len()
@@ -340,7 +363,7 @@ fn one_copy_becomes_three_and_three_one_without_a_pair_in_between() {
 }
 
 #[test]
-fn a_lone_copy_waits_for_two_others() {
+fn single_replica_waits_for_two_nodes() {
     let mut state = with_partitions(cluster(3), 1);
     state.groups.get_mut(&10).unwrap().members.truncate(1);
     let away = state.groups[&10].members[0].node % 3 + 1;
@@ -351,35 +374,35 @@ fn a_lone_copy_waits_for_two_others() {
 }
 
 #[test]
-fn who_lives_is_not_let_go_for_who_is_gone() {
+fn removes_lost_replica_before_live_one() {
     let mut state = with_partitions(cluster(3), 1);
     state.cluster.replication_factor = 2;
     let members = state.groups[&10].members.clone();
     let group = state.groups.get_mut(&10).unwrap();
     group.target = members[1..].to_vec();
-    let turned = |state: &MetaState| {
+    let cancelled = |state: &MetaState| {
         let mut aims = planned(state).into_iter();
         aims.find(|aim| aim.group == 10)
     };
-    assert_eq!(turned(&state), None);
+    assert_eq!(cancelled(&state), None);
     let gone = state.nodes.get_mut(&members[2].node).unwrap();
     gone.set_state(NodeState::Draining);
     gone.lost = true;
-    assert_eq!(turned(&state).unwrap().nodes.len(), 3);
+    assert_eq!(cancelled(&state).unwrap().nodes.len(), 3);
     state.groups.get_mut(&10).unwrap().target.clear();
-    let left = turned(&state).unwrap().nodes;
+    let left = cancelled(&state).unwrap().nodes;
     assert!(!left.contains(&members[2].node) && left.len() == 2);
 }
 
 #[test]
-fn metadata_leave_who_drains_though_nobody_can_take_over() {
+fn metadata_group_shrinks_when_nodes_drain() {
     for leaving in [vec![3], vec![2, 3]] {
         let mut state = cluster(3);
         for id in &leaving {
             let node = state.nodes.get_mut(id).unwrap();
             node.set_state(NodeState::Draining);
         }
-        // An id that was reserved and never used is no node.
+        // An ID that was reserved and never used does not count as a node.
         state.nodes.insert(9, Node::default());
         settle(&mut state);
         assert_eq!(voters_of(&state.groups[&1]).len(), 1, "{leaving:?}");
@@ -388,7 +411,7 @@ fn metadata_leave_who_drains_though_nobody_can_take_over() {
 }
 
 #[test]
-fn metadata_let_go_of_a_learner_that_was_left_over() {
+fn metadata_group_removes_leftover_learner() {
     let mut state = cluster(4);
     let group = state.groups.get_mut(&1).unwrap();
     let votes = voters_of(group);
@@ -401,7 +424,7 @@ fn metadata_let_go_of_a_learner_that_was_left_over() {
 }
 
 #[test]
-fn metadata_get_more_voters_with_more_nodes() {
+fn metadata_group_grows_with_cluster() {
     let mut state = cluster(2);
     assert_eq!(voters_of(&state.groups[&1]), [1]);
     let more = cluster(3);
