@@ -11,7 +11,7 @@ const REPLICAS: usize = 3;
 
 fn main() -> Result<(), Error> {
     for zones in [3, 2, 1, 5] {
-        out_and_back(zones)?;
+        scale_out_and_in(zones)?;
     }
     random_tokens()?;
     for count in [1_000, 10_000] {
@@ -20,10 +20,10 @@ fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// From 3 to 12 nodes and, oldest first, back.
-fn out_and_back(zones: u64) -> Result<(), Error> {
+/// Scales out from 3 to 12 nodes, then back in, removing the oldest nodes first.
+fn scale_out_and_in(zones: u64) -> Result<(), Error> {
     println!(
-        "{zones} zones        load / best  share / weight  moved / ideal  tokens a node  tokens in delta"
+        "{zones} zones        load / best  share / weight  moved / ideal  tokens / node  tokens in delta"
     );
     let mut ring = ring_of(1..=3, zones)?;
     for id in 4..=12 {
@@ -52,7 +52,7 @@ fn out_and_back(zones: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// What 256 random tokens a node come to.
+/// Measures the baseline of 256 random tokens per node.
 fn random_tokens() -> Result<(), Error> {
     let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
     for count in [5, 12, 1_000] {
@@ -111,7 +111,7 @@ fn large(count: u64) -> Result<(), Error> {
     )
 }
 
-fn print_row(what: &str, old: &Ring, new: &Ring, delta: usize) -> Result<(), Error> {
+fn print_row(label: &str, old: &Ring, new: &Ring, delta: usize) -> Result<(), Error> {
     let (before, after) = (
         best_loads(&specs(old), REPLICAS)?,
         best_loads(&specs(new), REPLICAS)?,
@@ -133,7 +133,7 @@ fn print_row(what: &str, old: &Ring, new: &Ring, delta: usize) -> Result<(), Err
         .map(|member| member.tokens.len())
         .max()
         .unwrap_or(0);
-    println!("{what:>14} {load:12.4} {share:15.4} {moved:14.4} {most:14} {delta:16}");
+    println!("{label:>14} {load:12.4} {share:15.4} {moved:14.4} {most:14} {delta:16}");
     Ok(())
 }
 

@@ -1,4 +1,5 @@
-//! Chooses new positions for partitions where tokens alone leave the nodes uneven.
+//! Chooses new placement tokens for partitions where the nodes' tokens alone leave the nodes
+//! uneven. The private `search` module implements the local search.
 //!
 //! Tokens divide the ring evenly, but a cluster may have few partitions, and their sizes differ.
 //! The planner has two goals, and the first takes precedence:
@@ -27,12 +28,12 @@ pub const FEW_REPLICAS: f64 = 50.0;
 pub struct Partition<K> {
     /// Identifies the partition.
     pub key: K,
-    /// Its current position.
+    /// Its current placement token.
     pub position: Token,
-    /// The size of one replica.
+    /// The size of one replica, in bytes.
     pub bytes: u64,
-    /// The nodes that have its data, if it has yet to move to its position; otherwise empty.
-    /// Keeping a replica on one of these nodes costs nothing.
+    /// The nodes that have its data, if it has yet to move to its desired placement. Otherwise
+    /// empty. Keeping a replica on one of these nodes costs nothing.
     pub holders: Vec<NodeId>,
 }
 
@@ -66,16 +67,17 @@ impl Options {
 /// The result of [`plan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan<K> {
-    /// New positions, in the order of the keys. Empty if the nodes are balanced or no step helps.
+    /// New placement tokens, in the order of the keys. Empty if the nodes are balanced or no step
+    /// helps.
     pub positions: Vec<(K, Token)>,
     /// Whether the plan improves the replica counts. Otherwise it depends on the sizes alone.
     pub evens_replicas: bool,
 }
 
-/// Plans new positions that balance the nodes and copy little data.
+/// Plans new placement tokens that balance the nodes and copy little data.
 ///
 /// # Errors
-/// [`Error::BadReplicas`].
+/// Returns [`Error::BadReplicas`] if the replication factor is out of range.
 pub fn plan<K: Clone + Ord>(
     ring: &Ring,
     partitions: &[Partition<K>],
@@ -115,7 +117,7 @@ pub fn plan<K: Clone + Ord>(
     let evens_replicas = search.run(options.steps_max);
     let positions = (order.iter().zip(search.arcs()).zip(0..))
         .filter(|((old, arc), _)| layout.arc(old.position) != *arc)
-        .map(|((old, arc), number)| (old.key.clone(), inside(&layout, arc, number)))
+        .map(|((old, arc), number)| (old.key.clone(), token_in_arc(&layout, arc, number)))
         .collect();
     Ok(Plan {
         positions,
@@ -123,10 +125,11 @@ pub fn plan<K: Clone + Ord>(
     })
 }
 
-/// A position in the middle half of an arc, which stays in it when its ends shift a little. Each partition has another: what shared one
-/// would share its nodes for ever.
-fn inside(layout: &Layout, arc: usize, number: u32) -> Token {
-    // Multiples of the golden ratio keep apart from each other.
+/// Returns a token in the middle half of an arc, so that it stays in the arc when the ends shift
+/// slightly. Each partition gets a different token, because partitions with the same token would
+/// always share their nodes.
+fn token_in_arc(layout: &Layout, arc: usize, number: u32) -> Token {
+    // The fractional parts of multiples of the golden ratio are well spread.
     let fraction = (f64::from(number) * 0.618_033_988_749_895).fract();
     layout.tokens[layout.before(arc)].advanced_by(layout.length(arc) * (0.25 + fraction / 2.0))
 }

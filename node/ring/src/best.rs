@@ -1,24 +1,28 @@
-//! The best that zones, hosts, weights and the replica count allow: the yardstick of every bound.
+//! Computes the ideal load of each node for given zones, hosts, weights and replication factor. All
+//! balance bounds are relative to it.
 //!
-//! Placement fixes how many replicas of a position each zone and each host hold, up to one ([`crate::placement`]). Within
-//! these quotas, and with at most one replica of a position on a node, loads can be any point of a polytope whose
-//! constraints form a tree: cluster, zones, hosts, nodes. The fairest of its points fills all nodes like water, at a
-//! common level of load per weight, wherever no quota stops it (Fujishige, *Lexicographically optimal base of a polymatroid
-//! with respect to a weight vector*, 1980). On a tree it is found from the top down by bisection on the level.
+//! Placement fixes the number of replicas of a position in each zone and on each host, to within
+//! one ([`crate::placement`]). Within these quotas, and with at most one replica per node, the
+//! feasible loads form a polytope whose constraints are a tree: cluster, zones, hosts and nodes.
+//! Water-filling finds its fairest point: all nodes have the same load per weight, except where a
+//! quota prevents it (Fujishige, *Lexicographically optimal base of a polymatroid with respect to a
+//! weight vector*, 1980). On a tree, the water level is found from the top down by bisection.
 
 use std::collections::BTreeMap;
 
 use crate::placement::{Quota, Topology};
 use crate::{Error, MAX_REPLICAS, NodeId, NodeSpec};
 
-/// Halvings of a level: to the last bit of a float, and a few to find the exponent.
+/// The number of bisection steps: enough to find a float's exponent and then every bit of its
+/// mantissa.
 const BISECTIONS: usize = 120;
 
-/// The best load of each node: the fraction of all positions of which it should hold a replica. Loads are at most 1 and
-/// add up to `replicas`, or to the number of nodes if that is less.
+/// Returns the ideal load of each node: the fraction of all positions for which it should hold a
+/// replica. Each load is at most 1. The loads add up to `replicas`, or to the number of nodes if
+/// that is smaller.
 ///
 /// # Errors
-/// [`Error::BadReplicas`]; bad or duplicate nodes.
+/// Returns [`Error::BadReplicas`], [`Error::DuplicateNode`], or the validation error of a node.
 pub fn best_loads(nodes: &[NodeSpec], replicas: usize) -> Result<BTreeMap<NodeId, f64>, Error> {
     if !(1..=MAX_REPLICAS).contains(&replicas) {
         return Err(Error::BadReplicas { replicas });
@@ -45,7 +49,7 @@ struct ZoneGroup {
     quota: Quota,
 }
 
-/// The best loads by node index.
+/// Returns the ideal loads by node index.
 pub(crate) fn fill(topology: &Topology, weights: &[f64], replicas: usize) -> Vec<f64> {
     let groups = groups(topology, replicas);
     let lightest = weights.iter().copied().fold(f64::INFINITY, f64::min);
@@ -113,7 +117,8 @@ fn groups(topology: &Topology, replicas: usize) -> Vec<ZoneGroup> {
     groups
 }
 
-/// The least level at which `amount`, which grows with it, reaches `total`; 1, where all nodes are full, if it never does.
+/// Returns the lowest level at which the increasing function `amount` reaches `total`. If it never
+/// does, returns 1, the level at which all nodes are full.
 fn level_of(total: f64, amount: impl Fn(f64) -> f64) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
     for _ in 0..BISECTIONS {

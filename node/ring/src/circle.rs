@@ -1,4 +1,5 @@
-//! Circles of tokens that placement walks: one that is there, and one as it would be with a token more or less.
+//! The circular token sequences that placement walks: the actual one, and views with one token
+//! added or removed.
 
 use crate::placement::{Circle, Topology};
 
@@ -23,7 +24,7 @@ impl Owners {
         &self.owners
     }
 
-    /// How many steps clockwise `to` is from `from`.
+    /// Returns the number of clockwise steps from `from` to `to`.
     fn steps(&self, from: usize, to: usize) -> usize {
         if to >= from {
             to - from
@@ -74,14 +75,14 @@ impl Circle for Owners {
     }
 }
 
-/// A circle with one more token, just before the one at `at`.
-pub(crate) struct With<'a> {
+/// A view of a circle with one extra token, just before the token at index `at`.
+pub(crate) struct WithToken<'a> {
     pub base: &'a Owners,
     pub at: usize,
     pub node: u32,
 }
 
-impl Circle for With<'_> {
+impl Circle for WithToken<'_> {
     fn len(&self) -> usize {
         self.base.len() + 1
     }
@@ -108,13 +109,13 @@ impl Circle for With<'_> {
     }
 }
 
-/// A circle without the token at `at`.
-pub(crate) struct Without<'a> {
+/// A view of a circle without the token at index `at`.
+pub(crate) struct WithoutToken<'a> {
     pub base: &'a Owners,
     pub at: usize,
 }
 
-impl Circle for Without<'_> {
+impl Circle for WithoutToken<'_> {
     fn len(&self) -> usize {
         self.base.len() - 1
     }
@@ -132,7 +133,7 @@ impl Circle for Without<'_> {
         fits: impl Fn(u32) -> bool,
         _: impl Fn(u32) -> bool,
     ) -> Option<(usize, u32)> {
-        // `is_open` only spares zones without a fit.
+        // `is_open` is only an optimization that skips zones without a match, so it can be ignored.
         (0..self.len())
             .map(|step| (step, self.owner(start, step)))
             .find(|&(_, node)| fits(node))

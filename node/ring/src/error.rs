@@ -1,102 +1,102 @@
-//! What is refused, and why.
+//! The error type of this crate.
 
 use crate::member::{MAX_NAME_BYTES, MAX_WEIGHT};
 use crate::placement::MAX_REPLICAS;
 use crate::ring::{MAX_MEMBERS, MAX_TOKENS, MAX_TOKENS_PER_NODE};
 use crate::{NodeId, Token};
 
-/// Why a ring, a delta or a plan was refused. Nothing has changed then.
+/// The reason why a ring, a delta or a plan was rejected. A rejected operation changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Id 0 stands for no node.
-    #[error("node id 0 is not a node")]
+    /// A node has ID 0, which is reserved to mean no node.
+    #[error("node ID 0 is reserved")]
     ZeroNodeId,
-    /// A zone or host name that is empty or too long.
-    #[error("node {node}: names of zones and hosts have 1 to {MAX_NAME_BYTES} bytes")]
+    /// A zone or host name is empty or too long.
+    #[error("node {node}: zone and host names must have 1 to {MAX_NAME_BYTES} bytes")]
     BadName {
-        /// Whose.
+        /// The node with the invalid name.
         node: NodeId,
     },
-    /// A weight of zero, or beyond the largest.
-    #[error("node {node}: weight {weight} is not within 1 and {MAX_WEIGHT}")]
+    /// A weight is zero or above the maximum.
+    #[error("node {node}: weight {weight} must be between 1 and {MAX_WEIGHT}")]
     BadWeight {
-        /// Whose.
+        /// The node with the invalid weight.
         node: NodeId,
-        /// The weight.
+        /// The rejected weight.
         weight: u32,
     },
-    /// Two members with one id.
-    #[error("node {node} is there twice")]
+    /// Two members have the same ID.
+    #[error("duplicate node {node}")]
     DuplicateNode {
-        /// The id.
+        /// The duplicate ID.
         node: NodeId,
     },
-    /// Two virtual nodes at one position.
-    #[error("token {token} is there twice")]
+    /// Two virtual nodes have the same token.
+    #[error("duplicate token {token}")]
     DuplicateToken {
-        /// The position.
+        /// The duplicate token.
         token: Token,
     },
-    /// Too many members.
-    #[error("{count} members, at most {MAX_MEMBERS} are allowed")]
+    /// The ring has too many members.
+    #[error("too many members: {count}, the limit is {MAX_MEMBERS}")]
     TooManyMembers {
-        /// How many there would be.
+        /// The rejected number of members.
         count: usize,
     },
-    /// Too many tokens on the ring.
-    #[error("{count} tokens, at most {MAX_TOKENS} are allowed")]
+    /// The ring has too many tokens.
+    #[error("too many tokens: {count}, the limit is {MAX_TOKENS}")]
     TooManyTokens {
-        /// How many there would be.
+        /// The rejected number of tokens.
         count: usize,
     },
-    /// Too many tokens on one node.
-    #[error("node {node}: {count} tokens, at most {MAX_TOKENS_PER_NODE} are allowed")]
+    /// A node has too many tokens.
+    #[error("node {node}: too many tokens: {count}, the limit is {MAX_TOKENS_PER_NODE}")]
     TooManyTokensOnNode {
-        /// Whose.
+        /// The node with too many tokens.
         node: NodeId,
-        /// How many there would be.
+        /// The rejected number of tokens.
         count: usize,
     },
     /// A delta or plan names a node that is not a member.
     #[error("node {node} is not on the ring")]
     UnknownNode {
-        /// The id.
+        /// The unknown ID.
         node: NodeId,
     },
-    /// A node that joins has tokens already.
-    #[error("node {node} has tokens already")]
+    /// A joining node already has tokens.
+    #[error("node {node} already has tokens")]
     HasTokens {
-        /// The id.
+        /// The joining node.
         node: NodeId,
     },
-    /// A plan for a node that nothing may be placed on, or that has no tokens.
-    #[error("node {node} takes no data in its state, or has no tokens")]
+    /// A plan targets a node that is draining, removed or without tokens.
+    #[error("node {node} is draining, is removed or has no tokens")]
     NotPlaceable {
-        /// The id.
+        /// The targeted node.
         node: NodeId,
     },
-    /// A delta removes a token that is not there.
+    /// A delta removes a token that is not on the ring.
     #[error("token {token} is not on the ring")]
     UnknownToken {
-        /// The position.
+        /// The unknown token.
         token: Token,
     },
-    /// The delta was planned for another epoch: plan again.
-    #[error("the delta was planned at ring epoch {planned}, the ring is at {current}")]
+    /// The delta was planned for another epoch and must be planned again.
+    #[error("the delta was planned at ring epoch {planned}, but the ring is at epoch {current}")]
     StaleDelta {
         /// The epoch that the delta was planned at.
         planned: u64,
-        /// The epoch of the ring.
+        /// The ring's current epoch.
         current: u64,
     },
-    /// The epoch can't grow any more.
+    /// The epoch has reached `u64::MAX`.
     #[error("the ring's epoch is exhausted")]
     EpochExhausted,
-    /// A replica count of zero or beyond the largest.
-    #[error("{replicas} replicas are not within 1 and {MAX_REPLICAS}")]
+    /// The replication factor is zero or above the maximum.
+    #[error("replication factor {replicas} must be between 1 and {MAX_REPLICAS}")]
     BadReplicas {
-        /// The count.
+        /// The rejected replication factor.
         replicas: usize,
     },
     /// The plan would leave no node to place data on.

@@ -1,7 +1,21 @@
-//! Placement for ringkv: tokens, the ring, preference lists, planned tokens, diffs. Pure: no I/O, no clock, no
-//! randomness; the same arguments give the same answer on every machine.
+//! Data placement for ringkv: tokens, the ring, preference lists, token planning and ring diffs.
+//! The crate uses no I/O, clock or randomness, so the same arguments give the same result on every
+//! machine.
 //!
-//! `DESIGN.md` beside this crate has the picture, the algorithms and the figures.
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`balance`] | Gives partitions new placement tokens where node tokens leave nodes uneven. |
+//! | `best` | Computes the ideal load of each node ([`best_loads`]). |
+//! | `circle` | Provides the token sequences that placement walks. |
+//! | [`diff`] | Computes the replica moves between two rings. |
+//! | `error` | Defines [`Error`]. |
+//! | [`member`] | Defines nodes, zones, hosts and node states. |
+//! | [`placement`] | Chooses the nodes for a position on the ring. |
+//! | [`plan`] | Plans tokens for new clusters, joins, leaves and weight changes. |
+//! | [`ring`] | Defines the immutable [`Ring`] and changes to it. |
+//! | [`token`] | Defines [`Token`] and the hash functions. |
+//!
+//! The crate's `DESIGN.md` describes the algorithms and their measured results.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The nodes on a ring: who they are, where they stand, what they may hold.
+//! The members of a ring: their identity, location, weight and state.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Token};
 
-/// The most bytes in the name of a zone or a host: that of a DNS name.
+/// The maximum length of a zone or host name in bytes, the same as for a DNS name.
 pub const MAX_NAME_BYTES: usize = 253;
 /// The largest weight of a node.
 pub const MAX_WEIGHT: u32 = 10_000;
 
-/// A node's id: chosen once, never 0, never used again for another node.
+/// A node's ID. It is assigned once, is never 0, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
@@ -23,12 +23,13 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A failure domain of power and network; its nodes may go away together. Cheap to clone.
+/// A failure domain for power and network, whose nodes may fail together. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Zone(Arc<str>);
 
-/// A machine; its nodes go away together. Cheap to clone. Hosts of the same name in two zones are two hosts.
+/// A machine, whose nodes fail together. Cheap to clone. Hosts with the same name in different
+/// zones are different hosts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Host(Arc<str>);
@@ -36,7 +37,7 @@ pub struct Host(Arc<str>);
 macro_rules! name {
     ($name:ident) => {
         impl $name {
-            /// The name itself.
+            /// Returns the name as a string slice.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -60,23 +61,25 @@ macro_rules! name {
 name!(Zone);
 name!(Host);
 
-/// Where a node stands in its life.
+/// The lifecycle state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MemberState {
-    /// Known; takes data as soon as it has tokens.
+    /// The node is registered and receives data as soon as it has tokens.
     Joining,
-    /// Serves.
+    /// The node is serving.
     Up,
-    /// Gives its data away; nothing new is placed on it.
+    /// The node's data is moving to other nodes, and nothing new is placed on it.
     Draining,
-    /// Not heard of. Its data stays placed on it: it may come back, and who replaces it is decided elsewhere.
+    /// The node is not responding. Its data stays placed on it, because it may return. The decision
+    /// to replace it is made outside this crate.
     Down,
-    /// In no group any more, refused for ever.
+    /// The node belongs to no group and is permanently rejected.
     Removed,
 }
 
 impl MemberState {
-    /// Whether data is placed on a node in this state: it is neither draining nor removed.
+    /// Returns whether data is placed on a node in this state, which is any state but draining or
+    /// removed.
     #[must_use]
     pub const fn is_placeable(self) -> bool {
         match self {
@@ -90,43 +93,45 @@ impl MemberState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Who it is.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its zone.
+    /// The node's zone.
     pub zone: Zone,
-    /// Its machine.
+    /// The machine that the node runs on.
     pub host: Host,
-    /// Its size relative to other nodes, `1..=MAX_WEIGHT`: twice the weight, twice the data.
+    /// The node's capacity relative to other nodes, in `1..=MAX_WEIGHT`. Data is placed in
+    /// proportion to it.
     pub weight: u32,
-    /// Where it stands.
+    /// The node's lifecycle state.
     pub state: MemberState,
-    /// Its virtual nodes, ascending once it is on a ring. A member without any holds nothing.
+    /// The tokens of its virtual nodes, in ascending order once it is on a ring. A member without
+    /// tokens holds no data.
     pub tokens: Vec<Token>,
 }
 
 impl Member {
-    /// Whether data is placed on it: its state allows it and it has a token.
+    /// Returns whether data is placed on the member: its state allows it and it has a token.
     #[must_use]
     pub fn is_placeable(&self) -> bool {
         self.state.is_placeable() && !self.tokens.is_empty()
     }
 }
 
-/// What a planner needs to know of a node.
+/// The properties of a node that the planners need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
-    /// Who it is.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its zone.
+    /// The node's zone.
     pub zone: Zone,
-    /// Its machine.
+    /// The machine that the node runs on.
     pub host: Host,
-    /// Its size relative to other nodes, `1..=MAX_WEIGHT`.
+    /// The node's capacity relative to other nodes, in `1..=MAX_WEIGHT`.
     pub weight: u32,
 }
 
 impl NodeSpec {
-    /// This node as a member with the given tokens.
+    /// Returns this node as a member with the given state and tokens.
     #[must_use]
     pub fn member(&self, state: MemberState, tokens: Vec<Token>) -> Member {
         let Self {
@@ -146,7 +151,7 @@ impl NodeSpec {
     }
 
     /// # Errors
-    /// The id is 0, a name is empty or too long, or the weight is out of bounds.
+    /// Fails if the ID is 0, a name is empty or too long, or the weight is out of range.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         let Self {
             id,

@@ -1,34 +1,36 @@
-//! Which nodes hold a position: zones first, then hosts, then the walk.
+//! The placement rule, which chooses the nodes for a position by zone, then by host, then by ring
+//! order.
 //!
-//! The preference list of a position is chosen one node at a time. Of the nodes not chosen yet take the one
+//! A position's preference list is built one node at a time. The next node is the unchosen one:
 //!
 //! 1. whose **zone** holds the fewest chosen nodes; among those
 //! 2. whose **host** holds the fewest chosen nodes; among those
-//! 3. whose **token** comes first, clockwise from the position, a token at the position itself included.
+//! 3. whose **token** comes first, clockwise from the position (inclusive).
 //!
-//! So replicas go to distinct zones while zones suffice; a zone gets a second one only when every zone with a node
-//! to spare has one; within that, unused machines come first; and no node is ever chosen twice. A shorter list is
-//! a prefix of a longer one.
+//! Replicas therefore go to distinct zones while there are enough zones. A zone gets a second
+//! replica only when every zone with a spare node has one. Within a zone, unused hosts come first.
+//! No node is chosen twice, and a shorter list is a prefix of a longer one.
 //!
-//! Two properties follow, which the planner relies on. The rule picks a lexicographically best base of a laminar
-//! matroid, so (Murota, *Discrete Convex Analysis*, 2003, laminar concave functions):
-//! - a token that is added or removed changes a position's set by at most one node: in goes the owner, out goes one
-//!   other, or the reverse. New tokens move exactly what their owner gains, nothing between others;
-//! - how many nodes each (zone count, host count) step takes is the same for every position. `Topology` computes
-//!   that schedule once, and a step is one walk along the circle.
+//! The rule picks a lexicographically best base of a laminar matroid (Murota, *Discrete Convex
+//! Analysis*, 2003, laminar concave functions). The planner relies on two consequences:
+//! - Adding or removing a token changes a position's set by at most one node: the token's owner
+//!   replaces one other node, or the reverse. New tokens move data only to their owner.
+//! - The number of nodes chosen at each (zone count, host count) level is the same for every
+//!   position. `Topology` computes this schedule once, and each level is one walk along the ring.
 
 use std::collections::BTreeMap;
 
 use crate::{Host, Zone};
 
-/// The most replicas that a placement can have.
+/// The maximum replication factor.
 pub const MAX_REPLICAS: usize = 16;
 
-/// After this many tokens of a walk the zones' own token lists are searched instead: a zone with few tokens among many
-/// would make the walk long.
+/// After walking this many tokens, placement searches the zones' own token lists instead. A zone
+/// with few tokens would otherwise make the walk long.
 const WALK_MAX: usize = 96;
 
-/// One step of the schedule: take `picks` nodes whose zone has `zone_count` and whose host `host_count` chosen nodes.
+/// One step of the schedule: choose `picks` nodes whose zone has `zone_count` chosen nodes and
+/// whose host has `host_count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Level {
     zone_count: usize,
@@ -36,7 +38,8 @@ struct Level {
     picks: usize,
 }
 
-/// How many replicas of each position a zone holds: between `lo` and `hi`, which differ by at most one.
+/// The number of replicas of each position that a zone or host holds: between `lo` and `hi`, which
+/// differ by at most one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quota {
     pub lo: usize,
@@ -48,7 +51,7 @@ pub(crate) struct Quota {
 pub(crate) struct Topology {
     /// The zone of each node.
     zone: Vec<u32>,
-    /// The host of each node, unique over zones.
+    /// The host of each node, with indices that are unique across zones.
     host: Vec<u32>,
     /// The number of nodes on each host, by zone.
     zones: Vec<Vec<usize>>,
@@ -56,7 +59,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// The topology of nodes in the given places, in that order.
+    /// Builds the topology from the zone and host of each node. Nodes are indexed in that order.
     pub fn new<'a>(places: impl Iterator<Item = (&'a Zone, &'a Host)> + Clone) -> Self {
         let mut zone_ids: BTreeMap<&Zone, u32> =
             places.clone().map(|(zone, _)| (zone, 0)).collect();
@@ -112,12 +115,14 @@ impl Topology {
         self.zones.len()
     }
 
-    /// The zones' quotas of `replicas` replicas: the bounds within which the walk decides.
+    /// Returns each zone's quota for the replication factor `replicas`. The walk decides within
+    /// these bounds.
     pub fn quotas(&self, replicas: usize) -> Vec<Quota> {
         self.fill(replicas).1
     }
 
-    /// How many nodes each host of a zone that holds `count` chosen nodes has at least: hosts fill evenly.
+    /// Returns the level to which a zone's hosts are filled when the zone has `count` chosen nodes.
+    /// Hosts fill evenly.
     pub fn host_level(&self, zone: usize, count: usize) -> usize {
         let filled = |level: usize| {
             self.zones[zone]
@@ -131,7 +136,8 @@ impl Topology {
             .unwrap_or(0)
     }
 
-    /// Fills zones and hosts evenly with `replicas` nodes: the steps, and what they leave each zone with.
+    /// Fills zones and hosts evenly with `replicas` nodes. Returns the schedule and the zones'
+    /// quotas.
     fn fill(&self, replicas: usize) -> (Vec<Level>, Vec<Quota>) {
         let sizes: Vec<usize> = self.zones.iter().map(|hosts| hosts.iter().sum()).collect();
         let mut quotas = vec![Quota { lo: 0, hi: 0 }; sizes.len()];
@@ -152,7 +158,7 @@ impl Topology {
             let Some(host_count) = least.iter().map(|&(level, _)| level).min() else {
                 break;
             };
-            let takers: Vec<usize> = least
+            let candidates: Vec<usize> = least
                 .into_iter()
                 .filter(|&(level, _)| level == host_count)
                 .map(|(_, zone)| zone)
@@ -160,10 +166,10 @@ impl Topology {
             levels.push(Level {
                 zone_count,
                 host_count,
-                picks: takers.len(),
+                picks: candidates.len(),
             });
-            chosen += takers.len();
-            for &zone in &takers {
+            chosen += candidates.len();
+            for &zone in &candidates {
                 quotas[zone].hi += 1;
                 if chosen <= replicas {
                     quotas[zone].lo += 1;
@@ -173,7 +179,7 @@ impl Topology {
         (levels, quotas)
     }
 
-    /// Chooses up to `replicas` nodes along `circle` from the token at `start` on.
+    /// Chooses up to `replicas` nodes along `circle`, beginning with the token at index `start`.
     pub fn place<C: Circle>(&self, circle: &C, start: usize, replicas: usize) -> Chosen {
         let mut chosen = Chosen::default();
         for level in &self.schedule {
@@ -213,11 +219,12 @@ impl Topology {
 
 /// A circle of tokens as [`Topology::place`] walks it.
 pub(crate) trait Circle {
-    /// How many tokens there are.
+    /// Returns the number of tokens.
     fn len(&self) -> usize;
-    /// The owner of the token `step` steps clockwise of the one at `start`.
+    /// Returns the owner of the token that lies `step` steps clockwise from index `start`.
     fn owner(&self, start: usize, step: usize) -> u32;
-    /// The first token clockwise from `start` whose owner `fits`, in any zone that `is_open`: its step and its owner.
+    /// Finds the first token clockwise from `start` whose owner `fits`, in any zone that `is_open`.
+    /// Returns its distance in steps and its owner.
     fn seek(
         &self,
         start: usize,

@@ -1,4 +1,5 @@
-//! The ring: members with their tokens under an epoch, and a lookup made once an epoch.
+//! The ring: the members and their tokens at one epoch, with a lookup structure that is built once
+//! per epoch.
 //!
 //! ```text
 //!            0 ┬─────●──────●───●────────●─────●────┐ 2^128
@@ -6,9 +7,9 @@
 //!              └──── position ──►  walks clockwise to the nodes that hold it
 //! ```
 //!
-//! A [`Ring`] is immutable and always valid: every way to make one, deserialization included, goes through
-//! [`Ring::new`]. Whoever changes it makes the next one, an epoch later: [`Ring::apply`], [`Ring::with_member`],
-//! [`Ring::without_member`].
+//! A [`Ring`] is immutable and always valid, because every constructor, including deserialization,
+//! goes through [`Ring::new`]. [`Ring::apply`], [`Ring::with_member`] and [`Ring::without_member`]
+//! return a new ring with the next epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,11 @@ use crate::circle::Owners;
 use crate::placement::{Circle, Topology};
 use crate::{Error, Member, NodeId, Token, member};
 
-/// The most members of a ring, those without tokens included.
+/// The maximum number of members of a ring, including those without tokens.
 pub const MAX_MEMBERS: usize = 20_000;
-/// The most tokens of one node.
+/// The maximum number of tokens of one node.
 pub const MAX_TOKENS_PER_NODE: usize = 4_096;
-/// The most tokens on a ring.
+/// The maximum number of tokens on a ring.
 pub const MAX_TOKENS: usize = 2_000_000;
 
 /// Members and their tokens at one epoch.
@@ -30,12 +31,12 @@ pub const MAX_TOKENS: usize = 2_000_000;
 #[serde(into = "Record", try_from = "Record")]
 pub struct Ring {
     epoch: u64,
-    /// Ascending by id, each with ascending tokens.
+    /// Sorted by ID, each with its tokens in ascending order.
     members: Vec<Member>,
     lookup: Lookup,
 }
 
-/// A ring as it is written.
+/// The serialized form of a ring.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
@@ -43,31 +44,32 @@ struct Record {
     members: Vec<Member>,
 }
 
-/// Where the walk starts and whom it meets: the tokens of placeable members only.
+/// The index that placement walks. It contains only the tokens of placeable members.
 #[derive(Clone, Debug, Default)]
 struct Lookup {
-    /// Ascending.
+    /// The tokens in ascending order.
     tokens: Vec<Token>,
     owners: Owners,
-    /// The id of each dense node index.
+    /// The node ID for each dense node index.
     ids: Vec<NodeId>,
     topology: Topology,
 }
 
-/// A change of a ring's tokens, planned at one epoch.
+/// A change to a ring's tokens, planned for one epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RingDelta {
-    /// The epoch of the ring that it was planned on. It applies to no other.
+    /// The epoch of the ring that the delta was planned for. It applies to no other epoch.
     pub base_epoch: u64,
     /// Tokens to add, with their owners.
     pub add: Vec<(NodeId, Token)>,
-    /// Tokens to remove, before any is added: a token in both lists changes its owner.
+    /// Tokens to remove. Removals happen before additions, so a token in both lists changes its
+    /// owner.
     pub remove: Vec<Token>,
 }
 
 impl RingDelta {
-    /// Whether it changes nothing.
+    /// Returns whether the delta changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.add.is_empty() && self.remove.is_empty()
@@ -75,10 +77,11 @@ impl RingDelta {
 }
 
 impl Ring {
-    /// A ring of the given members, in any order.
+    /// Creates a ring from members in any order.
     ///
     /// # Errors
-    /// What [`Error`] says of ids, names, weights, duplicates and counts.
+    /// Returns an [`Error`] for an invalid ID, name or weight, a duplicate node or token, or too
+    /// many members or tokens.
     pub fn new(epoch: u64, mut members: Vec<Member>) -> Result<Self, Error> {
         members.sort_by_key(|member| member.id);
         members
@@ -93,19 +96,19 @@ impl Ring {
         })
     }
 
-    /// Grows with every change.
+    /// Returns the epoch, which increases with every change.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// All members, ascending by id, each with its tokens ascending.
+    /// Returns all members sorted by ID, each with its tokens in ascending order.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// The member of that id.
+    /// Returns the member with the given ID.
     #[must_use]
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members
@@ -114,10 +117,11 @@ impl Ring {
             .map(|index| &self.members[index])
     }
 
-    /// The preference list of a position: the first `n` nodes that hold it, by the rule of [`crate::placement`].
-    /// Shorter than `n` where there are fewer nodes to place on, or where `n` exceeds [`crate::MAX_REPLICAS`].
+    /// Returns the preference list of a position: its first `n` nodes by the rule of
+    /// [`crate::placement`]. The list is shorter if there are fewer placeable nodes, or if `n`
+    /// exceeds [`crate::MAX_REPLICAS`].
     ///
-    /// O(log tokens + n²) but for zones that have few tokens among many.
+    /// Takes O(log tokens + n²) time, unless a zone has only a small fraction of the tokens.
     #[must_use]
     pub fn placement(&self, position: Token, n: usize) -> Vec<NodeId> {
         let Lookup {
@@ -137,7 +141,8 @@ impl Ring {
             .collect()
     }
 
-    /// The node whose token comes first from the position on: the head of any preference list.
+    /// Returns the owner of the first token at or after `position`, which heads its preference
+    /// list.
     #[must_use]
     pub fn first(&self, position: Token) -> Option<NodeId> {
         let Lookup {
@@ -149,7 +154,7 @@ impl Ring {
         (!tokens.is_empty()).then(|| ids[owners.owner(self.lookup.start(position), 0) as usize])
     }
 
-    /// The tokens that the walk meets, ascending, with their owners: those of placeable members.
+    /// Returns the tokens of placeable members with their owners, in ascending order.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = (Token, NodeId)> + Clone + '_ {
         let Lookup {
             tokens,
@@ -163,11 +168,11 @@ impl Ring {
             .map(|(&token, &node)| (token, ids[node as usize]))
     }
 
-    /// The ring after a planned change, one epoch on.
+    /// Returns the ring that results from `delta`, with the next epoch.
     ///
     /// # Errors
-    /// [`Error::StaleDelta`] if it was planned at another epoch, [`Error::UnknownToken`], [`Error::UnknownNode`], or
-    /// whatever [`Ring::new`] refuses.
+    /// Returns [`Error::StaleDelta`] if the delta was planned for another epoch,
+    /// [`Error::UnknownToken`], [`Error::UnknownNode`], or an error of [`Ring::new`].
     pub fn apply(&self, delta: &RingDelta) -> Result<Self, Error> {
         let RingDelta {
             base_epoch,
@@ -191,13 +196,13 @@ impl Ring {
         }
         let after: usize = members.iter().map(|member| member.tokens.len()).sum();
         if before - after != removed.len() {
-            let there: BTreeSet<Token> = self
+            let existing: BTreeSet<Token> = self
                 .members
                 .iter()
                 .flat_map(|member| member.tokens.iter().copied())
                 .collect();
             let unknown = removed
-                .difference(&there)
+                .difference(&existing)
                 .next()
                 .copied()
                 .unwrap_or_default();
@@ -212,10 +217,11 @@ impl Ring {
         Self::new(self.next_epoch()?, members)
     }
 
-    /// The ring with a member put in, in place of the one with its id if there is one; one epoch on.
+    /// Returns a ring with the next epoch that includes `member`, replacing any member with the
+    /// same ID.
     ///
     /// # Errors
-    /// Whatever [`Ring::new`] refuses.
+    /// Returns an error of [`Ring::new`].
     pub fn with_member(&self, member: Member) -> Result<Self, Error> {
         let mut members: Vec<Member> = self
             .members
@@ -227,10 +233,10 @@ impl Ring {
         Self::new(self.next_epoch()?, members)
     }
 
-    /// The ring without a member and its tokens, one epoch on.
+    /// Returns a ring with the next epoch that lacks the member and its tokens.
     ///
     /// # Errors
-    /// [`Error::UnknownNode`].
+    /// Returns [`Error::UnknownNode`] if the node is not a member.
     pub fn without_member(&self, node: NodeId) -> Result<Self, Error> {
         if self.member(node).is_none() {
             return Err(Error::UnknownNode { node });
@@ -249,7 +255,7 @@ impl Ring {
     }
 }
 
-/// Two rings are the same if epoch and members are: the lookup follows from them.
+/// Compares only the epoch and the members, because the lookup is derived from them.
 impl PartialEq for Ring {
     fn eq(&self, other: &Self) -> bool {
         let Self {
@@ -302,14 +308,14 @@ impl Lookup {
         }
     }
 
-    /// The index of the first token at or after a position.
+    /// Returns the index of the first token at or after `position`.
     fn start(&self, position: Token) -> usize {
         let index = self.tokens.partition_point(|&token| token < position);
         if index < self.tokens.len() { index } else { 0 }
     }
 }
 
-/// Members ascending by id, tokens ascending.
+/// Validates members that are sorted by ID and have sorted tokens.
 fn validate(members: &[Member]) -> Result<(), Error> {
     if members.len() > MAX_MEMBERS {
         return Err(Error::TooManyMembers {
@@ -351,8 +357,8 @@ fn validate(members: &[Member]) -> Result<(), Error> {
     }
 }
 
-/// The share of each member that data may be placed on: the fraction of the ring's positions whose first node it is.
-/// Shares add up to 1 if there is any.
+/// Returns the share of each placeable member: the fraction of positions whose preference list it
+/// heads. The shares add up to 1 unless there is no placeable member.
 #[must_use]
 pub fn shares(ring: &Ring) -> BTreeMap<NodeId, f64> {
     let mut shares = BTreeMap::new();
@@ -366,8 +372,9 @@ pub fn shares(ring: &Ring) -> BTreeMap<NodeId, f64> {
     shares
 }
 
-/// The load of each member that data may be placed on: the fraction of the ring's positions of which it holds one of
-/// `replicas` replicas. Loads add up to `replicas`, or to the number of such members if that is less.
+/// Returns the load of each placeable member: the fraction of positions for which it holds one of
+/// the `replicas` replicas. The loads add up to `replicas`, or to the number of placeable members
+/// if that is smaller.
 #[must_use]
 pub fn loads(ring: &Ring, replicas: usize) -> BTreeMap<NodeId, f64> {
     let Lookup {

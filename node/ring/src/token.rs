@@ -1,8 +1,8 @@
-//! Tokens: positions on a circle of 2^128.
+//! Tokens: positions on a circle of size 2^128.
 //!
-//! A token is the MD5 of an encoded partition key, read big endian (Dynamo, SOSP 2007, §4.2), so that keys of any
-//! shape spread evenly over the circle. MD5 is used for its spread, not for security. The mapping is part of the disk
-//! format: it never changes.
+//! A token is the MD5 hash of an encoded partition key, read as big-endian (Dynamo, SOSP 2007,
+//! §4.2), so keys of any shape spread evenly over the circle. MD5 is used for its distribution, not
+//! for security. The mapping is part of the disk format and must never change.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 /// The circumference of the circle, 2^128, as a float: arcs are measured as fractions of it.
 const CIRCLE: f64 = 340_282_366_920_938_463_463_374_607_431_768_211_456.0;
 
-/// Sets the hash of a table id apart from that of any partition key of the same bytes.
+/// A domain separator, so that a table ID and a partition key with the same bytes hash differently.
 const TABLE_DOMAIN: &[u8] = b"ringkv table\0";
 
-/// A position on the circle. Written as 32 hexadecimal digits wherever people or JSON see it.
+/// A position on the circle. It is displayed and serialized as 32 hexadecimal digits.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -24,12 +24,12 @@ const TABLE_DOMAIN: &[u8] = b"ringkv table\0";
 pub struct Token(pub u128);
 
 impl Token {
-    /// Where the circle starts.
+    /// The first position on the circle.
     pub const MIN: Self = Self(0);
-    /// The last position before it starts again.
+    /// The last position before the circle wraps around.
     pub const MAX: Self = Self(u128::MAX);
 
-    /// The token of an encoded partition key: its MD5, big endian.
+    /// Returns the token of an encoded partition key: its MD5 hash, read as big-endian.
     #[must_use]
     pub fn of(encoded_partition_key: &[u8]) -> Self {
         Self(u128::from_be_bytes(
@@ -37,13 +37,15 @@ impl Token {
         ))
     }
 
-    /// The start tokens of `count` ranges of equal size, in order. The first is 0; none for `count` = 0.
+    /// Returns the start tokens of `count` ranges of equal size, in order. The first is 0. The
+    /// result is empty if `count` is 0.
     #[must_use]
     pub fn evenly_spaced(count: u32) -> Vec<Self> {
         if count == 0 {
             return Vec::new();
         }
-        // 2^128 does not fit: divide 2^128 − 1 and carry what is missing, so that starts are floor(i · 2^128 / count).
+        // 2^128 overflows, so divide 2^128 − 1 and add the missing 1 to the remainder. The starts
+        // are then floor(i · 2^128 / count).
         let divisor = u128::from(count);
         let (quotient, remainder) = (u128::MAX / divisor, u128::MAX % divisor + 1);
         (0..divisor)
@@ -51,7 +53,8 @@ impl Token {
             .collect()
     }
 
-    /// The fraction of the circle in the arc `(from, self]`, going clockwise; a whole turn if both are the same.
+    /// Returns the length of the clockwise arc `(from, self]` as a fraction of the circle, or 1 if
+    /// the tokens are equal.
     #[must_use]
     pub fn fraction_since(self, from: Self) -> f64 {
         match self.0.wrapping_sub(from.0) {
@@ -60,21 +63,24 @@ impl Token {
         }
     }
 
-    /// This position moved clockwise by a fraction of the circle in `[0, 1)`; what lies outside is clamped.
+    /// Returns this token moved clockwise by a fraction of the circle. The fraction is clamped to
+    /// `[0, 1)`.
     #[must_use]
     pub fn advanced_by(self, fraction: f64) -> Self {
         Self(self.0.wrapping_add(to_distance(fraction)))
     }
 
-    /// This position moved counterclockwise by a fraction of the circle in `[0, 1)`; what lies outside is clamped.
+    /// Returns this token moved counterclockwise by a fraction of the circle. The fraction is
+    /// clamped to `[0, 1)`.
     #[must_use]
     pub fn moved_back_by(self, fraction: f64) -> Self {
         Self(self.0.wrapping_sub(to_distance(fraction)))
     }
 }
 
-/// The position that places a partition at first: its start token rotated by a hash of its table, so that tables whose
-/// partitions start at the same tokens do not pile up on the same nodes.
+/// Returns a partition's initial placement token: its start token, rotated by a hash of the table
+/// ID. The rotation keeps tables whose partitions start at the same tokens from using the same
+/// nodes.
 #[must_use]
 pub fn partition_position(start: Token, table_id: u64) -> Token {
     let mut hash = Md5::new();
@@ -101,9 +107,9 @@ fn to_distance(fraction: f64) -> u128 {
     (fraction * CIRCLE) as u128
 }
 
-/// What [`Token`]'s `FromStr` and deserialization refuse.
+/// The error from parsing or deserializing an invalid [`Token`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a token is 32 hexadecimal digits")]
+#[error("a token must be 32 hexadecimal digits")]
 pub struct ParseTokenError;
 
 impl fmt::Display for Token {
@@ -116,7 +122,7 @@ impl FromStr for Token {
     type Err = ParseTokenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // `from_str_radix` alone would also take a sign and fewer digits.
+        // `from_str_radix` alone would also accept a sign and fewer digits.
         if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(ParseTokenError);
         }
@@ -144,7 +150,7 @@ impl TryFrom<String> for Token {
 mod tests {
     use super::*;
 
-    /// Frozen: data on disk is ordered by these values.
+    /// These values are frozen, because data on disk is ordered by them.
     #[test]
     fn values_never_change() {
         assert_eq!(
@@ -181,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_strict() {
+    fn rejects_malformed_text() {
         for token in [Token(0), Token(255), Token::MAX] {
             assert_eq!(token.to_string().parse(), Ok(token));
         }

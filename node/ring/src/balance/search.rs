@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{FEW_REPLICAS, SLACK};
-use crate::plan::layout::{Layout, NOBODY};
+use crate::plan::layout::{Layout, NO_NODE};
 
 /// A node that exceeds [`SLACK`] gives up bytes until it holds this multiple of its share.
-const SLACK_AIM: f64 = 1.05;
+const SLACK_TARGET: f64 = 1.05;
 /// A step must remove this many excess bytes for each byte that it copies.
 const PRICE: f64 = 0.1;
 /// A step for bytes must also gain this fraction of the mean partition size.
@@ -19,15 +19,18 @@ const GAIN_MIN: f64 = 0.02;
 /// Shares are computed by bisection, so a whole number may be off by this much.
 const ROUNDING: f64 = 1e-6;
 
-/// The limits of one step: the partners of a node in its zone, and again in the whole cluster.
+/// The number of partner nodes that a step considers in a node's zone, and again in the whole
+/// cluster.
 const PARTNERS_MAX: usize = 8;
-/// The arcs that are rated for each receiving node, and the best of them that are tried.
+/// The number of arcs that are rated for each receiving node.
 const ARCS_RATED: usize = 48;
+/// The number of best-rated arcs that are tried.
 const ARCS_TRIED: usize = 24;
-/// The partitions that are tried in a move, and on each side of an exchange.
+/// The number of partitions that are tried for a move.
 const MOVES_TRIED: usize = 128;
+/// The number of partitions that are tried on each side of an exchange.
 const SWAPS_TRIED: usize = 48;
-/// The nodes from which a chain is extended.
+/// The maximum number of nodes from which a chain is extended.
 const CHAIN_NODES_MAX: usize = 256;
 
 /// A partition during the search.
@@ -62,7 +65,7 @@ struct Node {
     replicas_share: f64,
     bytes: f64,
     bytes_max: f64,
-    bytes_aim: f64,
+    bytes_target: f64,
 }
 
 impl Node {
@@ -71,15 +74,15 @@ impl Node {
         (self.replicas - self.replicas_max).max(0.0) + (self.replicas_min - self.replicas).max(0.0)
     }
 
-    /// The bytes above its aim, as a fraction of the aim.
+    /// The bytes above its target, as a fraction of the target.
     fn excess(&self) -> f64 {
-        (self.bytes / self.bytes_aim - 1.0).max(0.0)
+        (self.bytes / self.bytes_target - 1.0).max(0.0)
     }
 
     fn fill(&self, goal: Goal) -> f64 {
         match goal {
             Goal::Replicas => self.replicas - self.replicas_share,
-            Goal::Bytes => self.bytes / self.bytes_aim,
+            Goal::Bytes => self.bytes / self.bytes_target,
         }
     }
 
@@ -153,7 +156,7 @@ impl<'a> Search<'a> {
                 replicas_max: (placed_max + own).clamp(min, max),
                 replicas_share: share,
                 bytes_max: (bytes * SLACK).max(bytes + to_f64(bytes_min)).max(1.0),
-                bytes_aim: (bytes * SLACK_AIM).max(1.0),
+                bytes_target: (bytes * SLACK_TARGET).max(1.0),
                 ..Node::default()
             }
         });
@@ -194,7 +197,7 @@ impl<'a> Search<'a> {
                 *is_over |= node.bytes > node.bytes_max;
             }
             let Some((goal, node)) = self.worst(&is_over, &stuck) else {
-                // The last steps may have made room for the nodes that found none.
+                // The last steps may have created options for the nodes that were stuck.
                 if !std::mem::take(&mut has_moved) {
                     break;
                 }
@@ -253,19 +256,19 @@ impl<'a> Search<'a> {
     /// The best move of one partition off `node`, or onto it if it lacks replicas.
     fn best_move(&self, goal: Goal, node: usize) -> Option<Vec<Move>> {
         let fill = |other: usize| self.nodes[other].fill(goal);
-        let (givers, takers) = if goal == Goal::Replicas && self.lacks_replicas(node) {
+        let (sources, receivers) = if goal == Goal::Replicas && self.lacks_replicas(node) {
             (self.partners(node, |other| -fill(other)), vec![node])
         } else {
             (vec![node], self.partners(node, fill))
         };
-        let arcs = self.emptiest_arcs(goal, &takers);
+        let arcs = self.emptiest_arcs(goal, &receivers);
         let mut moves = Vec::new();
-        for &giver in &givers {
-            let tried = MOVES_TRIED / givers.len().min(4);
-            for &taker in &takers {
-                moves.extend(self.handovers(giver, taker, tried));
+        for &source in &sources {
+            let tried = MOVES_TRIED / sources.len().min(4);
+            for &receiver in &receivers {
+                moves.extend(self.replica_moves(source, receiver, tried));
             }
-            for partition in sample(&self.on_node[giver], tried) {
+            for partition in sample(&self.on_node[source], tried) {
                 moves.extend(arcs.iter().map(|&arc| (partition, arc)));
             }
         }
@@ -277,8 +280,8 @@ impl<'a> Search<'a> {
         let arc = |partition: usize| self.partitions[partition].arc;
         let mut swaps = Vec::new();
         for other in self.partners(node, |other| self.nodes[other].fill(Goal::Bytes)) {
-            let back = self.handovers(other, node, SWAPS_TRIED);
-            for out in self.handovers(node, other, SWAPS_TRIED) {
+            let back = self.replica_moves(other, node, SWAPS_TRIED);
+            for out in self.replica_moves(node, other, SWAPS_TRIED) {
                 swaps.extend(back.iter().map(|&back| [out, back]));
             }
             // The ring may have no arcs that differ in these two nodes alone.
@@ -343,7 +346,7 @@ impl<'a> Search<'a> {
     }
 
     /// Moves of one replica from `from` to `to`, for up to `count` partitions.
-    fn handovers(&self, from: usize, to: usize, count: usize) -> Vec<Move> {
+    fn replica_moves(&self, from: usize, to: usize, count: usize) -> Vec<Move> {
         let moves = sample(&self.on_node[from], count).filter_map(|partition| {
             let old = self.partitions[partition].arc;
             let fits = |arc: &&usize| replacement(self.layout, old, **arc, from) == Some(to);
@@ -352,14 +355,14 @@ impl<'a> Search<'a> {
         moves.collect()
     }
 
-    /// The best of the steps that help `node`; of equal steps the first.
+    /// Returns the best of the steps that help `node`. Ties go to the smallest step.
     fn best<const N: usize>(
         &self,
         goal: Goal,
         node: usize,
         steps: impl Iterator<Item = [Move; N]>,
     ) -> Option<Vec<Move>> {
-        let bytes_min = self.gain_min / self.nodes[node].bytes_aim;
+        let bytes_min = self.gain_min / self.nodes[node].bytes_target;
         let mut changed = Vec::new();
         let scored = steps.filter_map(|step| {
             let gain = self.gain(&step, &mut changed);
@@ -395,7 +398,8 @@ impl<'a> Search<'a> {
                     changed[at].1.add(sign, partition.bytes);
                     if !partition.holders.contains(&node) {
                         gain.copies += sign;
-                        gain.bytes -= sign * PRICE * partition.bytes / self.nodes[node].bytes_aim;
+                        gain.bytes -=
+                            sign * PRICE * partition.bytes / self.nodes[node].bytes_target;
                     }
                 }
             }
@@ -418,20 +422,20 @@ impl<'a> Search<'a> {
             nodes
         };
         let others = (0..self.nodes.len()).filter(|&other| other != node);
-        let is_mate = |other: &usize| zone(self.layout, *other) == zone(self.layout, node);
-        let mut partners = lowest(others.clone().filter(is_mate).collect());
+        let is_same_zone = |other: &usize| zone(self.layout, *other) == zone(self.layout, node);
+        let mut partners = lowest(others.clone().filter(is_same_zone).collect());
         partners.extend(lowest(others.collect()));
         partners.sort_unstable();
         partners.dedup();
         partners
     }
 
-    /// The arcs that list one of `takers` and whose nodes are emptiest.
-    fn emptiest_arcs(&self, goal: Goal, takers: &[usize]) -> Vec<usize> {
+    /// The arcs that list one of `receivers` and whose nodes are emptiest.
+    fn emptiest_arcs(&self, goal: Goal, receivers: &[usize]) -> Vec<usize> {
         // One arc is enough for each set of nodes.
         let mut arcs: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
-        for &taker in takers {
-            for arc in sample(&self.arcs_of[taker], ARCS_RATED) {
+        for &receiver in receivers {
+            for arc in sample(&self.arcs_of[receiver], ARCS_RATED) {
                 let mut nodes: Vec<usize> = members(self.layout, arc).collect();
                 nodes.sort_unstable();
                 arcs.entry(nodes).or_insert(arc);
@@ -472,7 +476,7 @@ fn sample(of: &[usize], count: usize) -> impl Iterator<Item = usize> + '_ {
 
 /// The nodes that an arc lists.
 fn members(layout: &Layout, arc: usize) -> impl Iterator<Item = usize> + '_ {
-    let listed = layout.list(arc).iter().filter(|&&node| node != NOBODY);
+    let listed = layout.list(arc).iter().filter(|&&node| node != NO_NODE);
     listed.map(|&node| node as usize)
 }
 

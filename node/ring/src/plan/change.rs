@@ -1,12 +1,14 @@
-//! What a candidate change of the layout does to the distance from the targets.
+//! Evaluates how a candidate change to the layout affects its distance from the targets.
 //!
-//! The distance is a sum of squares, of load and share of each node, each relative to its target:
-//! Σ (load − target)² / target + ⅒ Σ (share − target)² / target. A change with one free length x adds a + b·x to some nodes'
-//! loads and shares, so the distance is a parabola in x with a closed minimum.
+//! The distance is the weighted sum of the squared errors of each node's load and share: Σ (load −
+//! target)² / target + ⅒ Σ (share − target)² / target. A change with one free length x adds a + b·x
+//! to the loads and shares of some nodes, so the distance is a parabola in x with a closed-form
+//! minimum.
 
 use super::layout::{Amount, Layout};
 
-/// What the distance of shares counts against that of loads: data is worth more than who is asked first.
+/// The weight of share errors relative to load errors. Stored data matters more than which node is
+/// first in a list.
 const SHARE_WEIGHT: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,17 +18,17 @@ struct Line {
     slope: Amount,
 }
 
-/// A candidate change: what nodes gain, as a line in one free length.
+/// A candidate change: each node's gain as a linear function of one free length.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
     lines: Vec<Line>,
 }
 
-/// A change at its best length.
+/// The optimal free length of a change.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Optimum {
     pub length: f64,
-    /// By how much the distance shrinks; negative if it grows.
+    /// The decrease in distance. Negative if the distance grows.
     pub gain: f64,
 }
 
@@ -50,27 +52,29 @@ impl Change {
         &mut self.lines[index]
     }
 
-    /// The arc of that fixed length goes from the nodes of one list to those of another.
+    /// Moves an arc of fixed length from the nodes of list `from` to those of list `to`.
     pub fn relist(&mut self, from: &[u32], to: &[u32], length: f64) {
         difference(to, from).for_each(|node| self.line(node).fixed.load += length);
         difference(from, to).for_each(|node| self.line(node).fixed.load -= length);
     }
 
-    /// A piece of the free length goes from one list to another, and from one first node to another.
-    pub fn relist_free(&mut self, from: &[u32], to: &[u32], (first, then): (u32, u32)) {
+    /// Moves a piece of the free length from list `from` to list `to`, and its share from node
+    /// `old_first` to node `new_first`.
+    pub fn relist_free(&mut self, from: &[u32], to: &[u32], (old_first, new_first): (u32, u32)) {
         difference(to, from).for_each(|node| self.line(node).slope.load += 1.0);
         difference(from, to).for_each(|node| self.line(node).slope.load -= 1.0);
-        self.line(then).slope.share += 1.0;
-        self.line(first).slope.share -= 1.0;
+        self.line(new_first).slope.share += 1.0;
+        self.line(old_first).slope.share -= 1.0;
     }
 
-    /// A fixed length goes from one first node to another.
+    /// Moves a fixed length of share from node `from` to node `to`.
     pub fn reshare(&mut self, from: u32, to: u32, length: f64) {
         self.line(to).fixed.share += length;
         self.line(from).fixed.share -= length;
     }
 
-    /// The length within `[low, high]` that brings the layout nearest to `targets`, where a unit of it costs `price`.
+    /// Returns the length in `[low, high]` that brings the layout closest to `targets`, if each
+    /// unit of length costs `price`.
     pub fn optimum(
         &self,
         layout: &Layout,
@@ -79,17 +83,17 @@ impl Change {
         price: f64,
     ) -> Optimum {
         let (mut constant, mut linear, mut square) = (0.0, price, 0.0);
-        let mut add = |is: f64, target: f64, fixed: f64, slope: f64, weight: f64| {
-            let error = is - target;
+        let mut add = |actual: f64, target: f64, fixed: f64, slope: f64, weight: f64| {
+            let error = actual - target;
             constant += (2.0 * error + fixed) * fixed * weight / target;
             linear += 2.0 * (error + fixed) * slope * weight / target;
             square += slope * slope * weight / target;
         };
         for Line { node, fixed, slope } in &self.lines {
-            let (is, target) = (layout.amounts[*node as usize], targets[*node as usize]);
-            add(is.load, target.load, fixed.load, slope.load, 1.0);
+            let (actual, target) = (layout.amounts[*node as usize], targets[*node as usize]);
+            add(actual.load, target.load, fixed.load, slope.load, 1.0);
             add(
-                is.share,
+                actual.share,
                 target.share,
                 fixed.share,
                 slope.share,
@@ -108,8 +112,8 @@ impl Change {
         }
     }
 
-    /// Books the change at that length.
-    pub fn book(&self, amounts: &mut [Amount], length: f64) {
+    /// Applies the change to `amounts` with the given free length.
+    pub fn apply(&self, amounts: &mut [Amount], length: f64) {
         for Line { node, fixed, slope } in &self.lines {
             let amount = &mut amounts[*node as usize];
             amount.load += fixed.load + slope.load * length;
@@ -122,5 +126,5 @@ impl Change {
 fn difference<'a>(a: &'a [u32], b: &'a [u32]) -> impl Iterator<Item = u32> + 'a {
     a.iter()
         .copied()
-        .filter(move |node| *node != super::layout::NOBODY && !b.contains(node))
+        .filter(move |node| *node != super::layout::NO_NODE && !b.contains(node))
 }

@@ -1,8 +1,8 @@
-//! Handing tokens of nodes that leave to others.
+//! Reassigns the tokens of leaving nodes to other nodes.
 //!
-//! Where a token just goes, its data falls to whoever comes next, and where zones alternate that can't be evened out by
-//! shifting. But what lay on the leaving node moves anyway: a token that another node takes over, in place, chooses where to,
-//! at little cost.
+//! If a token is simply removed, its data goes to the next node on the ring. Where zones alternate,
+//! shifting tokens cannot even that out. The leaving node's data must move anyway, so reassigning a
+//! token in place chooses its destination at little cost.
 
 use super::change::Change;
 use super::insert::{collect, for_affected};
@@ -10,13 +10,15 @@ use super::layout::Layout;
 use super::relax::Budget;
 use crate::Token;
 
-/// The most nodes that are considered as heirs in a round: those that lack most.
-const HEIRS_MAX: usize = 8;
-/// What moving a length costs against the gain in distance, as if nodes were off by a tenth of their target.
+/// The maximum number of recipients per round. The most underloaded nodes are chosen.
+const RECIPIENTS_MAX: usize = 8;
+/// The cost of moving a unit of length, in units of distance. It corresponds to nodes that miss
+/// their targets by 10%.
 const PRICE: f64 = 0.2;
 
-/// Lets nodes that lack load take over some of the `freed` tokens, up to `tokens_max` tokens a node.
-pub(crate) fn hand_over(
+/// Reassigns some of the `freed` tokens to underloaded nodes. `tokens_max` limits each node's total
+/// number of tokens.
+pub(crate) fn reassign_tokens(
     layout: &mut Layout,
     freed: &[Token],
     budget: &Budget<'_>,
@@ -26,29 +28,29 @@ pub(crate) fn hand_over(
     let mut freed = freed.to_vec();
     let mut moved = budget.reference.moved(layout);
     for round in 0..rounds {
-        let heirs = heirs(layout, tokens_max);
-        let mut offers: Vec<Offer> = freed
+        let recipients = recipients(layout, tokens_max);
+        let mut candidates: Vec<Candidate> = freed
             .iter()
-            .flat_map(|&token| heirs.iter().map(move |&node| (token, node)))
-            .filter_map(|(token, node)| weigh(layout, budget, token, node))
+            .flat_map(|&token| recipients.iter().map(move |&node| (token, node)))
+            .filter_map(|(token, node)| evaluate(layout, budget, token, node))
             .collect();
-        offers.sort_by(|a, b| {
+        candidates.sort_by(|a, b| {
             b.gain
                 .total_cmp(&a.gain)
                 .then((a.token, a.node).cmp(&(b.token, b.node)))
         });
         let wanted = freed.len().div_ceil(rounds - round);
         let (mut taken, mut arcs) = (Vec::new(), Vec::new());
-        for offer in offers {
+        for candidate in candidates {
             let is_near = arcs
                 .iter()
-                .any(|&arc: &usize| arc.abs_diff(offer.arc) <= 2 * layout.replicas);
-            if taken.len() == wanted || is_near || moved + offer.moves > budget.moved_max {
+                .any(|&arc: &usize| arc.abs_diff(candidate.arc) <= 2 * layout.replicas);
+            if taken.len() == wanted || is_near || moved + candidate.moves > budget.moved_max {
                 continue;
             }
-            moved += offer.moves;
-            arcs.push(offer.arc);
-            taken.push((offer.token, offer.node));
+            moved += candidate.moves;
+            arcs.push(candidate.arc);
+            taken.push((candidate.token, candidate.node));
         }
         if taken.is_empty() {
             break;
@@ -60,7 +62,7 @@ pub(crate) fn hand_over(
     }
 }
 
-struct Offer {
+struct Candidate {
     token: Token,
     node: u32,
     arc: usize,
@@ -68,8 +70,8 @@ struct Offer {
     moves: f64,
 }
 
-/// The nodes that lack most, relative to their targets, and may have another token.
-fn heirs(layout: &Layout, tokens_max: &[usize]) -> Vec<u32> {
+/// Returns the nodes that are furthest below their target load and may get another token.
+fn recipients(layout: &Layout, tokens_max: &[usize]) -> Vec<u32> {
     let mut counts = vec![0; layout.topology.nodes()];
     layout
         .owners
@@ -80,18 +82,18 @@ fn heirs(layout: &Layout, tokens_max: &[usize]) -> Vec<u32> {
         .amounts
         .iter()
         .zip(&layout.targets)
-        .map(|(is, target)| is.load / target.load);
-    let mut heirs: Vec<(f64, u32)> = filled
+        .map(|(actual, target)| actual.load / target.load);
+    let mut recipients: Vec<(f64, u32)> = filled
         .zip(0..)
         .filter(|&(filled, node)| filled < 1.0 && counts[node as usize] < tokens_max[node as usize])
         .collect();
-    heirs.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-    heirs.truncate(HEIRS_MAX);
-    heirs.into_iter().map(|(_, node)| node).collect()
+    recipients.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
+    recipients.truncate(RECIPIENTS_MAX);
+    recipients.into_iter().map(|(_, node)| node).collect()
 }
 
-/// What it does to give a freed token to a node. None if that does no good.
-fn weigh(layout: &Layout, budget: &Budget<'_>, token: Token, node: u32) -> Option<Offer> {
+/// Evaluates giving a freed token to a node. Returns `None` if that brings no gain.
+fn evaluate(layout: &Layout, budget: &Budget<'_>, token: Token, node: u32) -> Option<Candidate> {
     let arc = layout.arc(token);
     let length = token.fraction_since(layout.tokens[layout.before(arc)]);
     let mut change = Change::default();
@@ -111,7 +113,7 @@ fn weigh(layout: &Layout, budget: &Budget<'_>, token: Token, node: u32) -> Optio
         .optimum(layout, &layout.targets, (length, length), 0.0)
         .gain
         - PRICE * moves.max(0.0);
-    (gain > 0.0).then_some(Offer {
+    (gain > 0.0).then_some(Candidate {
         token,
         node,
         arc,

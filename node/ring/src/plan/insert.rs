@@ -1,28 +1,33 @@
-//! Giving nodes more tokens, each where it brings loads and shares nearest to the targets.
+//! Adds tokens to nodes, each at the position that brings loads and shares closest to the targets.
 //!
-//! A new token moves data to its owner only ([`crate::placement`]), so nothing here moves data between other nodes.
+//! A new token moves data only to its owner ([`crate::placement`]), so no data moves between other
+//! nodes.
 
 use super::change::{Change, Optimum};
 use super::layout::{Amount, Layout};
 use crate::Token;
-use crate::circle::With;
+use crate::circle::WithToken;
 use crate::placement::Circle;
 
-/// The most arcs that are weighed for one token; on larger rings a sample that turns with each round.
+/// The approximate number of arcs that are evaluated for one token. Larger rings use a sample that
+/// rotates with each round.
 const CANDIDATES_MAX: usize = 768;
-/// The most arcs before a token whose lists are compared to weigh it.
+/// The maximum number of preceding arcs whose lists are compared when a token is evaluated.
 const AFFECTED_MAX: usize = 512;
-/// After so many lists in a row that have the node already, those before are taken to have it too.
+/// After this many consecutive lists that already contain the node, the earlier lists are assumed
+/// to contain it too.
 const UNCHANGED_MAX: usize = 8;
 
-/// Adds `count` tokens to each of the nodes, in `rounds` rounds of about as many.
+/// Adds tokens in `rounds` rounds of about equal size. `growing` lists each node with its number of
+/// new tokens.
 pub(crate) fn insert(layout: &mut Layout, growing: &[(u32, usize)], rounds: usize) {
     let start = layout.amounts.clone();
     let goal = layout.targets.clone();
     for round in 0..rounds {
-        // Nodes are to be as far on the way to their targets as their tokens are: the first must not take it all.
-        let way = ratio(round + 1, rounds);
-        let between = |from: f64, to: f64| (from + (to - from) * way).max(to * f64::EPSILON);
+        // Advance the targets in proportion to the tokens added, so that the first token does not
+        // take the node's whole load.
+        let progress = ratio(round + 1, rounds);
+        let between = |from: f64, to: f64| (from + (to - from) * progress).max(to * f64::EPSILON);
         let targets: Vec<Amount> = start
             .iter()
             .zip(&goal)
@@ -32,14 +37,14 @@ pub(crate) fn insert(layout: &mut Layout, growing: &[(u32, usize)], rounds: usiz
             })
             .collect();
         let mut added = Vec::new();
-        for (turn, &(node, count)) in growing.iter().enumerate() {
+        for (offset, &(node, count)) in growing.iter().enumerate() {
             let wanted = count * (round + 1) / rounds - count * round / rounds;
             pick(
                 layout,
                 &targets,
                 node,
                 wanted,
-                round + turn * rounds,
+                round + offset * rounds,
                 &mut added,
             );
         }
@@ -49,21 +54,22 @@ pub(crate) fn insert(layout: &mut Layout, growing: &[(u32, usize)], rounds: usiz
     }
 }
 
-/// Picks the best arcs for `wanted` tokens of a node and books them. `added` has the arcs that are taken already.
+/// Picks the best arcs for `wanted` new tokens of a node and updates the amounts. `added` lists the
+/// arcs that are already taken.
 fn pick(
     layout: &mut Layout,
     targets: &[Amount],
     node: u32,
     wanted: usize,
-    turn: usize,
+    offset: usize,
     added: &mut Vec<(usize, Token, u32)>,
 ) {
     let count = layout.tokens.len();
     let stride = (count / CANDIDATES_MAX).max(1);
     let mut change = Change::default();
     let mut candidates: Vec<(Optimum, usize)> = (0..count.div_ceil(stride))
-        .map(|index| (index * stride + turn % stride) % count)
-        .filter_map(|arc| Some((weigh(layout, targets, node, arc, &mut change)?, arc)))
+        .map(|index| (index * stride + offset % stride) % count)
+        .filter_map(|arc| Some((evaluate(layout, targets, node, arc, &mut change)?, arc)))
         .collect();
     candidates.sort_by(|(a, a_arc), (b, b_arc)| b.gain.total_cmp(&a.gain).then(a_arc.cmp(b_arc)));
     let mut left = wanted;
@@ -74,11 +80,11 @@ fn pick(
         if added.iter().any(|&(taken, _, _)| taken == arc) {
             continue;
         }
-        // Weighed again: what was booked since changes it.
-        let Some(optimum) = weigh(layout, targets, node, arc, &mut change) else {
+        // Evaluate the arc again, because the tokens added since then change the result.
+        let Some(optimum) = evaluate(layout, targets, node, arc, &mut change) else {
             continue;
         };
-        change.book(&mut layout.amounts, optimum.length);
+        change.apply(&mut layout.amounts, optimum.length);
         added.push((
             arc,
             layout.tokens[layout.before(arc)].advanced_by(optimum.length),
@@ -88,23 +94,25 @@ fn pick(
     }
 }
 
-/// The best place for a token of `node` within an arc, and what it does. None if the arc is too short.
-fn weigh(
+/// Returns the best position for a token of `node` within an arc, and its gain. Returns `None` if
+/// the arc is too short.
+fn evaluate(
     layout: &Layout,
     targets: &[Amount],
     node: u32,
     arc: usize,
     change: &mut Change,
 ) -> Option<Optimum> {
-    let (length, keep) = (layout.length(arc), layout.length_min());
-    if length < 2.0 * keep {
+    let (length, margin) = (layout.length(arc), layout.length_min());
+    if length < 2.0 * margin {
         return None;
     }
     collect(layout, node, arc, change);
-    Some(change.optimum(layout, targets, (keep, length - keep), 0.0))
+    Some(change.optimum(layout, targets, (margin, length - margin), 0.0))
 }
 
-/// What a token of `node` within an arc does, where the free length is that of the part before it.
+/// Stores the effect of a new token of `node` within `arc` in `change`. The free length is the part
+/// of the arc before the token.
 pub(crate) fn collect(layout: &Layout, node: u32, arc: usize, change: &mut Change) {
     change.clear();
     let first = layout.owners.owner(arc, 0);
@@ -117,15 +125,15 @@ pub(crate) fn collect(layout: &Layout, node: u32, arc: usize, change: &mut Chang
     });
 }
 
-/// Calls `visit` with each arc whose list a token of `node` within `arc` changes, and that list then: the part of `arc` before
-/// the token first, then going back.
+/// Calls `visit` with each arc whose list a new token of `node` within `arc` changes, and with the
+/// new list. It visits the part of `arc` before the token first, then goes counterclockwise.
 pub(crate) fn for_affected(
     layout: &Layout,
     node: u32,
     arc: usize,
     mut visit: impl FnMut(usize, &[u32]),
 ) {
-    let circle = With {
+    let circle = WithToken {
         base: &layout.owners,
         at: arc,
         node,
@@ -134,7 +142,8 @@ pub(crate) fn for_affected(
     visit(arc, list(arc).as_slice());
     let (mut before, mut unchanged) = (layout.before(arc), 0);
     for _ in 0..AFFECTED_MAX.min(layout.tokens.len() - 1) {
-        // An earlier token of the node takes over, or the walk ends before it comes here: so for all arcs before.
+        // Stop at an earlier token of the node, or when the walk ends before it reaches the new
+        // token. The same then holds for all earlier arcs.
         if layout.owners.owner(before, 0) == node {
             break;
         }

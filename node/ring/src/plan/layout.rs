@@ -1,18 +1,20 @@
-//! A ring while it is planned: tokens in order, who holds each arc, and how far every node is from its target.
+//! The planner's working copy of a ring: the sorted tokens, the nodes of each arc, and each node's
+//! actual and target amounts.
 //!
-//! Arc `i` is `(token i − 1, token i]`; all its positions have the same preference list, the one that the walk from
-//! token `i` finds. So a node's load is the sum of the lengths of the arcs that list it, and its share that of the
-//! arcs that it is first in. All lengths are fractions of the circle.
+//! Arc `i` is `(token i − 1, token i]`. All its positions have the preference list that the walk
+//! from token `i` finds. A node's load is therefore the total length of the arcs that list it, and
+//! its share is the total length of the arcs that list it first. All lengths are fractions of the
+//! circle.
 
 use crate::best;
 use crate::circle::Owners;
 use crate::placement::{Circle, Topology};
 use crate::{NodeSpec, Token};
 
-/// Fills the lists of arcs that have fewer nodes than replicas.
-pub(crate) const NOBODY: u32 = u32::MAX;
+/// Pads the lists of arcs that have fewer nodes than the replication factor.
+pub(crate) const NO_NODE: u32 = u32::MAX;
 
-/// What a node should hold, and what it holds.
+/// A node's load and share, either actual or as a target.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Amount {
     pub load: f64,
@@ -24,15 +26,16 @@ pub(crate) struct Layout {
     pub replicas: usize,
     pub targets: Vec<Amount>,
     pub amounts: Vec<Amount>,
-    /// Ascending.
+    /// The tokens in ascending order.
     pub tokens: Vec<Token>,
     pub owners: Owners,
-    /// The nodes of each arc, `replicas` entries an arc.
+    /// The preference lists, with `replicas` entries per arc.
     lists: Vec<u32>,
 }
 
 impl Layout {
-    /// A layout of the given nodes (by index) and tokens, in any order. Targets follow from zones, hosts and weights.
+    /// Builds a layout from nodes and their tokens. Tokens may be in any order and name their owner
+    /// by index. The targets follow from the zones, hosts and weights.
     pub fn new(nodes: &[NodeSpec], replicas: usize, tokens: Vec<(Token, u32)>) -> Self {
         let topology = Topology::new(nodes.iter().map(|node| (&node.zone, &node.host)));
         let weights: Vec<f64> = nodes.iter().map(|node| f64::from(node.weight)).collect();
@@ -59,9 +62,9 @@ impl Layout {
         layout
     }
 
-    /// Replaces all tokens and computes everything anew.
+    /// Replaces all tokens and recomputes the lists and amounts.
     pub fn set_tokens(&mut self, mut tokens: Vec<(Token, u32)>) {
-        // Stable, because that is quick on the few sorted runs that it gets.
+        // The stable sort is fast here, because the input consists of a few sorted runs.
         tokens.sort();
         let owners;
         (self.tokens, owners) = tokens.into_iter().unzip();
@@ -76,11 +79,11 @@ impl Layout {
             }
             self.amounts[self.owners.owner(arc, 0) as usize].share += length;
             self.lists.extend(list.as_slice());
-            self.lists.resize((arc + 1) * self.replicas, NOBODY);
+            self.lists.resize((arc + 1) * self.replicas, NO_NODE);
         }
     }
 
-    /// Tokens with their owners, ascending.
+    /// Returns the tokens with their owners, in ascending order.
     pub fn owned_tokens(&self) -> impl Iterator<Item = (Token, u32)> + '_ {
         self.tokens
             .iter()
@@ -96,7 +99,7 @@ impl Layout {
         self.tokens[arc].fraction_since(self.tokens[self.before(arc)])
     }
 
-    /// How many tokens a node has.
+    /// Returns the number of tokens of a node.
     pub fn tokens_of(&self, node: usize) -> usize {
         self.owners
             .as_slice()
@@ -105,7 +108,7 @@ impl Layout {
             .count()
     }
 
-    /// The arc that a position lies in.
+    /// Returns the arc that contains `position`.
     pub fn arc(&self, position: Token) -> usize {
         let arc = self.tokens.partition_point(|&token| token < position);
         if arc < self.tokens.len() { arc } else { 0 }
@@ -127,7 +130,7 @@ impl Layout {
         }
     }
 
-    /// Shorter arcs than this are not made.
+    /// Returns the length of the shortest arc that the planner creates.
     #[expect(clippy::cast_precision_loss, reason = "at most MAX_TOKENS")]
     pub fn length_min(&self) -> f64 {
         1.0 / (self.tokens.len() as f64 * 64.0)

@@ -1,14 +1,26 @@
-//! Planned tokens.
+//! Plans the nodes' tokens.
 //!
 //! ```text
-//! initial   order tokens evenly by zone and weight  ──►  shift them until loads and shares are on target
-//! join      insert tokens one by one, each where it helps most  ──►  shift the new ones
-//! leave     remove tokens  ──►  shift a few others, within a bound on the data that this moves
-//! reweight  insert or remove tokens of one node  ──►  shift its tokens
+//! initial   order tokens evenly by zone and weight  ──►  shift them to reach the targets
+//! join      insert each token where it helps most   ──►  shift the new tokens
+//! leave     remove or reassign tokens               ──►  shift others, within a move budget
+//! reweight  insert or remove one node's tokens      ──►  shift its tokens
 //! ```
 //!
-//! All of them aim at the same targets: loads at their best ([`crate::best_loads`]) and shares proportional to weight.
-//! Everything is deterministic. A plan is a [`RingDelta`] against the epoch of the ring that it was made on.
+//! All planners have the same targets: the ideal loads ([`crate::best_loads`]) and shares
+//! proportional to weight. They are deterministic. A plan is a [`RingDelta`] that applies only to
+//! the epoch of the ring that it was made for.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `change` | Evaluates a candidate change against the targets. |
+//! | `hand_over` | Reassigns the tokens of leaving nodes. |
+//! | `initial` | Orders the tokens of a new cluster. |
+//! | `insert` | Adds tokens. |
+//! | `layout` | Holds the planner's working copy of the ring. |
+//! | `reference` | Counts moved data against the placement before the plan. |
+//! | `relax` | Shifts tokens between their neighbours. |
+//! | `remove` | Removes tokens. |
 
 mod change;
 mod hand_over;
@@ -28,28 +40,29 @@ use layout::Layout;
 use reference::Reference;
 use relax::{Budget, relax};
 
-/// How many tokens a node of average weight gets.
+/// The number of tokens for a node of average weight.
 pub const TOKENS_PER_NODE: usize = 32;
-/// The fewest tokens that a node gets.
+/// The minimum number of tokens per node.
 const TOKENS_MIN: usize = 8;
-/// The most tokens that a plan gives to one node.
+/// The maximum number of tokens that a node's weight entitles it to.
 const TOKENS_MAX: usize = 1_024;
-/// The most that a join or a leave moves, relative to the least that any plan could.
+/// The maximum data that a join or a leave moves, relative to the theoretical minimum.
 const MOVED_MAX: f64 = 1.08;
-/// Nodes that take over tokens of leaving ones get at most so many times their usual number.
-const CROWDED: usize = 2;
-/// How often, and to nodes how far below their targets, a new cluster's plan adds tokens.
+/// A node that receives extra tokens gets at most this multiple of its usual number.
+const EXTRA_TOKENS_FACTOR: usize = 2;
+/// The maximum number of passes that add extra tokens to a new cluster.
 const DENSIFY_MAX: usize = 4;
+/// A node gets extra tokens if it is more than this fraction below its target.
 const DENSIFY_BELOW: f64 = 0.02;
-/// Up to this many tokens a ring is small: every new token is weighed against the ring as it is after the one before.
+/// On a ring with up to this many tokens, the layout is recomputed after each new token.
 const SMALL_RING: usize = 4_096;
-/// On larger rings new tokens come in so many rounds.
+/// On larger rings, tokens are added in at most this many rounds.
 const ROUNDS_ON_LARGE_RINGS: usize = 8;
 
 /// Plans the tokens of a new cluster.
 ///
 /// # Errors
-/// [`Error::NoNodes`], [`Error::BadReplicas`], or what is wrong with a node.
+/// Returns [`Error::NoNodes`], [`Error::BadReplicas`], or the validation error of a node.
 pub fn initial(nodes: &[NodeSpec], replicas: usize) -> Result<BTreeMap<NodeId, Vec<Token>>, Error> {
     let mut nodes = nodes.to_vec();
     nodes.sort_by_key(|node| node.id);
@@ -71,12 +84,14 @@ pub fn initial(nodes: &[NodeSpec], replicas: usize) -> Result<BTreeMap<NodeId, V
     Ok(tokens)
 }
 
-/// Plans the tokens of nodes that join. They need not be members yet to plan, but to apply the delta they must be.
+/// Plans the tokens of joining nodes. They need not be members yet, but must be when the delta is
+/// applied.
 ///
-/// Data moves to the new nodes, and a bounded little between others to even these out.
+/// Data moves to the new nodes. A small, bounded amount also moves between other nodes to even them
+/// out.
 ///
 /// # Errors
-/// [`Error::HasTokens`], [`Error::BadReplicas`], or what is wrong with a node.
+/// Returns [`Error::HasTokens`], [`Error::BadReplicas`], or the validation error of a node.
 pub fn join(ring: &Ring, new: &[NodeSpec], replicas: usize) -> Result<RingDelta, Error> {
     let has_tokens = |node: &&NodeSpec| {
         ring.member(node.id)
@@ -98,16 +113,17 @@ pub fn join(ring: &Ring, new: &[NodeSpec], replicas: usize) -> Result<RingDelta,
     new.sort_by_key(|node| node.id);
     draft.nodes.append(&mut new);
     validate(&draft.nodes, replicas)?;
-    // Where nodes that left have handed over tokens, arcs are short: new nodes need as many as the others have.
+    // If the members have received tokens from nodes that left, arcs are short, and the new nodes
+    // need correspondingly more tokens.
     let counts = token_counts(&draft.nodes);
     let usual: usize = counts[..members].iter().sum();
-    let crowded = |count: usize| {
+    let scaled = |count: usize| {
         (count * draft.tokens.len())
             .div_ceil(usual)
-            .clamp(count, count * CROWDED)
+            .clamp(count, count * EXTRA_TOKENS_FACTOR)
     };
     let growing: Vec<(u32, usize)> = (0..)
-        .zip(counts.iter().map(|&count| crowded(count)))
+        .zip(counts.iter().map(|&count| scaled(count)))
         .skip(members)
         .collect();
     let old = Layout::new(&draft.nodes[..members], replicas, draft.tokens.clone());
@@ -121,12 +137,13 @@ pub fn join(ring: &Ring, new: &[NodeSpec], replicas: usize) -> Result<RingDelta,
     Ok(delta(ring, &draft.owned(), draft.owned_in(&layout)))
 }
 
-/// Plans the ring without the tokens of the given nodes, whatever state they are in.
+/// Plans the removal of the given nodes' tokens, regardless of the nodes' states.
 ///
-/// Data moves away from them, and a bounded little between others to even these out.
+/// Data moves off these nodes. A small, bounded amount also moves between other nodes to even them
+/// out.
 ///
 /// # Errors
-/// [`Error::UnknownNode`], [`Error::NoNodes`], [`Error::BadReplicas`].
+/// Returns [`Error::UnknownNode`], [`Error::NoNodes`] or [`Error::BadReplicas`].
 pub fn leave(ring: &Ring, leaving: &[NodeId], replicas: usize) -> Result<RingDelta, Error> {
     let leaving: BTreeSet<NodeId> = leaving.iter().copied().collect();
     if let Some(&node) = leaving.iter().find(|&&node| ring.member(node).is_none()) {
@@ -155,16 +172,19 @@ pub fn leave(ring: &Ring, leaving: &[NodeId], replicas: usize) -> Result<RingDel
         reference: &Reference::new(&old, index),
         moved_max: moved_max(&layout, &old, index),
     };
-    bequeath(&mut layout, &budget, &freed, &token_counts(&rest.nodes));
+    redistribute(&mut layout, &budget, &freed, &token_counts(&rest.nodes));
     Ok(delta(ring, &all.owned(), rest.owned_in(&layout)))
 }
 
-/// Plans the tokens of a node for another weight. The member's own weight changes elsewhere, before or after.
+/// Plans a node's tokens for a new weight. The caller updates the member's weight, either before or
+/// after.
 ///
-/// Data moves to the node, or away from it, and a bounded little between others to even these out.
+/// Data moves to or from the node. A small, bounded amount also moves between other nodes to even
+/// them out.
 ///
 /// # Errors
-/// [`Error::UnknownNode`], [`Error::NotPlaceable`], [`Error::BadWeight`], [`Error::BadReplicas`].
+/// Returns [`Error::UnknownNode`], [`Error::NotPlaceable`], [`Error::BadWeight`] or
+/// [`Error::BadReplicas`].
 pub fn reweight(ring: &Ring, id: NodeId, weight: u32, replicas: usize) -> Result<RingDelta, Error> {
     let member = ring.member(id).ok_or(Error::UnknownNode { node: id })?;
     if !member.is_placeable() {
@@ -177,28 +197,28 @@ pub fn reweight(ring: &Ring, id: NodeId, weight: u32, replicas: usize) -> Result
     draft.nodes[position].weight = weight;
     validate(&draft.nodes, replicas)?;
     let mut layout = draft.layout(replicas);
-    // The member may have its new weight already, so that only its load shows how far it has to go.
+    // The member may already have its new weight, so only its actual load shows how much must move.
     let least = (layout.targets[position].load - layout.amounts[position].load).abs();
     let budget = Budget {
         reference: &Reference::new(&old, Some),
         moved_max: least * MOVED_MAX,
     };
-    let (wanted, is) = (token_counts(&draft.nodes)[position], member.tokens.len());
-    if wanted >= is {
-        grow(&mut layout, &[(node, wanted - is)]);
+    let (wanted, actual) = (token_counts(&draft.nodes)[position], member.tokens.len());
+    if wanted >= actual {
+        grow(&mut layout, &[(node, wanted - actual)]);
         relax(&mut layout, Some(&budget), |_, _| true);
     } else {
-        let freed = remove::remove(&mut layout, node, is - wanted);
-        bequeath(&mut layout, &budget, &freed, &token_counts(&draft.nodes));
+        let freed = remove::remove(&mut layout, node, actual - wanted);
+        redistribute(&mut layout, &budget, &freed, &token_counts(&draft.nodes));
     }
     Ok(delta(ring, &draft.owned(), draft.owned_in(&layout)))
 }
 
-/// Plans shifts that bring the ring as near to its targets as moving at most `moved_max` allows, as a fraction of one
-/// replica of all data.
+/// Plans token shifts that bring the ring as close to its targets as possible while moving at most
+/// `moved_max`, a fraction of one replica of all data.
 ///
 /// # Errors
-/// [`Error::NoNodes`], [`Error::BadReplicas`].
+/// Returns [`Error::NoNodes`] or [`Error::BadReplicas`].
 pub fn even_out(ring: &Ring, replicas: usize, moved_max: f64) -> Result<RingDelta, Error> {
     let draft = Draft::new(ring, |member| member.state.is_placeable());
     validate(&draft.nodes, replicas)?;
@@ -227,16 +247,17 @@ fn grow(layout: &mut Layout, growing: &[(u32, usize)]) {
     relax_own(layout, &nodes);
 }
 
-/// Gives nodes that lack load or share more tokens, up to [`CROWDED`] times `counts`, where shifting alone left them off.
+/// Adds tokens to the nodes whose load or share is still too low after shifting, up to
+/// [`EXTRA_TOKENS_FACTOR`] times `counts`.
 fn densify(layout: &mut Layout, counts: &[usize]) {
     for _ in 0..DENSIFY_MAX {
         let lacks = |node: usize| {
-            let (is, target) = (layout.amounts[node], layout.targets[node]);
-            is.load < target.load * (1.0 - DENSIFY_BELOW)
-                || is.share < target.share * (1.0 - DENSIFY_BELOW)
+            let (actual, target) = (layout.amounts[node], layout.targets[node]);
+            actual.load < target.load * (1.0 - DENSIFY_BELOW)
+                || actual.share < target.share * (1.0 - DENSIFY_BELOW)
         };
         let room = |node: usize| {
-            (counts[node] * CROWDED)
+            (counts[node] * EXTRA_TOKENS_FACTOR)
                 .saturating_sub(layout.tokens_of(node))
                 .min(counts[node] / 4)
         };
@@ -258,7 +279,8 @@ fn densify(layout: &mut Layout, counts: &[usize]) {
     }
 }
 
-/// In how many rounds `count` tokens change on a ring of `total`: each looks at the whole ring anew.
+/// Returns the number of rounds in which to change `count` tokens on a ring of `total` tokens. Each
+/// round recomputes the whole layout.
 fn rounds(total: usize, count: usize) -> usize {
     if total <= SMALL_RING {
         count
@@ -267,7 +289,7 @@ fn rounds(total: usize, count: usize) -> usize {
     }
 }
 
-/// Shifts the tokens of these nodes only: data moves between them and others, never between others.
+/// Shifts only the tokens of these nodes, so that no data moves between other nodes.
 fn relax_own(layout: &mut Layout, nodes: &[u32]) {
     let mut is_own = vec![false; layout.topology.nodes()];
     nodes.iter().for_each(|&node| is_own[node as usize] = true);
@@ -276,8 +298,9 @@ fn relax_own(layout: &mut Layout, nodes: &[u32]) {
     });
 }
 
-/// The most that a join or a leave may move: a little more than any plan has to, to bring all nodes from their
-/// old targets to the new ones. `index` maps nodes of the old layout to the new one.
+/// Returns the move budget of a join or a leave: slightly more than the minimum that takes all
+/// nodes from their old targets to their new ones. `index` maps the old layout's nodes to the new
+/// layout's.
 fn moved_max(layout: &Layout, old: &Layout, index: impl Fn(u32) -> Option<u32>) -> f64 {
     let mut gains = layout.targets.clone();
     for (node, target) in (0..).zip(&old.targets) {
@@ -288,11 +311,14 @@ fn moved_max(layout: &Layout, old: &Layout, index: impl Fn(u32) -> Option<u32>) 
     gains.iter().map(|gain| gain.load.max(0.0)).sum::<f64>() * MOVED_MAX
 }
 
-/// Evens out what is left after tokens were `freed`, some by handing them to others. `counts` has the usual number of tokens of
-/// each node.
-fn bequeath(layout: &mut Layout, budget: &Budget<'_>, freed: &[Token], counts: &[usize]) {
-    let tokens_max: Vec<usize> = counts.iter().map(|count| count * CROWDED).collect();
-    hand_over::hand_over(
+/// Evens out the ring after the `freed` tokens were removed, in part by reassigning them. `counts`
+/// has the usual number of tokens of each node.
+fn redistribute(layout: &mut Layout, budget: &Budget<'_>, freed: &[Token], counts: &[usize]) {
+    let tokens_max: Vec<usize> = counts
+        .iter()
+        .map(|count| count * EXTRA_TOKENS_FACTOR)
+        .collect();
+    hand_over::reassign_tokens(
         layout,
         freed,
         budget,
@@ -309,7 +335,7 @@ struct Draft {
 }
 
 impl Draft {
-    /// Those members of a ring that have tokens and are `included`.
+    /// Collects the members of a ring that have tokens and are `included`.
     fn new(ring: &Ring, included: impl Fn(&Member) -> bool) -> Self {
         let members = || {
             ring.members()
@@ -325,7 +351,7 @@ impl Draft {
         }
     }
 
-    /// The index of a node; nodes of a ring are ascending by id.
+    /// Returns the index of a node. A ring's nodes are sorted by ID.
     fn index(&self, id: NodeId) -> Option<u32> {
         let index = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
         u32::try_from(index).ok()
@@ -349,13 +375,14 @@ impl Draft {
     }
 }
 
-/// What turns the tokens `before` into those `after`.
+/// Returns the delta that changes the tokens `before` into the tokens `after`.
 fn delta(
     ring: &Ring,
     before: &BTreeMap<Token, NodeId>,
     after: impl Iterator<Item = (Token, NodeId)>,
 ) -> RingDelta {
-    // Members that the plan leaves out (draining ones) keep their tokens: stay off these.
+    // Members that the plan excludes, such as draining ones, keep their tokens. Avoid colliding
+    // with those.
     let left_out = ring.members().iter().filter(|member| {
         member
             .tokens
@@ -388,7 +415,8 @@ fn delta(
     }
 }
 
-/// How many tokens each node should have: proportional to its weight, within bounds.
+/// Returns the number of tokens that each node should have: proportional to its weight, within
+/// bounds.
 fn token_counts(nodes: &[NodeSpec]) -> Vec<usize> {
     let total: u128 = nodes.iter().map(|node| u128::from(node.weight)).sum();
     let scale = TOKENS_PER_NODE as u128 * nodes.len() as u128;

@@ -1,25 +1,26 @@
-//! Where data lies before a plan: what a change moves is counted against it, exactly.
+//! The placement before a plan, against which the planner counts moved data exactly.
 
-use super::layout::{Layout, NOBODY};
+use super::layout::{Layout, NO_NODE};
 use crate::Token;
 
-/// The arcs of the ring before, with the nodes that hold them, by their indices in the layout that is planned.
+/// The arcs of the original ring and their nodes, as indices into the planned layout.
 pub(crate) struct Reference {
-    /// Ascending.
+    /// The tokens in ascending order.
     tokens: Vec<Token>,
-    /// `stride` entries an arc, [`NOBODY`] for nodes that the new layout does not have.
+    /// The preference lists, with `stride` entries per arc. Nodes that are not in the planned
+    /// layout appear as [`NO_NODE`].
     lists: Vec<u32>,
     stride: usize,
 }
 
 impl Reference {
-    /// The arcs of `before`; `index` says what its nodes are called in the layout that is planned.
+    /// Records the arcs of `before`. `index` maps its nodes to those of the planned layout.
     pub fn new(before: &Layout, index: impl Fn(u32) -> Option<u32>) -> Self {
         let map = |&node: &u32| {
-            if node == NOBODY {
-                NOBODY
+            if node == NO_NODE {
+                NO_NODE
             } else {
-                index(node).unwrap_or(NOBODY)
+                index(node).unwrap_or(NO_NODE)
             }
         };
         let lists = (0..before.tokens.len())
@@ -32,7 +33,7 @@ impl Reference {
         }
     }
 
-    /// The arc that a position lies in.
+    /// Returns the arc that contains `position`.
     fn arc(&self, position: Token) -> usize {
         let arc = self.tokens.partition_point(|&token| token < position);
         if arc < self.tokens.len() { arc } else { 0 }
@@ -42,14 +43,16 @@ impl Reference {
         &self.lists[arc * self.stride..(arc + 1) * self.stride]
     }
 
-    /// Who holds the positions just after this one, and for how far on.
+    /// Returns the nodes of the positions just after `position`, and the length for which they stay
+    /// the same.
     pub fn ahead(&self, position: Token) -> (&[u32], f64) {
         let next = Token(position.0.wrapping_add(1));
         let arc = self.arc(next);
         (self.list(arc), self.tokens[arc].fraction_since(position))
     }
 
-    /// Who holds the positions up to and including this one, and for how far back.
+    /// Returns the nodes of the positions up to and including `position`, and the length for which
+    /// they stay the same going backward.
     pub fn behind(&self, position: Token) -> (&[u32], f64) {
         let arc = self.arc(position);
         let before = if arc == 0 {
@@ -60,7 +63,8 @@ impl Reference {
         (self.list(arc), position.fraction_since(self.tokens[before]))
     }
 
-    /// How much of the data a layout places on nodes that do not hold it, as a fraction of one replica of everything.
+    /// Returns how much data a layout places on nodes that do not hold it yet, as a fraction of one
+    /// replica of all data.
     pub fn moved(&self, layout: &Layout) -> f64 {
         let arcs = 0..layout.tokens.len();
         arcs.map(|arc| {
@@ -74,7 +78,8 @@ impl Reference {
         .sum()
     }
 
-    /// How much more data the nodes of `to` have to take than those of `from`, for the arc of that length up to `end`.
+    /// Returns how much more data must be copied if the arc of `length` that ends at `end` is on
+    /// the nodes `to` instead of the nodes `from`.
     pub fn moves(&self, end: Token, length: f64, from: &[u32], to: &[u32]) -> f64 {
         let (mut position, mut left, mut moved) = (end, length, 0.0);
         loop {
@@ -92,9 +97,9 @@ impl Reference {
     }
 }
 
-/// How many nodes of a list do not hold the data yet.
+/// Returns the number of nodes in `list` that do not hold the data yet.
 pub(crate) fn missing(list: &[u32], holders: &[u32]) -> f64 {
     list.iter()
-        .filter(|&&node| node != NOBODY && !holders.contains(&node))
+        .filter(|&&node| node != NO_NODE && !holders.contains(&node))
         .fold(0.0, |count, _| count + 1.0)
 }

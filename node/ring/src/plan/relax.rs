@@ -1,34 +1,37 @@
-//! Shifting tokens between their neighbours until nodes hold what they should.
+//! Shifts tokens between their neighbours until the nodes reach their targets.
 //!
-//! A token that moves within its two arcs leaves the order of tokens, and with it every preference list, as it is: a
-//! piece of one arc goes to the next, and only the nodes in which their lists differ gain or lose. So loads are linear in the
-//! arcs' lengths, the distance from the targets is a convex parabola in each shift, and taking tokens in turn, each to its
-//! own minimum (coordinate descent), converges.
+//! Shifting a token within its two arcs changes neither the order of the tokens nor any preference
+//! list. A piece of one arc goes to the other, which affects only the nodes in which the two lists
+//! differ. Loads are therefore linear in the arc lengths, and the distance from the targets is a
+//! convex parabola in each shift. Moving each token in turn to its own minimum (coordinate descent)
+//! converges.
 //!
-//! What a shift moves is counted against where the data lay before the plan ([`Reference`]): a piece that moves
-//! anyway can go to another node for nothing. With a bound on moved data, moving has a price that falls from turn to turn,
-//! so that what gains most for its bytes is done first.
+//! Moved data is counted against the placement before the plan ([`Reference`]), so a piece that
+//! must move anyway can go to a different node at no cost. Under a move budget, moving data has a
+//! price that falls with each pass, so the shifts with the most gain per byte happen first.
 
 use super::change::Change;
-use super::layout::{Layout, NOBODY};
+use super::layout::{Layout, NO_NODE};
 use super::reference::{Reference, missing};
 use crate::Token;
 use crate::placement::Circle;
 
-/// What a relaxation may move.
+/// The limit on the data that a plan may move.
 pub(crate) struct Budget<'a> {
     pub reference: &'a Reference,
-    /// The most data on nodes that did not hold it, as a fraction of one replica of everything.
+    /// The maximum data placed on nodes that did not hold it, as a fraction of one replica of all
+    /// data.
     pub moved_max: f64,
 }
 
-/// Turns over all tokens.
+/// The maximum number of passes over all tokens.
 const PASSES: usize = 24;
-/// Moving is cheap at prices below this: about what evening out two nodes that are 1 % apart is worth.
+/// A price below this counts as low. It is about the gain from evening out two nodes that differ by
+/// 1%.
 const PRICE_LOW: f64 = 0.02;
-/// Nodes nearer to their targets than this are left alone.
+/// Nodes within this fraction of their targets are not adjusted.
 const TOLERANCE: f64 = 0.002;
-/// A turn that gains less than this fraction of what all gained so far is the last.
+/// The search stops after a pass that gains less than this fraction of the total gain.
 const GAIN_MIN: f64 = 0.001;
 
 /// Shifts the tokens that are `movable`.
@@ -52,18 +55,18 @@ pub(crate) fn relax(
                 continue;
             }
             let next = layout.after(token);
-            if !concerns(layout, token, &is_off) && !concerns(layout, next, &is_off) {
+            if !lists_any(layout, token, &is_off) && !lists_any(layout, next, &is_off) {
                 continue;
             }
             let change = shift(layout, token, next);
-            let terms = budget.map(|budget| Terms {
+            let pricing = budget.map(|budget| Pricing {
                 budget,
                 moved,
                 price,
             });
             let steps = [
-                forth(layout, token, next, terms.as_ref()),
-                back(layout, token, next, terms.as_ref()),
+                clockwise(layout, token, next, pricing.as_ref()),
+                counterclockwise(layout, token, next, pricing.as_ref()),
             ];
             let best = steps.iter().map(|step| {
                 (
@@ -83,36 +86,38 @@ pub(crate) fn relax(
             } else {
                 at.moved_back_by(-optimum.length)
             };
-            change.book(&mut layout.amounts, optimum.length);
+            change.apply(&mut layout.amounts, optimum.length);
             moved += optimum.length.abs() * moves;
             gained += optimum.gain;
         }
         total += gained;
-        // While moving is dear little is gained; that says nothing about later turns.
+        // A pass at a high price gains little, which does not mean that later passes will.
         if price < PRICE_LOW && gained <= total * GAIN_MIN {
             break;
         }
     }
 }
 
-struct Terms<'a> {
+/// The remaining move budget and the current price of moving data.
+struct Pricing<'a> {
     budget: &'a Budget<'a>,
     moved: f64,
     price: f64,
 }
 
-/// A direction in which a token may go.
+/// A direction in which a token may shift.
 struct Step {
-    /// How far, positive clockwise.
+    /// The range of the shift. Positive values are clockwise.
     range: (f64, f64),
-    /// What a unit of length costs.
+    /// The cost per unit of length.
     price: f64,
-    /// How much data a unit of the absolute length moves.
+    /// The data moved per unit of absolute length.
     moves: f64,
 }
 
-impl Terms<'_> {
-    /// How far a piece can go from one list to another, and how much that moves a unit.
+impl Pricing<'_> {
+    /// Returns the maximum length that can go from list `from` to list `to`, and the data moved per
+    /// unit of length.
     fn bound(
         &self,
         room: f64,
@@ -131,33 +136,38 @@ impl Terms<'_> {
     }
 }
 
-fn forth(layout: &Layout, token: usize, next: usize, terms: Option<&Terms<'_>>) -> Step {
+fn clockwise(layout: &Layout, token: usize, next: usize, pricing: Option<&Pricing<'_>>) -> Step {
     let (at, limit) = (
         layout.tokens[token],
         layout.tokens.get(token + 1).copied().unwrap_or(Token::MAX),
     );
     let room = room(layout, at, limit);
-    let Some(terms) = terms else {
+    let Some(pricing) = pricing else {
         return Step {
             range: (0.0, room),
             price: 0.0,
             moves: 0.0,
         };
     };
-    let (room, moves) = terms.bound(
+    let (room, moves) = pricing.bound(
         room,
-        terms.budget.reference.ahead(at),
+        pricing.budget.reference.ahead(at),
         layout.list(next),
         layout.list(token),
     );
     Step {
         range: (0.0, room),
-        price: terms.price * moves,
+        price: pricing.price * moves,
         moves,
     }
 }
 
-fn back(layout: &Layout, token: usize, next: usize, terms: Option<&Terms<'_>>) -> Step {
+fn counterclockwise(
+    layout: &Layout,
+    token: usize,
+    next: usize,
+    pricing: Option<&Pricing<'_>>,
+) -> Step {
     let (at, limit) = (
         layout.tokens[token],
         if token == 0 {
@@ -167,27 +177,27 @@ fn back(layout: &Layout, token: usize, next: usize, terms: Option<&Terms<'_>>) -
         },
     );
     let room = room(layout, limit, at);
-    let Some(terms) = terms else {
+    let Some(pricing) = pricing else {
         return Step {
             range: (-room, 0.0),
             price: 0.0,
             moves: 0.0,
         };
     };
-    let (room, moves) = terms.bound(
+    let (room, moves) = pricing.bound(
         room,
-        terms.budget.reference.behind(at),
+        pricing.budget.reference.behind(at),
         layout.list(token),
         layout.list(next),
     );
     Step {
         range: (-room, 0.0),
-        price: -terms.price * moves,
+        price: -pricing.price * moves,
         moves,
     }
 }
 
-/// The room between two positions that do not lie on either side of 0.
+/// Returns how far a token can shift between two positions. The interval must not wrap around 0.
 fn room(layout: &Layout, from: Token, to: Token) -> f64 {
     if from == to {
         0.0
@@ -196,7 +206,7 @@ fn room(layout: &Layout, from: Token, to: Token) -> f64 {
     }
 }
 
-/// What a shift of `token` clockwise does: its own arc grows at the cost of the next.
+/// Returns the effect of shifting `token` clockwise, which grows its arc and shrinks the next one.
 fn shift(layout: &Layout, token: usize, next: usize) -> Change {
     let mut change = Change::default();
     let firsts = (layout.owners.owner(next, 0), layout.owners.owner(token, 0));
@@ -204,23 +214,25 @@ fn shift(layout: &Layout, token: usize, next: usize) -> Change {
     change
 }
 
-/// Which nodes are off their targets by more than the tolerance.
+/// Returns, for each node, whether it misses its target by more than the tolerance.
 fn off_target(layout: &Layout) -> Vec<bool> {
-    let is_off = |is: f64, target: f64| (is - target).abs() > target * TOLERANCE;
+    let is_off = |actual: f64, target: f64| (actual - target).abs() > target * TOLERANCE;
     let both = layout.amounts.iter().zip(&layout.targets);
-    both.map(|(is, target)| is_off(is.load, target.load) || is_off(is.share, target.share))
-        .collect()
+    both.map(|(actual, target)| {
+        is_off(actual.load, target.load) || is_off(actual.share, target.share)
+    })
+    .collect()
 }
 
-/// Whether any of these nodes holds the arc.
-fn concerns(layout: &Layout, arc: usize, nodes: &[bool]) -> bool {
+/// Returns whether the arc lists any of the nodes that are marked in `nodes`.
+fn lists_any(layout: &Layout, arc: usize, nodes: &[bool]) -> bool {
     layout
         .list(arc)
         .iter()
-        .any(|&node| node != NOBODY && nodes[node as usize])
+        .any(|&node| node != NO_NODE && nodes[node as usize])
 }
 
-/// The most that a token gains for a small piece moved.
+/// Returns the greatest gain per unit of length that a small shift of any movable token gives.
 fn steepest(layout: &Layout, movable: &impl Fn(&Layout, usize) -> bool) -> f64 {
     let step = layout.length_min();
     let slopes = (0..layout.tokens.len())

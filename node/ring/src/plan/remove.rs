@@ -1,19 +1,20 @@
-//! Taking tokens from nodes, each where it brings loads and shares nearest to the targets.
+//! Removes tokens from a node, choosing those whose removal brings loads and shares closest to the
+//! targets.
 //!
-//! A token that goes moves data away from its owner only ([`crate::placement`]).
+//! Removing a token moves data only away from its owner ([`crate::placement`]).
 
 use super::change::Change;
 use super::layout::Layout;
 use crate::Token;
-use crate::circle::Without;
+use crate::circle::WithoutToken;
 use crate::placement::Circle;
 
-/// The most arcs before a token whose lists are compared to weigh it.
+/// The maximum number of preceding arcs whose lists are compared when a token is evaluated.
 const AFFECTED_MAX: usize = 512;
-/// After so many rounds the remaining tokens go at once.
+/// The maximum number of rounds. If there are more tokens to remove, a round removes several.
 const ROUNDS_MAX: usize = 64;
 
-/// Takes `count` tokens from `node`, and says which.
+/// Removes `count` tokens from `node` and returns them.
 pub(crate) fn remove(layout: &mut Layout, node: u32, count: usize) -> Vec<Token> {
     let (mut left, mut freed) = (count, Vec::new());
     for round in 0..ROUNDS_MAX {
@@ -24,19 +25,19 @@ pub(crate) fn remove(layout: &mut Layout, node: u32, count: usize) -> Vec<Token>
         let mut change = Change::default();
         let mut candidates: Vec<(f64, usize)> = (0..layout.tokens.len())
             .filter(|&token| layout.owners.owner(token, 0) == node)
-            .map(|token| (weigh(layout, token, &mut change), token))
+            .map(|token| (evaluate(layout, token, &mut change), token))
             .collect();
         candidates.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
-        let gone: Vec<usize> = candidates
+        let removed: Vec<usize> = candidates
             .iter()
             .take(wanted)
             .map(|&(_, token)| token)
             .collect();
-        freed.extend(gone.iter().map(|&token| layout.tokens[token]));
+        freed.extend(removed.iter().map(|&token| layout.tokens[token]));
         let kept = layout
             .owned_tokens()
             .enumerate()
-            .filter(|(token, _)| !gone.contains(token));
+            .filter(|(token, _)| !removed.contains(token));
         let tokens: Vec<(Token, u32)> = kept.map(|(_, owned)| owned).collect();
         layout.set_tokens(tokens);
         left -= wanted.min(left);
@@ -44,9 +45,9 @@ pub(crate) fn remove(layout: &mut Layout, node: u32, count: usize) -> Vec<Token>
     freed
 }
 
-/// How much nearer to the targets the layout is without a token.
-fn weigh(layout: &Layout, token: usize, change: &mut Change) -> f64 {
-    let circle = Without {
+/// Returns how much closer the layout is to its targets without `token`.
+fn evaluate(layout: &Layout, token: usize, change: &mut Change) -> f64 {
+    let circle = WithoutToken {
         base: &layout.owners,
         at: token,
     };
@@ -59,8 +60,8 @@ fn weigh(layout: &Layout, token: usize, change: &mut Change) -> f64 {
     );
     let mut arc = token;
     for _ in 0..AFFECTED_MAX.min(layout.tokens.len()) {
-        let is_again = arc != token && layout.owners.owner(arc, 0) == node;
-        if !layout.list(arc).contains(&node) || is_again {
+        let is_earlier_token = arc != token && layout.owners.owner(arc, 0) == node;
+        if !layout.list(arc).contains(&node) || is_earlier_token {
             break;
         }
         let after = layout.topology.place(&circle, arc, layout.replicas);

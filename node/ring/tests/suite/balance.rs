@@ -49,7 +49,7 @@ impl ScaleOut {
         }
     }
 
-    /// Carries out one plan, checks that it is final, and returns the number of copied replicas.
+    /// Applies one plan, checks that it is final, and returns the number of copied replicas.
     fn balance(&mut self) -> usize {
         let moved = positions(&self.ring, &self.partitions, &self.options);
         let after = repositioned(&self.partitions, &moved);
@@ -109,19 +109,19 @@ impl ScaleOut {
     }
 }
 
-/// Nodes that are dealt out over the zones, as the operator does.
-fn dealt(count: usize, zones: usize, weights: &[u32]) -> Vec<NodeSpec> {
+/// Returns nodes that are assigned to zones round-robin, as the operator does.
+fn round_robin(count: usize, zones: usize, weights: &[u32]) -> Vec<NodeSpec> {
     let spec = |at: usize| node(at as u64 + 1, at % zones, at, weights[at % weights.len()]);
     (0..count).map(spec).collect()
 }
 
 #[test]
-fn three_nodes_become_six_and_each_replica_is_copied_at_most_once() {
+fn scale_out_copies_each_replica_at_most_once() {
     // A table, a smaller index, and six empty partitions.
     let sizes = [[50 << 20; 4].as_slice(), &[20 << 20; 4], &[0; 6]].concat();
     for zones in [1, 3] {
         for seed in 0..20 {
-            let mut cluster = ScaleOut::new(&dealt(6, zones, &[1]), 3, 3, &sizes, seed);
+            let mut cluster = ScaleOut::new(&round_robin(6, zones, &[1]), 3, 3, &sizes, seed);
             let copies = cluster.balance();
             let held = cluster.held();
             assert!(cluster.spread() <= 1, "{held:?}");
@@ -143,7 +143,7 @@ proptest! {
         sizes in prop::collection::vec(prop_oneof![Just(0), 0..1_u64 << 30], 4..48),
         seed in any::<u64>(),
     ) {
-        let nodes = dealt(old + added, zones, &weights);
+        let nodes = round_robin(old + added, zones, &weights);
         let mut cluster = ScaleOut::new(&nodes, old, replicas, &sizes, seed);
         cluster.balance();
         prop_assert!(cluster.spread() <= 1, "{:?}", cluster.held());
@@ -159,7 +159,7 @@ proptest! {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let table = (0..per_node * (old + added)).map(|_| random.random_range(64 << 20..256 << 20));
         let sizes: Vec<u64> = table.chain(vec![0; empty]).collect();
-        let mut cluster = ScaleOut::new(&dealt(old + added, zones, &[1]), old, 3, &sizes, seed);
+        let mut cluster = ScaleOut::new(&round_robin(old + added, zones, &[1]), old, 3, &sizes, seed);
         cluster.balance();
         prop_assert!(cluster.worst_bytes() <= 1.25, "{:?}", cluster.held());
 

@@ -1,4 +1,4 @@
-//! The bounds of the design, against the best that zones, hosts, weights and the replica count allow, and against a rival.
+//! Checks the design's bounds against the ideal loads and against a baseline of random tokens.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use kv_ring::diff::moved_fraction;
 use kv_ring::{Member, NodeId, NodeSpec, Ring, Token, best_loads, loads, partition_position, plan};
 use proptest::prelude::*;
 
-/// What a plan may be above the best.
+/// The maximum ratio of a planned load to the ideal load. The next two bound shares and moved data
+/// in the same way.
 const LOAD_MAX: f64 = 1.10;
 const SHARE_MAX: f64 = 1.10;
 const MOVED_MAX: f64 = 1.10;
@@ -17,16 +18,16 @@ proptest! {
     #![proptest_config(config(40))]
 
     #[test]
-    fn best_loads_are_loads(nodes in clusters(), replicas in 1..6_usize) {
+    fn best_loads_sum_to_replication_factor(nodes in clusters(), replicas in 1..6_usize) {
         let best = best_loads(&nodes, replicas).unwrap();
         let total: f64 = best.values().sum();
         prop_assert!((total - replicas.min(nodes.len()) as f64).abs() < 1e-6, "{total}");
         prop_assert!(best.values().all(|load| (0.0..=1.0 + 1e-9).contains(load)));
     }
 
-    /// No ring, whatever its tokens, has a lower worst load per weight: the water level is a bound.
+    /// No choice of tokens gives a lower maximum load per weight than the ideal loads do.
     #[test]
-    fn no_ring_is_better_than_best(nodes in clusters(), replicas in 1..6_usize, seed in any::<u64>()) {
+    fn best_loads_are_a_lower_bound(nodes in clusters(), replicas in 1..6_usize, seed in any::<u64>()) {
         let best = best_loads(&nodes, replicas).unwrap();
         let loads = kv_ring::loads(&naive_ring(&nodes, seed), replicas);
         let worst = |loads: &BTreeMap<NodeId, f64>| {
@@ -35,9 +36,9 @@ proptest! {
         prop_assert!(worst(&best) <= worst(&loads) + 1e-9);
     }
 
-    /// Some clusters have zones or weights that no order of tokens fits well; balance does the rest.
+    /// For some zones and weights, no order of tokens fits well. The balancer corrects the rest.
     #[test]
-    fn any_cluster_is_within_bounds_when_planned_and_balanced(
+    fn balanced_clusters_are_within_bounds(
         nodes in clusters(), replicas in 1..=4_usize, seed in any::<u64>(),
     ) {
         let ring = ring_of(&nodes, replicas);
@@ -47,13 +48,13 @@ proptest! {
         let moved = positions(&ring, &partitions, &Options::new(replicas));
         prop_assert_eq!(&positions(&ring, &partitions, &Options::new(replicas)), &moved, "deterministic");
         let after = repositioned(&partitions, &moved);
-        prop_assert!(positions(&ring, &after, &Options::new(replicas)).is_empty(), "what is balanced stays");
+        prop_assert!(positions(&ring, &after, &Options::new(replicas)).is_empty(), "a balanced cluster needs no moves");
         let over = over_bounds(&ring, &after, replicas);
         prop_assert!(over.is_empty(), "{over:?} {nodes:?}");
     }
 
     #[test]
-    fn joins_and_leaves_of_any_cluster_move_little_and_balance_out(
+    fn joins_and_leaves_stay_within_bounds(
         nodes in clusters(),
         steps in prop::collection::vec((any::<prop::sample::Index>(), 0..5_usize, 1..=4_u32, any::<bool>()), 1..5),
         replicas in 1..=3_usize,
@@ -68,7 +69,7 @@ proptest! {
                 let id = index.get(&specs(&ring)).id;
                 (leave(&ring, id, replicas), loads(&ring, replicas)[&id])
             };
-            // A node that held more than its best has more to move.
+            // A node that held more than its ideal load has more data to move.
             let (moved, ideal) = (moved_fraction(&ring, &next, replicas), ideal_move(&ring, &next, replicas).max(had));
             prop_assert!(moved <= MOVED_MAX * ideal + 1e-3, "{moved} {ideal} {nodes:?}");
             let partitions = partitions(100 * specs(&next).len(), id);
@@ -80,7 +81,8 @@ proptest! {
     }
 }
 
-/// At least so many partitions: tables of 4 to 64, evenly split, with sizes from 1 to 10 GiB.
+/// Returns at least `count` partitions of 1 to 10 GiB, in evenly split tables of 4 to 64
+/// partitions.
 fn partitions(count: usize, seed: u64) -> Vec<Partition<(u64, usize)>> {
     use rand::{Rng, SeedableRng};
     let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
@@ -108,15 +110,16 @@ fn partitions(count: usize, seed: u64) -> Vec<Partition<(u64, usize)>> {
     partitions
 }
 
-/// Everything lies at one place: a few steps at a time lead within the bounds, and to as many places as partitions move.
+/// All partitions start with the same placement token. Plans of a few steps each must reach the
+/// bounds, and give every moved partition its own token.
 #[test]
-fn what_is_heaped_up_is_spread_step_by_step() {
+fn spreads_colocated_partitions_incrementally() {
     let ring = ring_of(&zones(&[2, 2, 1]), 3);
-    let heap = Token::of(b"heap");
+    let shared_token = Token::of(b"heap");
     let mut partitions: Vec<Partition<u64>> = (0..200)
         .map(|key| Partition {
             key,
-            position: heap,
+            position: shared_token,
             bytes: 1 << 30,
             holders: Vec::new(),
         })
@@ -137,7 +140,7 @@ fn what_is_heaped_up_is_spread_step_by_step() {
     }
     assert_eq!(over_bounds(&ring, &partitions, 3), []);
     let mut places: Vec<Token> = partitions.iter().map(|p| p.position).collect();
-    places.retain(|place| *place != heap);
+    places.retain(|place| *place != shared_token);
     let count = places.len();
     places.sort_unstable();
     places.dedup();
@@ -148,7 +151,8 @@ fn what_is_heaped_up_is_spread_step_by_step() {
     );
 }
 
-/// The nodes above 1.10 × their best, and more than one replica above it, in replicas or in bytes: with what and out of what.
+/// Returns the nodes that exceed their ideal replica count or bytes by both 10% and one replica,
+/// each with its actual and its ideal amount.
 fn over_bounds<K>(
     ring: &Ring,
     partitions: &[Partition<K>],
@@ -182,7 +186,7 @@ fn over_bounds<K>(
     over
 }
 
-/// The clusters that people run.
+/// Returns typical cluster shapes.
 fn examples() -> Vec<(Vec<NodeSpec>, &'static str)> {
     let weighted = |counts: &[usize], weights: &[u32]| {
         let specs = zones(counts).into_iter().zip(weights.iter().cycle());
@@ -208,7 +212,7 @@ fn examples() -> Vec<(Vec<NodeSpec>, &'static str)> {
 }
 
 #[test]
-fn example_clusters_are_at_their_best_by_tokens_alone() {
+fn initial_tokens_are_near_ideal() {
     for (nodes, name) in examples() {
         for replicas in [1, 3] {
             let ring = ring_of(&nodes, replicas);
@@ -223,23 +227,23 @@ fn example_clusters_are_at_their_best_by_tokens_alone() {
 
 /// Every node joins and leaves each example cluster.
 #[test]
-fn example_clusters_stay_near_their_best_by_tokens_alone() {
+fn tokens_stay_near_ideal_after_join_and_leave() {
     let replicas = 3;
     for (nodes, name) in examples() {
         let ring = ring_of(&nodes, replicas);
-        let check = |old: &Ring, new: &Ring, what: &str| {
+        let check = |old: &Ring, new: &Ring, label: &str| {
             let (moved, ideal) = (
                 moved_fraction(old, new, replicas),
                 ideal_move(old, new, replicas),
             );
             assert!(
                 moved <= MOVED_MAX * ideal + 1e-9,
-                "{name} {what}: moved {moved}, ideal {ideal}"
+                "{name} {label}: moved {moved}, ideal {ideal}"
             );
             let (load, share) = (worst_load(new, replicas), worst_share(new));
             assert!(
                 load <= LOAD_MAX && share <= SHARE_MAX,
-                "{name} {what}: load {load}, share {share}"
+                "{name} {label}: load {load}, share {share}"
             );
         };
         let zones = nodes
@@ -260,26 +264,27 @@ fn example_clusters_stay_near_their_best_by_tokens_alone() {
     }
 }
 
-/// Out from 3 to 12 and back to 3, oldest first, over one to three zones: errors do not add up.
+/// Scales from 3 to 12 nodes and back, removing the oldest first, with one to three zones. Errors
+/// must not accumulate.
 #[test]
-fn a_long_way_out_and_back_stays_near_the_best() {
+fn repeated_scaling_stays_near_ideal() {
     let replicas = 3;
     for zone_count in 1..=3 {
         let spec = |id: u64| node(id, id as usize % zone_count, id as usize, 1);
         let mut ring = ring_of(&(1..=3).map(spec).collect::<Vec<_>>(), replicas);
-        let check = |old: &Ring, new: &Ring, what: &str| {
+        let check = |old: &Ring, new: &Ring, label: &str| {
             let (moved, ideal) = (
                 moved_fraction(old, new, replicas),
                 ideal_move(old, new, replicas),
             );
             assert!(
                 moved <= MOVED_MAX * ideal,
-                "{zone_count} zones, {what}: moved {moved}, ideal {ideal}"
+                "{zone_count} zones, {label}: moved {moved}, ideal {ideal}"
             );
             let (load, share) = (worst_load(new, replicas), worst_share(new));
             assert!(
                 load <= 1.05 && share <= 1.05,
-                "{zone_count} zones, {what}: load {load}, share {share}"
+                "{zone_count} zones, {label}: load {load}, share {share}"
             );
         };
         for id in 4..=12 {
@@ -300,14 +305,14 @@ fn a_long_way_out_and_back_stays_near_the_best() {
             .unwrap();
         assert!(
             tokens <= 2 * plan::TOKENS_PER_NODE,
-            "tokens do not pile up: {tokens}"
+            "tokens accumulated: {tokens}"
         );
     }
 }
 
-/// Up and down again, planned before the member's weight changes or after.
+/// Raises and lowers a weight, planning either before or after the member's weight changes.
 #[test]
-fn a_new_weight_moves_little() {
+fn reweight_moves_little_data() {
     let replicas = 3;
     let reweighted = |ring: &Ring, weight: u32, is_planned_first: bool| {
         let id = NodeId(5);
@@ -329,18 +334,18 @@ fn a_new_weight_moves_little() {
         ring.apply(&plan::reweight(&ring, id, weight, replicas).unwrap())
             .unwrap()
     };
-    let check = |old: &Ring, new: &Ring, what: &str| {
+    let check = |old: &Ring, new: &Ring, label: &str| {
         let (moved, ideal) = (
             moved_fraction(old, new, replicas),
             ideal_move(old, new, replicas),
         );
         assert!(
             moved <= MOVED_MAX * ideal + 1e-9,
-            "{what}: moved {moved}, ideal {ideal}"
+            "{label}: moved {moved}, ideal {ideal}"
         );
         assert!(
             worst_load(new, replicas) <= 1.05,
-            "{what}: load {}",
+            "{label}: load {}",
             worst_load(new, replicas)
         );
     };
@@ -358,12 +363,12 @@ fn a_new_weight_moves_little() {
         assert_eq!(
             ring.members(),
             reweighted(&ring, 1, is_planned_first).members(),
-            "no change, no plan"
+            "an unchanged weight gives an empty plan"
         );
     }
 }
 
-/// Random tokens, four times as many, are several times farther from the best.
+/// Even with four times as many tokens, random tokens are several times further from the ideal.
 #[test]
 fn planned_tokens_beat_random_ones() {
     for (nodes, name) in examples().into_iter().filter(|(nodes, _)| nodes.len() > 3) {
@@ -374,7 +379,7 @@ fn planned_tokens_beat_random_ones() {
         let planned = excess(&ring_of(&nodes, 3));
         assert!(
             planned * 4.0 < naive,
-            "{name}: planned {planned}, the luckiest of five random rings {naive}"
+            "{name}: planned {planned}, the best of five random rings {naive}"
         );
     }
 }

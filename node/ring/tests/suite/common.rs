@@ -1,4 +1,4 @@
-//! Clusters to plan, and the yardsticks that plans are held against.
+//! Test clusters, and the metrics by which plans are checked.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, best_loads, loads, pla
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
-/// The same cases in every run.
+/// Returns a configuration that generates the same cases in every run.
 pub fn config(cases: u32) -> Config {
     Config {
         cases,
@@ -26,7 +26,7 @@ pub fn node(id: u64, zone: usize, host: usize, weight: u32) -> NodeSpec {
     }
 }
 
-/// Zones with so many nodes each, every node on its own host.
+/// Returns zones with the given numbers of nodes, each node on its own host.
 pub fn zones(counts: &[usize]) -> Vec<NodeSpec> {
     let zones = counts
         .iter()
@@ -38,7 +38,8 @@ pub fn zones(counts: &[usize]) -> Vec<NodeSpec> {
         .collect()
 }
 
-/// Clusters of 1 to 12 nodes in up to 5 zones, on hosts of their own or shared, with weights from 1 to 4.
+/// Generates clusters of 1 to 12 nodes in up to 5 zones, on dedicated or shared hosts, with weights
+/// from 1 to 4.
 pub fn clusters() -> impl Strategy<Value = Vec<NodeSpec>> {
     let node_parts = (0..5_usize, 0..12_usize, 1..=4_u32);
     (
@@ -97,7 +98,7 @@ pub fn leave(ring: &Ring, id: NodeId, replicas: usize) -> Ring {
         .unwrap()
 }
 
-/// The worst load of any node against the best that there is for it.
+/// Returns the greatest ratio of a node's load to its ideal load.
 pub fn worst_load(ring: &Ring, replicas: usize) -> f64 {
     let best = best_loads(&specs(ring), replicas).unwrap();
     loads(ring, replicas)
@@ -106,7 +107,7 @@ pub fn worst_load(ring: &Ring, replicas: usize) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// The worst share of any node against what its weight stands for.
+/// Returns the greatest ratio of a node's share to its fraction of the total weight.
 pub fn worst_share(ring: &Ring) -> f64 {
     let weights: BTreeMap<NodeId, f64> = specs(ring)
         .iter()
@@ -119,7 +120,7 @@ pub fn worst_share(ring: &Ring) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// What any plan has to move between two rings, if both are at their best.
+/// Returns the minimum data that must move between two rings if both have ideal loads.
 pub fn ideal_move(old: &Ring, new: &Ring, replicas: usize) -> f64 {
     let before = best_loads(&specs(old), replicas).unwrap();
     let after = best_loads(&specs(new), replicas).unwrap();
@@ -129,7 +130,7 @@ pub fn ideal_move(old: &Ring, new: &Ring, replicas: usize) -> f64 {
         .sum()
 }
 
-/// The rival: 256 random tokens a unit of weight.
+/// Returns the baseline ring, with 256 random tokens per unit of weight.
 pub fn naive_ring(nodes: &[NodeSpec], seed: u64) -> Ring {
     use rand::{Rng, SeedableRng};
     let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
@@ -148,7 +149,7 @@ pub fn positions<K: Clone + Ord>(
     balance::plan(ring, partitions, options).unwrap().positions
 }
 
-/// The partitions after they have moved to their new positions.
+/// Returns the partitions after they have moved to their new placement tokens.
 pub fn repositioned<K: Clone + Ord>(
     partitions: &[Partition<K>],
     moved: &[(K, Token)],

@@ -1,4 +1,4 @@
-//! The crate from outside: one binary, so that it links once.
+//! Integration tests of the crate. They form one binary, so that they are linked only once.
 
 mod balance;
 mod bounds;

@@ -1,4 +1,4 @@
-//! Preference lists against their definition.
+//! Checks preference lists against their definition.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use crate::common::{config, node};
 use kv_ring::{Member, MemberState, NodeId, Ring, Token, Zone, loads, shares};
 use proptest::prelude::*;
 
-/// The rule of `kv_ring::placement`, word for word.
+/// A literal implementation of the rule in `kv_ring::placement`.
 fn by_definition(ring: &Ring, position: Token, n: usize) -> Vec<NodeId> {
     let placeable: Vec<&Member> = ring
         .members()
@@ -44,13 +44,14 @@ fn states() -> impl Strategy<Value = MemberState> {
     prop_oneof![6 => Just(Up), 1 => Just(Joining), 1 => Just(Down), 1 => Just(Draining), 1 => Just(Removed)]
 }
 
-/// Rings of random tokens: few zones and hosts, so that all rules apply; sometimes many tokens in one zone and few in others.
+/// Generates rings with random tokens. They have few zones and hosts, so that all rules apply. Some
+/// have many tokens in one zone and few in the others.
 fn rings() -> impl Strategy<Value = Ring> {
     let member = (0..4_usize, 0..4_usize, states(), 0..6_usize, any::<bool>());
     prop::collection::vec((member, any::<u64>()), 0..14).prop_map(|members| {
         let members = members.into_iter().zip(1..).map(
-            |(((zone, host, state, count, is_crowded), seed), id)| {
-                let count = if is_crowded && zone == 0 {
+            |(((zone, host, state, count, is_dense), seed), id)| {
+                let count = if is_dense && zone == 0 {
                     80 * count
                 } else {
                     count
@@ -97,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn a_new_token_swaps_at_most_one_node_in(ring in rings(), id in 1..14_u64, token in any::<u128>(), n in 1..9_usize) {
+    fn new_token_adds_only_its_owner(ring in rings(), id in 1..14_u64, token in any::<u128>(), n in 1..9_usize) {
         let Some(member) = ring.member(NodeId(id)).filter(|member| member.is_placeable()).cloned() else { return Ok(()) };
         let mut grown = member;
         grown.tokens.push(Token(token));
@@ -125,8 +126,8 @@ proptest! {
 }
 
 #[test]
-fn second_replicas_relax_zone_by_zone_and_host_by_host() {
-    // Clockwise: a1 (host 1), a2 (host 1), a3 (host 2), b4, then around.
+fn prefers_new_zones_then_new_hosts() {
+    // The clockwise order is a1 (host 1), a2 (host 1), a3 (host 2), b4.
     let members = [(1, 0, 1, 10), (2, 0, 1, 20), (3, 0, 2, 30), (4, 1, 1, 40)];
     let members = members.map(|(id, zone, host, token)| {
         node(id, zone, host, 1).member(MemberState::Up, vec![Token(token)])
@@ -151,21 +152,21 @@ fn second_replicas_relax_zone_by_zone_and_host_by_host() {
     assert_eq!(
         list(0, 9),
         [1, 4, 3, 2],
-        "then whoever is left; never one twice"
+        "then the remaining node, without duplicates"
     );
     assert_eq!(list(10, 1), [1], "a token at the position counts");
     assert_eq!(list(11, 1), [2]);
-    assert_eq!(list(41, 2), [1, 4], "around the circle");
+    assert_eq!(list(41, 2), [1, 4], "the walk wraps around");
 }
 
 #[test]
-fn a_rare_zone_is_found_far_away() {
-    let crowd = (1..=40).map(|id| {
+fn finds_zone_with_one_distant_token() {
+    let common_nodes = (1..=40).map(|id| {
         let tokens = (0..50_u128).map(|index| Token((u128::from(id) + 40 * index) << 100));
         node(id, (id % 2) as usize, id as usize, 1).member(MemberState::Up, tokens.collect())
     });
     let rare = node(99, 2, 99, 1).member(MemberState::Up, vec![Token(u128::MAX)]);
-    let ring = Ring::new(1, crowd.chain([rare]).collect()).unwrap();
+    let ring = Ring::new(1, common_nodes.chain([rare]).collect()).unwrap();
     for position in [0, 1 << 100, 1 << 108, u128::MAX] {
         let list = ring.placement(Token(position), 3);
         assert!(list.contains(&NodeId(99)));

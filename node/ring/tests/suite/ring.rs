@@ -1,4 +1,4 @@
-//! What a ring refuses, and how it changes.
+//! Tests the validation of rings and changes to them.
 
 use crate::common::{join, node, ring_of, specs, zones};
 use kv_ring::diff::{Move, moved_fraction, moves};
@@ -12,25 +12,25 @@ fn up(id: u64, tokens: &[u128]) -> Member {
 }
 
 #[test]
-fn bad_rings_are_refused() {
-    let refused = |members: Vec<Member>| Ring::new(1, members).unwrap_err();
-    assert_eq!(refused(vec![up(0, &[])]), Error::ZeroNodeId);
+fn rejects_invalid_rings() {
+    let error_of = |members: Vec<Member>| Ring::new(1, members).unwrap_err();
+    assert_eq!(error_of(vec![up(0, &[])]), Error::ZeroNodeId);
     assert_eq!(
-        refused(vec![up(1, &[]), up(1, &[5])]),
+        error_of(vec![up(1, &[]), up(1, &[5])]),
         Error::DuplicateNode { node: NodeId(1) }
     );
     assert_eq!(
-        refused(vec![up(1, &[5]), up(2, &[5])]),
+        error_of(vec![up(1, &[5]), up(2, &[5])]),
         Error::DuplicateToken { token: Token(5) }
     );
     assert_eq!(
-        refused(vec![up(1, &[5, 5])]),
+        error_of(vec![up(1, &[5, 5])]),
         Error::DuplicateToken { token: Token(5) }
     );
     let with = |change: fn(&mut Member)| {
         let mut member = up(1, &[1]);
         change(&mut member);
-        refused(vec![member])
+        error_of(vec![member])
     };
     let node = NodeId(1);
     assert_eq!(
@@ -55,17 +55,17 @@ fn bad_rings_are_refused() {
     let count = ring::MAX_TOKENS_PER_NODE + 1;
     let many = (0..count as u128).map(Token).collect();
     assert_eq!(
-        refused(vec![Member {
+        error_of(vec![Member {
             tokens: many,
             ..up(1, &[])
         }]),
         Error::TooManyTokensOnNode { node, count }
     );
-    let crowd = (1..=ring::MAX_MEMBERS as u64 + 1)
+    let too_many = (1..=ring::MAX_MEMBERS as u64 + 1)
         .map(|id| up(id, &[]))
         .collect();
     assert_eq!(
-        refused(crowd),
+        error_of(too_many),
         Error::TooManyMembers {
             count: ring::MAX_MEMBERS + 1
         }
@@ -73,7 +73,7 @@ fn bad_rings_are_refused() {
 }
 
 #[test]
-fn an_empty_ring_places_nothing() {
+fn empty_ring_places_nothing() {
     for ring in [
         Ring::new(1, Vec::new()).unwrap(),
         Ring::new(1, vec![up(1, &[])]).unwrap(),
@@ -86,7 +86,7 @@ fn an_empty_ring_places_nothing() {
 }
 
 #[test]
-fn text_is_validated_as_it_is_read() {
+fn deserialization_validates() {
     let ring = Ring::new(9, vec![up(2, &[7, 3]), up(1, &[u128::MAX])]).unwrap();
     let text = serde_json::to_string(&ring).unwrap();
     assert!(text.contains(r#"{"id":1,"zone":"z0","host":"h1","weight":1,"state":"Up","tokens":["ffffffffffffffffffffffffffffffff"]}"#));
@@ -111,7 +111,7 @@ fn text_is_validated_as_it_is_read() {
 }
 
 #[test]
-fn deltas_apply_at_their_epoch_only_and_whole_or_not_at_all() {
+fn deltas_apply_atomically_at_their_epoch() {
     let ring = Ring::new(4, vec![up(1, &[10, 20]), up(2, &[])]).unwrap();
     let delta = |add: &[(u64, u128)], remove: &[u128]| RingDelta {
         base_epoch: 4,
@@ -162,7 +162,7 @@ fn deltas_apply_at_their_epoch_only_and_whole_or_not_at_all() {
 }
 
 #[test]
-fn impossible_plans_are_refused() {
+fn rejects_impossible_plans() {
     let ring = ring_of(&zones(&[1, 1, 1]), 3);
     let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     assert_eq!(plan::initial(&[], 3), Err(Error::NoNodes));
@@ -200,7 +200,8 @@ fn impossible_plans_are_refused() {
     );
 }
 
-/// A drain empties the node before its tokens go; the plan is the same, and the node's state does not matter.
+/// A drain empties a node before its tokens are removed. The plan is the same regardless of the
+/// node's state.
 #[test]
 fn draining_nodes_leave_like_others() {
     let ring = ring_of(&zones(&[2, 2, 2]), 3);
@@ -225,7 +226,7 @@ fn draining_nodes_leave_like_others() {
     let left = draining.apply(&b).unwrap();
     assert!(left.member(NodeId(3)).unwrap().tokens.is_empty());
     assert_eq!(left.without_member(NodeId(3)).unwrap().members().len(), 5);
-    // While it drains, others can join: its tokens are kept off.
+    // Other nodes can join during the drain, and the draining node keeps its tokens.
     let joined = join(&draining, &node(50, 1, 50, 1), 3);
     assert_eq!(
         joined.member(NodeId(3)).unwrap().tokens,
@@ -234,7 +235,7 @@ fn draining_nodes_leave_like_others() {
 }
 
 #[test]
-fn several_nodes_join_an_empty_or_a_running_ring_at_once() {
+fn several_nodes_join_at_once() {
     let new: Vec<NodeSpec> = (10..13)
         .map(|id| node(id, id as usize % 3, id as usize, 1))
         .collect();
@@ -268,7 +269,7 @@ fn moves_pair_nodes_of_a_zone() {
         node(id, zone, id as usize, 1).member(MemberState::Up, vec![Token(token)])
     };
     let old = Ring::new(1, vec![at(1, 0, 10), at(2, 1, 20), at(3, 2, 30)]).unwrap();
-    // A node of each of two zones comes before the one that was there.
+    // In two zones, a new node precedes the existing one.
     let new = Ring::new(
         2,
         vec![
