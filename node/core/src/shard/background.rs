@@ -1,4 +1,4 @@
-//! Connects a shard's background work to its [scheduler](crate::admission::background).
+//! Connects a reactor's background work to its [scheduler](crate::admission::background).
 
 use super::Shard;
 use crate::admission::background::Work;
@@ -10,7 +10,7 @@ impl Shard {
         self.background.share_percent()
     }
 
-    /// Charges the work that was in flight since the previous step of the shard.
+    /// Charges the work that was in flight since the previous step of the reactor.
     pub(super) fn charge_background(&mut self) {
         self.background
             .advance(self.now.mono_us, |work| match work {

@@ -1,12 +1,15 @@
-//! Ticks and heartbeats of a shard's groups.
+//! Ticks and coalesced heartbeats.
 //!
 //! ```text
-//!   every fourth tick, all groups that are led here:
-//!     rests   ──► a few numbers in one frame a node ──► follower stands there too: answers likewise ──► lease
-//!     doesn't ──► raft's own heartbeat                  else: the raft message is made of the numbers ──► raft
+//!   every fourth tick, for each group that this reactor leads:
+//!     quiesced ─► a few numbers, in one frame per node ─► follower has the same state?
+//!                                                           yes: responds likewise ─► lease
+//!                                                           no:  expands to a Raft message ─► Raft
+//!     awake ────► an ordinary Raft heartbeat
 //! ```
-//! A thousand groups in which nothing happens cost a node little so, and no more time passes than ever until one of them notices that its leader
-//! is gone, or until it takes a write. See [`consensus::group::rest`](crate::consensus).
+//!
+//! This makes a thousand idle groups cheap. A quiesced group detects the loss of its leader, and
+//! accepts a write, as quickly as an awake one. See [`consensus::group::rest`](crate::consensus).
 
 use super::Shard;
 use super::io::{Lane, Output};
@@ -14,7 +17,7 @@ use crate::consensus::Tick;
 use crate::ids::{GroupId, NodeId};
 use crate::wire::{Beat, BeatFrame, Beats};
 
-/// Some 200 KiB.
+/// This many heartbeats take about 200 KiB.
 const BEATS_PER_FRAME: usize = 5000;
 
 impl Shard {
@@ -62,7 +65,7 @@ impl Shard {
         }
     }
 
-    /// Heartbeats of groups that rest at their leader, or answers to this node's.
+    /// Handles the heartbeats of quiesced leaders, or the responses to this node's heartbeats.
     pub(super) fn on_beats(&mut self, from: NodeId, frame: Beats) {
         let Beats {
             sent_at,

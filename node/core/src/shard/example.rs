@@ -1,4 +1,4 @@
-//! The configuration of a shard alone on its node, for tests.
+//! A test configuration for the only reactor of a node.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! When the engine is flushed, and what leaves the logs then: nothing but what a finished flush has made durable, and enough of that for their memory
-//! to have a bound.
+//! Engine flushes and Raft log truncation.
+//!
+//! A log is truncated only up to an index that a completed flush has made durable. Within that
+//! rule, logs are truncated far enough to bound their memory.
 
 use std::cmp::Reverse;
 
@@ -10,26 +12,33 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::store::LogWrite;
 
-/// Bytes of log that came since the last flush after which the engine is flushed, so that logs can be truncated.
+/// The engine is flushed after this many bytes were appended to the logs, so that they can be
+/// truncated.
 const FLUSH_LOG_BYTES: usize = 32 << 20;
-/// Bytes that the shard wrote to the engine since its last flush after which it is flushed. The engine does that by itself when a keyspace has
-/// little more, which lets no log be truncated: another flush would soon follow. That is for the smallest engine: see
+/// The engine is flushed after a reactor has written this many bytes to it. The engine would flush
+/// a column family by itself at a slightly larger size, but that allows no log truncation, so
+/// another flush would soon follow. The value is for the smallest write buffers; see
 /// [`Config::buffer_scale`](super::Config::buffer_scale).
 pub const FLUSH_ENGINE_BYTES: usize = 22 << 20;
-/// So much earlier some nodes are than others, so that replicas of a partition are flushed one after the other.
+/// The engine limit differs between nodes by multiples of this many bytes, so that the replicas of
+/// a partition flush at different times.
 const FLUSH_APART: usize = 2 << 20;
-/// Where the log's files want to be given back it is flushed after this part of that. They ask again and again for what is kept for somebody.
+/// A request to free log files causes a flush only once the flush limit divided by this number was
+/// appended. Such requests repeat while entries are retained for a replica.
 const WANTED_PART: usize = 4;
-/// The engine is flushed this often even if little was written, µs.
+/// The maximum interval between flushes if anything was applied, in µs.
 const FLUSH_US: u64 = 60_000_000;
-/// The last entries stay in a follower's log, for others that are a little behind when it comes to lead: so many, and at most this part of the
-/// log that makes the shard flush.
+/// A follower retains this many entries, in case it becomes the leader of replicas that lag
+/// slightly.
 const LOG_KEPT: usize = 256;
+/// The retained entries take at most the flush limit divided by this number.
 const LOG_KEPT_PART: usize = 32;
-/// Each cut is written, so a log is cut once there are more entries than that to drop, or it takes more than this part.
+/// Each truncation costs a log write. A log is therefore truncated only if more than
+/// `RETAINED_ENTRIES` entries would be dropped, or if it exceeds the flush limit divided by this
+/// number.
 const LOG_SMALL_PART: usize = 4096;
-/// All logs of a shard take at most so many times what makes it flush, once a flush has ended. A node that is away for a restart finds there
-/// what it lacks, unless more than that is written meanwhile.
+/// After a flush, all logs of a reactor take at most this multiple of the flush limit. A node that
+/// restarts catches up from the logs unless more than that was written in its absence.
 pub const LOGS_MAX: usize = 4;
 
 impl Shard {
@@ -40,7 +49,8 @@ impl Shard {
         let limit = self.flush_limit();
         let due = self.now.mono_us >= self.flushed_at + FLUSH_US
             && self.counts.applied > self.flushed_applied;
-        // What is kept all the same for somebody would be no less after another flush. What the start found counts as well.
+        // Count only new bytes, because another flush would not free the entries that are retained
+        // for other replicas. Before the first flush, the recovered entries count too.
         let came = match self.flush {
             0 => self.log_bytes(),
             _ => self.log_came,
@@ -67,7 +77,7 @@ impl Shard {
         self.out.push(Output::Flush(self.flush));
     }
 
-    /// Bytes of log at which the engine is flushed.
+    /// The number of log bytes at which the engine is flushed.
     pub(super) fn flush_limit(&self) -> usize {
         if self.config.flush_log_bytes > 0 {
             self.config.flush_log_bytes
@@ -76,7 +86,8 @@ impl Shard {
         }
     }
 
-    /// Each flush is one of what all shards wrote, so they take turns: the first comes the earlier the lower a shard's number.
+    /// A flush covers the writes of all reactors, so they take turns. The lower a reactor's index,
+    /// the earlier its first flush.
     fn engine_limit(&self) -> usize {
         let limit = FLUSH_ENGINE_BYTES - (self.config.node.0 % 3) as usize * FLUSH_APART;
         match self.flush {
@@ -101,7 +112,8 @@ impl Shard {
         self.splits_flushed(&applied);
     }
 
-    /// Drops what is durable in the engine from a log, but for what somebody still wants from there.
+    /// Truncates a log up to the index that is durable in the engine, but retains the entries that
+    /// other replicas still need.
     pub(super) fn truncate(&mut self, id: GroupId, durable: u64) {
         let limit = self.flush_limit();
         let Some(Replica { group, .. }) = self.replicas.get(&id) else {
@@ -111,7 +123,8 @@ impl Shard {
             return self.cut(id, durable);
         }
         let (log, base) = (group.log(), group.log().base().0);
-        // Who gets a snapshot finds what follows in the engine, and who lacks what is gone already gets one.
+        // A replica that is receiving a snapshot catches up from the engine. A replica that lacks
+        // truncated entries needs a snapshot anyway.
         let needs_none = |other| {
             let progress = group.progress(other);
             self.tails.serve(id, other) || progress.is_some_and(|p| p.next_idx <= base)
@@ -125,8 +138,9 @@ impl Shard {
         }
     }
 
-    /// Keeps the memory that all logs take within its bound, whoever still wants something from them. Those of followers go first, since hardly anybody
-    /// will ask for them; then the largest, so that few replicas need a snapshot.
+    /// Bounds the memory of all logs, even if other replicas still need the entries. Followers'
+    /// logs are truncated first, because they are rarely needed. The largest logs follow, so that
+    /// few replicas need a snapshot.
     fn relieve_logs(&mut self, durable: &[(GroupId, u64)]) {
         let most = LOGS_MAX * self.flush_limit();
         let mut bytes = self.log_bytes();
@@ -200,7 +214,8 @@ mod tests {
         Shard::start(config, &MemoryStore::default(), &[], NOW).unwrap()
     }
 
-    /// A replica that has applied `last` entries, all of which but the first are in its log. One that leads has a learner that is away.
+    /// Adds a replica that has applied `last` entries. All but the first are in its log. If it
+    /// leads, it has an unreachable learner.
     fn add(shard: &mut Shard, group: u64, last: u64, leads: bool) {
         let entry = |index| Entry {
             index,
@@ -327,7 +342,7 @@ mod tests {
         assert_eq!(cut, [4, 10], "the largest, and the follower's");
     }
 
-    /// Has a leader write one more entry; returns its index.
+    /// Makes a leader write one more entry, and returns its index.
     fn write(shard: &mut Shard, group: u64) -> u64 {
         let group = &mut shard.replicas.get_mut(&GroupId(group)).unwrap().group;
         let (last, term) = group.propose(vec![0; ENTRY_BYTES].into()).unwrap();

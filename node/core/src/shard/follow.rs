@@ -1,4 +1,5 @@
-//! Following the metadata: views, watches, registering this start of the node, and changes that it asks for.
+//! The metadata client: applies views, registers this start of the node, and requests metadata
+//! changes.
 
 use std::sync::Arc;
 
@@ -21,9 +22,10 @@ use crate::version::NEWEST;
 use crate::wire::{Kind, Target, shard_of};
 use prost::Message as _;
 
-/// Changes of the metadata that one node may have under way.
+/// The maximum number of metadata changes that a reactor may have in flight.
 const META_PENDING_MAX: usize = 1024;
-/// A replica of the metadata that has not heard its leader for so long is not relied on, µs.
+/// A metadata replica is considered stale once it has not heard from its leader for this long, in
+/// µs.
 const META_SILENT_US: u64 = 2_000_000;
 const META_RETRY_US: u64 = 200_000;
 const META_ANSWER_US: u64 = 1_000_000;
@@ -31,17 +33,18 @@ const META_ANSWER_US: u64 = 1_000_000;
 const CHANGE_BYTES_MAX: usize = 8 << 20;
 /// Partitions in one report about tables that are being created or updated.
 const LEADS_PER_REPORT: usize = 1024;
-/// So long a replica that was called off is remembered, µs.
+/// How long the tombstone of a cancelled learner is kept, in µs.
 const DISMISSED_US: u64 = 600_000_000;
-/// So long after its start a shard may bring back what was split off, µs: far longer than it takes to apply what is known to be committed.
+/// For this long after startup, log replay may still re-create split children, in µs. This is far
+/// longer than applying the committed entries takes.
 const REPLAY_US: u64 = 5_000_000;
-/// Ticks between two reports of a shard.
+/// Ticks between a reactor's reports to the metadata leader.
 const REPORT_TICKS: u64 = 10;
 
 impl Shard {
-    // ---- views ----
+    // ---- Views ----
 
-    /// The metadata replica here has applied something.
+    /// Publishes the state of the local metadata replica if it is newer than the view.
     pub(super) fn publish_own_metadata(&mut self) {
         let Some(metadata) = self
             .replicas
@@ -63,8 +66,8 @@ impl Shard {
         self.on_view(view);
     }
 
-    /// Who leads the metadata as their replica here knows it, or else as was heard. A late answer of a node that knew of no leader makes what was
-    /// heard void, and must not make a leader forget itself.
+    /// The metadata leader according to the local replica, or else the hint. A late response from a
+    /// node that knew no leader clears the hint, and that must not make a leader forget itself.
     fn meta_leader(&self) -> Option<NodeId> {
         let here = self.replicas.get(&GroupId::META);
         let known = here.and_then(|replica| replica.group.leader());
@@ -120,8 +123,9 @@ impl Shard {
             if self.dismissed.contains_key(&replica) {
                 continue;
             }
-            // Before this start is registered the view may be older than what an earlier start knew: a replica that was here and
-            // is gone with its group would be made a second time, under an id that has voted.
+            // Until this start is registered, the view may be older than one that an earlier start
+            // has seen. A replica that was destroyed with its group would then be created again,
+            // under an id that has already voted.
             if self.registered {
                 self.settle(group, replica);
             }
@@ -136,7 +140,8 @@ impl Shard {
                     && id.0 < view.state.cluster.next_group
                     && !view.state.groups.contains_key(&id.0)
                     && !self.is_intended(*id)
-                    // `on_installed` looks again: rows that are on their way would come after they were deleted.
+                    // A snapshot in progress would write its rows after they were deleted.
+                    // `on_installed` checks again.
                     && { self.replicas.get(id) }.is_none_or(|r| !r.group.is_installing())
             })
             .collect();
@@ -150,15 +155,18 @@ impl Shard {
         self.drive_splits();
     }
 
-    /// Logs without state whose replica no group has any more: what is left of a removal that was interrupted. All shards begin with all logs
-    /// without state; one of a replica that another shard has, or is about to have, is that one's alone.
+    /// Drops the logs without state that this reactor does not need. Every reactor starts with all
+    /// such logs. A log whose replica is in no group is left over from an interrupted removal. A
+    /// log whose group maps to another reactor belongs to that reactor alone.
     fn drop_orphans(&mut self) {
         let (state, config) = (&self.view.state, &self.config);
         let foreign = self.orphans.iter().filter_map(|(replica, log)| {
             let group = state.group_with(*replica);
             let is_own = group.is_some_and(|id| shard_of(id, config.shards) == config.shard);
-            // No group has it, and it was split off: its parent, which is being replayed, brings it back, in this shard or in another. What was
-            // split off it in turn comes from this log alone, so it goes by `leave_groups`, when that is in the engine.
+            // If a split child is in no group, replaying its parent still re-creates it, in this
+            // reactor or another. Only the child's log can re-create its own children. It is
+            // therefore left to `destroy_removed_replicas`, which waits until those splits are
+            // durable in the engine.
             let was_split_off = log.base.0 > 0;
             let comes_back = group.is_none() && was_split_off && self.is_replaying();
             (!is_own && !comes_back).then_some((*replica, group.is_none() && !was_split_off))
@@ -166,13 +174,13 @@ impl Shard {
         for (replica, is_left) in foreign.collect::<Vec<_>>() {
             self.orphans.remove(&replica);
             if is_left {
-                // Every shard does so; that changes nothing.
+                // Every reactor does this, which is harmless.
                 self.dismiss(replica);
             }
         }
     }
 
-    /// Whether parents that are replayed may still bring back what was split off them.
+    /// Whether the replay of parents' logs may still re-create split children.
     fn is_replaying(&self) -> bool {
         self.now.mono_us < self.began_us + REPLAY_US
     }
@@ -181,7 +189,7 @@ impl Shard {
         self.is_replaying() && self.orphans.values().any(|log| log.base.0 > 0)
     }
 
-    /// Makes the replicas that had to wait for those that come back.
+    /// Creates the replicas that had to wait for the replay of splits.
     pub(super) fn settle_late(&mut self) {
         if self.settles_late && !self.awaits_births() {
             self.settles_late = false;
@@ -189,7 +197,8 @@ impl Shard {
         }
     }
 
-    /// Marks a replica that nobody wants now as one that never takes part again.
+    /// Writes a tombstone for a replica that is no longer wanted, so that it is never created
+    /// again.
     pub(super) fn dismiss(&mut self, replica: ReplicaId) {
         self.dismissed.insert(replica, self.now.mono_us);
         self.writes.push(LogWrite {
@@ -199,7 +208,7 @@ impl Shard {
         });
     }
 
-    /// By now every leader knows.
+    /// Removes the tombstones that are old enough for every leader to know of the cancellation.
     fn forget_dismissed(&mut self) {
         let now = self.now.mono_us;
         let is_old = |since: &u64| now > since.saturating_add(DISMISSED_US);
@@ -211,7 +220,7 @@ impl Shard {
         }));
     }
 
-    /// The metadata say that a replica is here, and it is not.
+    /// Creates a replica that the metadata places on this node and that does not exist yet.
     fn settle(&mut self, group: &crate::meta::records::Group, replica: ReplicaId) {
         if self.remains.contains_key(&group.group()) {
             let why = format!(
@@ -222,15 +231,16 @@ impl Shard {
             return;
         }
         if self.orphans.get(&replica).is_some_and(|log| log.base.0 > 0) {
-            // It was split off: its parent, which is being replayed, brings its beginning.
+            // This is a split child. Replaying its parent initializes it.
             return;
         }
-        // An older replica of the group may come back, and has to bring what was split off it before it makes room.
+        // Replay may re-create an older replica of the group. That replica must replay its own
+        // splits before it is replaced.
         if self.awaits_births() {
             self.settles_late = true;
             return;
         }
-        // A founder begins by itself, but not with a range of the past.
+        // An initial member bootstraps itself, but only if the range has not changed since.
         let founder = group.member_version == 1
             && group.range_version == 1
             && group.replica_on(self.config.node).is_some();
@@ -248,9 +258,10 @@ impl Shard {
         }
     }
 
-    // ---- bootstrap ----
+    // ---- Bootstrap ----
 
-    /// Begins a cluster: this node's replica of the metadata group starts with the whole state, durably, before it says a word.
+    /// Bootstraps a cluster. The local metadata replica makes the whole state durable before it
+    /// sends any message.
     pub(super) fn bootstrap(&mut self, state: MetaState) {
         if self.replicas.contains_key(&GroupId::META) || self.config.shard != 0 {
             return;
@@ -296,14 +307,16 @@ impl Shard {
             ..Default::default()
         };
         if let Some(replica) = self.replicas.get_mut(&GroupId::META) {
-            // The log begins only when the state is durable: a log without its state would be a metadata group that is lost.
+            // Create the log only after the state is durable. A log without its state would mean
+            // that the metadata group is lost.
             replica.installing = Some(LogWrite {
                 replica: name,
                 reset: Some((1, 1)),
                 hard_state: Some(hard_state),
                 ..Default::default()
             });
-            // Nobody campaigns while it installs. A lone voter would lose an election's time by that, and has nobody to wait for.
+            // A replica does not campaign during an installation. A sole voter would lose an
+            // election timeout that way, and it has no peer to wait for.
             if replica.group.voters().len() == 1 {
                 replica.group.campaign(self.now);
             }
@@ -345,9 +358,9 @@ impl Shard {
         Machine::Metadata(Box::new(metadata))
     }
 
-    // ---- asking ----
+    // ---- Requests ----
 
-    /// Wants a change of the metadata; `token` gets its outcome.
+    /// Requests a metadata change. If `token` is set, an [`Output::MetaReply`] reports the outcome.
     pub(super) fn ask_meta(&mut self, token: Option<u64>, change: Change, deadline_us: u64) {
         if self.meta_pending.len() >= META_PENDING_MAX {
             if let Some(token) = token {
@@ -412,11 +425,12 @@ impl Shard {
         }
     }
 
-    /// The leader as far as known; after two tries in vain anyone who may know, one after the other.
+    /// The node to which a metadata request is sent: the presumed leader, but on every third
+    /// attempt one of the other candidates in turn.
     pub(super) fn meta_target(&self, tries: u32) -> Option<NodeId> {
         let me = self.config.node;
-        // The first shard has the node's replica of the metadata, if there is one: while that knows nothing, asking this node is in vain, even
-        // if it led once.
+        // Reactor 0 hosts the node's metadata replica, if there is one. While that replica is
+        // stale, asking this node is pointless, even if it was the leader once.
         let is_blind = self.config.shard == 0 && !self.keeps_metadata();
         let hint = self.meta_hint.filter(|leader| *leader != me || !is_blind);
         let turn = match hint {
@@ -431,7 +445,7 @@ impl Shard {
         if is_blind && known.iter().any(|node| *node != me) {
             known.retain(|node| *node != me);
         }
-        // Not all begin with the same one.
+        // Different nodes start with different candidates.
         let turn = turn as usize + me.0 as usize;
         (!known.is_empty()).then(|| known[turn % known.len()])
     }
@@ -511,7 +525,7 @@ impl Shard {
         }
     }
 
-    // ---- ticks ----
+    // ---- Ticks ----
 
     pub(super) fn tick_meta(&mut self) {
         let now = self.now.mono_us;
@@ -554,7 +568,8 @@ impl Shard {
         }
     }
 
-    /// Whether the metadata come from a replica of them here. One that hears no leader may have been left behind, and is never told.
+    /// Whether views come from a local metadata replica. A replica that hears from no leader may
+    /// have been removed from the group, and would never be notified.
     pub(super) fn keeps_metadata(&self) -> bool {
         self.replicas.get(&GroupId::META).is_some_and(|r| {
             self.now.mono_us < r.group.heard_at(self.now).saturating_add(META_SILENT_US)
@@ -619,7 +634,8 @@ impl Shard {
         }
     }
 
-    /// Tells the metadata leader which partitions of tables in the making are led here.
+    /// Reports to the metadata leader which partitions of new tables are led here, and which new
+    /// change log consumers are ready.
     fn report_making(&mut self) {
         let making = self.view.making.iter();
         let leads: Vec<u64> = making
@@ -653,7 +669,8 @@ impl Shard {
         }
     }
 
-    /// To all who may lead the metadata: whoever does hears it, whether that is known here or not.
+    /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
+    /// not known here.
     fn send_leads(&mut self, leads: Vec<u64>, feeds: Vec<FeedReport>) {
         let leads = leads.chunks(LEADS_PER_REPORT).map(|leads| NodeReport {
             leads: leads.to_vec(),

@@ -1,4 +1,5 @@
-//! What comes from other shards and goes to them: frames, the clocks that they tell of, requests on their way.
+//! Messages to and from other reactors: frame dispatch, forwarded requests, and the clock offsets
+//! that frames reveal.
 
 use bytes::Bytes;
 
@@ -12,15 +13,16 @@ use crate::time::CLOCK_AHEAD_MS;
 use crate::version::NEWEST;
 use crate::wire::{self, Forward, ForwardReply, Frame, Kind, Refusal, Target, shard_of};
 
-/// How long a node's wall clock is taken for what it showed, µs.
+/// How long an estimate of a peer's wall clock is kept, in µs.
 const CLOCK_KEPT_US: u64 = 60_000_000;
-/// A closer look replaces another at once, any look one that is as old as this, µs.
+/// A tighter upper bound replaces an estimate immediately. Any upper bound replaces one that is
+/// this old, in µs.
 const CLOCK_OLD_US: u64 = 3_000_000;
 
 impl Shard {
     pub(super) fn on_frame(&mut self, from: NodeId, frame: &Bytes) {
         let version = wire::version(frame);
-        // One that this build can't read is refused below: it is no word to end by.
+        // A frame that this build cannot read is rejected below. It is no reason to stop the node.
         if version <= NEWEST {
             self.learn_version(version);
         }
@@ -45,8 +47,12 @@ impl Shard {
         }
     }
 
-    /// `echo` is when this node sent what the frame answers; 0: it answers nothing. A frame may have been long on its way, or in the queue here, at most
-    /// as long as that is ago. Whoever leads gets answers. Who does not goes by the frame that came soonest, so that it is given no leaders to find out by.
+    /// Updates the estimate of a peer's wall clock from a frame.
+    ///
+    /// `echo` is when this node sent the message to which the frame responds, or 0 if it is not a
+    /// response. It bounds the time that the frame spent in transit and in queues, which gives an
+    /// upper bound for the clock. Leaders receive responses. A node that leads nothing uses the
+    /// fastest frame as a lower bound, so it detects skew before it is given leaders.
     fn note_clock(&mut self, from: NodeId, wall_ms: u64, echo: u64) {
         if from == self.config.node || wall_ms == 0 {
             return;
@@ -75,8 +81,9 @@ impl Shard {
         }
     }
 
-    /// A leader whose clock is far ahead of the others' would win every last-writer-wins for ever: it must not stamp. Who was not heard of for
-    /// long may have been set right since.
+    /// Checks whether this node's clock is far ahead of the median. Such a leader must not assign
+    /// HLC timestamps, because its writes would win every last-writer-wins conflict indefinitely.
+    /// Old estimates are dropped, because the peer's clock may have been corrected since.
     pub(super) fn compare_clocks(&mut self) {
         let now_us = self.now.mono_us;
         self.clocks
@@ -87,7 +94,7 @@ impl Shard {
         self.mood.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
     }
 
-    /// How far the wall clock of each node that was heard lately is ahead of this one's, ms.
+    /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
     pub fn clocks(&self) -> impl Iterator<Item = (NodeId, i64)> {
         let own_ms = self.now.wall_ms as i64 - (self.now.mono_us / 1000) as i64;
         let clocks = self.clocks.iter();
@@ -192,7 +199,8 @@ impl Shard {
         self.send(to.node, target, Lane::Small, Kind::ForwardReply(reply));
     }
 
-    /// Sends to a shard of a node, which may be this one.
+    /// Sends a message to a reactor. A message to this reactor is queued and handled in the same
+    /// step.
     pub(super) fn send(&mut self, to: NodeId, target: Target, lane: Lane, kind: Kind) {
         if to == self.config.node && target.is_for(self.config.shard, self.config.shards) {
             self.local.push_back(kind);
@@ -216,6 +224,7 @@ impl Shard {
         }
     }
 
+    /// Executes the actions of the snapshot senders.
     pub(super) fn on_sent(&mut self, sent: impl IntoIterator<Item = Sent>) {
         for sent in sent {
             match sent {

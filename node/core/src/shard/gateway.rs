@@ -1,16 +1,19 @@
-//! The gateway: takes clients' requests on any node and gets them answered by the partition's leader, wherever that is.
+//! The gateway: accepts client requests on any node and forwards them to the partition's leader.
 //!
 //! ```text
-//!   Request ─► route of the row ─► Forward to the leader as far as known ─► reply ─► client
-//!                 ▲                                                           │
-//!                 └── back-off ◄── not leader, stale route, not applied ◄─────┤
-//!                 └── another replica, same request id ◄── no answer ◄────────┘
+//!   Request ─► route of the row ─► Forward to the presumed leader ─► response ─► client
+//!                 ▲                                                     │
+//!                 ├── back-off ◄── not leader, stale route, not applied ┤
+//!                 └── another replica, same request id ◄── timeout ─────┘
 //! ```
-//! A request keeps its id over all attempts, so an attempt that is late, lost or repeated changes nothing twice. At the deadline the
-//! client learns whether anything could have been proposed: `OutcomeUnknown` if so, `Unavailable` if surely not.
 //!
-//! Invariant: all attempts that may still be applied have the same deadline, in the partition's hybrid time, and until that the partition
-//! remembers the id. So a request gets another deadline only while each attempt before is known to have done nothing.
+//! A request keeps its id across attempts, so a late, lost or repeated attempt is never applied
+//! twice. At the deadline, the client gets `OutcomeUnknown` if any attempt may have been proposed,
+//! and `Unavailable` otherwise.
+//!
+//! Invariant: all attempts that may still be applied have the same deadline, in the partition's
+//! HLC, and the partition remembers the id until then. A request therefore gets a new deadline only
+//! if every earlier attempt is known to have had no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,11 +29,11 @@ use crate::meta::records::Group;
 use crate::time::{Hybrid, Now, TICK_US};
 use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 
-/// Requests under way in one gateway.
+/// The maximum number of requests in flight in one gateway.
 const REQUESTS_MAX: usize = 20_000;
-/// An attempt without an answer is given up, µs.
+/// The timeout of one attempt, in µs.
 const ATTEMPT_US: u64 = 1_000_000;
-/// The first pause; each is twice the one before. A hand-over takes a few syncs.
+/// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
 
@@ -39,27 +42,29 @@ struct Pending {
     token: u64,
     forward: Forward,
     deadline_us: u64,
-    /// Hybrid time past which nothing of it is applied, whatever its deadline is.
+    /// The HLC timestamp after which the request is not applied, regardless of its deadline.
     expires: Option<Hybrid>,
     attempts: u32,
-    /// Pauses since it came.
+    /// The number of back-offs so far.
     pauses: u32,
-    /// Attempts that were sent.
+    /// The number of attempts that were sent.
     sent: u32,
-    /// Where the running attempt went, and until when it is waited for.
+    /// The node to which the current attempt was sent.
     asked: Option<NodeId>,
+    /// When the current attempt times out or the back-off ends, in monotonic µs.
     until: u64,
-    /// Whom the last answer named as the leader.
+    /// The leader that the last response named.
     named: Option<NodeId>,
-    /// An attempt that could have been proposed had no definite answer.
+    /// Whether an attempt that may have been proposed got no definite response.
     uncertain: bool,
-    /// Words of the last refusal.
+    /// The error message to return if the deadline passes.
     last: &'static str,
-    /// By attempt: where its page ended, if a partition ends before the page that was asked for does. Any of them may be answered.
+    /// By attempt: the partition boundary at which the requested page was truncated, if it was. The
+    /// response may be to any attempt.
     cuts: BTreeMap<u32, Bytes>,
 }
 
-/// What the gateway wants done.
+/// An action that the reactor must execute for the gateway.
 #[derive(Debug)]
 pub enum Act {
     Forward(NodeId, Forward),
@@ -69,14 +74,16 @@ pub enum Act {
     },
 }
 
+/// Routes and retries the requests of one reactor.
 #[derive(Debug, Default)]
 pub struct Gateway {
     pending: BTreeMap<RequestId, Pending>,
-    /// Attempts by the moment that they are given up or tried again.
+    /// The requests, ordered by the time of their next timeout or retry.
     timers: BTreeMap<(u64, RequestId), ()>,
-    /// Nodes that are not asked first. They may be the right ones all the same: each later attempt asks whom it would ask anyway.
+    /// Nodes that the first attempt avoids. The suspicion may be wrong, so later attempts ignore
+    /// it.
     pub suspects: BTreeSet<NodeId>,
-    /// What partitions said of themselves that the view does not know yet.
+    /// Routes that partitions have reported and that the view does not have yet.
     learned: Learned,
     times: Times,
 }
@@ -92,7 +99,7 @@ impl Gateway {
         Some(way.group.group())
     }
 
-    /// The hybrid time of the partition that serves a row, as far as this gateway knows.
+    /// The HLC timestamp of the partition that serves a row, as far as this gateway knows.
     pub fn time_of(&self, view: &View, table: u64, row: &[u8], now: Now) -> Hybrid {
         match self.group_of(view, table, row) {
             Some(group) => self.times.of(group, now),
@@ -100,7 +107,8 @@ impl Gateway {
         }
     }
 
-    /// Takes a request; nothing of it is applied past its deadline, nor past the hybrid time `expires`.
+    /// Starts a request. It is not applied after its deadline, nor after the HLC timestamp
+    /// `expires`.
     pub fn start(
         &mut self,
         id: RequestId,
@@ -174,7 +182,7 @@ impl Gateway {
             },
             Some(Operation::Rows(r)) => match view.group(GroupId(r.group)) {
                 Some(group) => (&group.start, group.table, false),
-                // Whoever asks has heard of it on another node.
+                // The client has learned of the partition from another node.
                 None if is_to_come(r.group, view) => {
                     pending.last = "the partition is not known here yet";
                     return self.later(id, now);
@@ -183,7 +191,7 @@ impl Gateway {
             },
             None => return,
         };
-        // Of a deleted table the change logs alone are left.
+        // Only the change logs of a deleted table remain readable.
         let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
         let is_deleted = is_of_items && view.state.is_deleted(table);
         let way = self.learned.way(view, table, row, back);
@@ -246,7 +254,7 @@ impl Gateway {
         });
     }
 
-    /// The metadata are known anew.
+    /// Called when the metadata view has changed.
     pub fn on_view(&mut self, view: &View) {
         self.learned.on_view(view);
     }
@@ -295,8 +303,8 @@ impl Gateway {
             return self.end(id, Ok(answer), acts);
         }
         let refusal = reply.refusal.and_then(|r| Refusal::try_from(r).ok());
-        // Another attempt is on its way and may be served. What counts then is only what was refused for good, as it is for each attempt
-        // but the first.
+        // A later attempt is in flight and may still succeed. Only a rejection that the partition
+        // has made permanent counts then, as it does for every attempt but the first.
         let is_late = reply.attempt.saturating_add(1) < pending.sent;
         let is_final = reply.attempt > 0
             && matches!(
@@ -333,7 +341,7 @@ impl Gateway {
             }
             _ if pending.asked != Some(from) => {}
             Some(Refusal::StaleRoute) if self.learned.learn(view, reply.records, from) => {
-                // Split since: where it is served now is known.
+                // The partition was split, and the response carried the new route.
                 if pending.attempts < 8 {
                     self.attempt(id, view, now, acts);
                 } else {
@@ -345,7 +353,7 @@ impl Gateway {
                 let group = GroupId(reply.group);
                 self.learned.set_leader(view, group, leader);
                 pending.last = "the partition has no leader yet";
-                // Another name is worth asking at once, but not for ever.
+                // Try a newly named leader immediately, but only a limited number of times.
                 if leader.is_some_and(|leader| leader != from) && pending.attempts < 8 {
                     pending.named = leader;
                     self.attempt(id, view, now, acts);
@@ -370,7 +378,7 @@ impl Gateway {
         }
     }
 
-    /// The request's deadline does not fit the partition's time, so nothing came of the last attempt.
+    /// Handles an attempt that had no effect because its deadline did not fit the partition's HLC.
     fn date_anew(
         &mut self,
         id: RequestId,
@@ -388,7 +396,7 @@ impl Gateway {
         pending.last = "the partition's time is past the request's";
         let has_expired = pending.expires.is_some_and(|expires| expires < time);
         let has_passed = time > Hybrid(pending.forward.deadline);
-        // An attempt whose outcome is not known may be remembered until the old deadline alone.
+        // The partition remembers an attempt of unknown outcome only until the old deadline.
         if has_expired || has_passed && pending.uncertain {
             self.give_up(id, acts);
         } else if !pending.uncertain && pending.attempts < 8 {
@@ -398,7 +406,7 @@ impl Gateway {
         }
     }
 
-    /// Tries again what has waited long enough. Returns nothing to do for most ticks.
+    /// Retries the requests whose timers have expired. In most ticks there are none.
     pub fn on_time(&mut self, view: &View, now: Now, acts: &mut Vec<Act>) {
         while let Some(&(at, id)) = self
             .timers
@@ -409,7 +417,7 @@ impl Gateway {
             self.timers.remove(&(at, id));
             if let Some(pending) = self.pending.get_mut(&id) {
                 if pending.asked.take().is_some() {
-                    // It was sent and not answered: it may have been proposed, and its leader may be gone.
+                    // The attempt timed out. It may have been proposed, and its leader may be down.
                     let operation = pending.forward.operation.as_ref();
                     pending.uncertain |= operation.is_some_and(Operation::changes);
                     let group = GroupId(pending.forward.group);
@@ -420,7 +428,7 @@ impl Gateway {
         }
     }
 
-    /// When [`Gateway::on_time`] has something to do, monotonic µs.
+    /// When [`Gateway::on_time`] must be called next, in monotonic µs.
     pub fn next_time(&self) -> Option<u64> {
         self.timers.keys().next().map(|(at, _)| *at)
     }
@@ -450,7 +458,8 @@ impl Gateway {
     }
 }
 
-/// Cuts a page at the border of the partition that it is sent to; returns where, if it has to be.
+/// Truncates a page request at the boundary of its target partition. Returns the boundary if the
+/// request crossed it.
 fn cut_page(forward: &mut Forward, group: &Group) -> Option<Bytes> {
     let Some(Operation::Page(page)) = &mut forward.operation else {
         return None;
@@ -466,7 +475,7 @@ fn cut_page(forward: &mut Forward, group: &Group) -> Option<Bytes> {
     None
 }
 
-/// The gateway's timers need no finer clock than this, µs.
+/// The resolution that the gateway's timers need, in µs.
 pub const GATEWAY_STEP_US: u64 = TICK_US / 5;
 
 #[cfg(test)]
@@ -481,7 +490,7 @@ mod tests {
         number: 7,
     };
 
-    /// A gateway with one request of which so many attempts were sent, the last to node 2.
+    /// A gateway with one request that has had `sent` attempts, the last to node 2.
     fn gateway(sent: u32) -> Gateway {
         let pending = Pending {
             token: 9,
@@ -566,7 +575,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    /// A view with one partition, on node 3 alone.
+    /// A view with one partition, whose only replica is on node 3.
     fn view() -> View {
         let group = Group {
             id: 5,
@@ -584,7 +593,7 @@ mod tests {
         View::default().next(state, None)
     }
 
-    /// A write that a gateway begins with 4 s left, and the deadline that it has.
+    /// Starts a write with 4 s left, and returns its deadline in ms of the partition's HLC.
     fn begun(gateway: &mut Gateway, expires: Option<Hybrid>, now: Now) -> u64 {
         let write = Write {
             table: 1,
@@ -609,7 +618,7 @@ mod tests {
         }
     }
 
-    /// The partition refuses the last attempt; it says its time, if that is not 0.
+    /// Makes the partition reject the last attempt and report its time, unless `time_ms` is 0.
     fn refused(gateway: &mut Gateway, refusal: Refusal, time_ms: u64, now: Now) -> Vec<Act> {
         let reply = ForwardReply {
             id: ID,
@@ -632,11 +641,11 @@ mod tests {
     fn a_write_gets_a_deadline_of_the_partitions_time_as_soon_as_that_is_known() {
         let mut gateway = Gateway::default();
         assert_eq!(begun(&mut gateway, None, now(0, 7_000)), 11_000);
-        // What is there is of an hour ahead: the wall clock was set back since.
+        // The partition's HLC is an hour ahead, because the wall clock was set back.
         let ahead = 7_000 + HOUR_MS;
         let again = refused(&mut gateway, Refusal::Expired, ahead, now(1_000_000, 8_000));
         assert_eq!(deadline(&again), ahead + 3_000);
-        // The next one has it at once.
+        // The next request uses the partition's time from the start.
         gateway.pending.clear();
         assert_eq!(
             begun(&mut gateway, None, now(1_000_000, 8_000)),
@@ -684,12 +693,12 @@ mod tests {
                 }]
             )
         };
-        // By a leader of an older version, that does not say its time.
+        // A leader of an older version does not report its time.
         let mut gateway = Gateway::default();
         begun(&mut gateway, None, now(0, 7_000));
         let ended = refused(&mut gateway, Refusal::Expired, 0, now(0, 7_000));
         assert!(is_unavailable(ended));
-        // Or since nothing of it may happen any more at any deadline.
+        // The request has passed `expires`, so no new deadline can help.
         let expires = Some(Hybrid::from_wall(9_000));
         assert_eq!(begun(&mut gateway, expires, now(0, 7_000)), 9_000);
         let ended = refused(&mut gateway, Refusal::Expired, HOUR_MS, now(0, 7_000));
@@ -699,7 +708,8 @@ mod tests {
     #[test]
     fn all_that_waited_for_a_hand_over_go_to_the_new_leader_at_once() {
         let (mut gateway, view) = (Gateway::default(), view());
-        // The first tells the gateway who leads: to the others that is no news. Every third attempt would ask the replicas in turn.
+        // The first response tells the gateway who leads, so the later ones bring no news. Every
+        // third attempt would normally try the replicas in turn.
         for attempts in 1..=3 {
             begun(&mut gateway, None, now(0, 7_000));
             gateway.pending.get_mut(&ID).expect("begun").attempts = attempts;

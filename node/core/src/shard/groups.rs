@@ -1,4 +1,4 @@
-//! Driving the groups of a shard: from raft's ready to appends, applies and messages.
+//! The Raft ready loop: turns each group's ready state into appends, applied entries and messages.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -18,15 +18,16 @@ use crate::time::{EVENTUAL_US, Now};
 use crate::version;
 use crate::wire::{RaftFrame, RaftMessage};
 
-/// Partitions are asked so often whether they remember requests for nothing, and told to forget more than this part of the log that makes the
-/// shard flush.
+/// Ticks between checks for expired entries in the partitions' dedup tables.
 const FORGET_TICKS: u64 = 100;
+/// A dedup table is cleaned up once it exceeds the flush limit divided by this number.
 const REMEMBERED_PART: usize = 2048;
 
-/// That a replica has all that was committed is told to readers this often, µs; they go by it for [`EVENTUAL_US`].
+/// How often a replica publishes that it has all committed entries, in µs. Readers rely on that for
+/// [`EVENTUAL_US`].
 const FRESH_AGAIN_US: u64 = EVENTUAL_US / 5;
 
-/// What a group's log commands change.
+/// The state machine to which a group's log is applied.
 #[derive(Debug)]
 pub(super) enum Machine {
     Partition(Box<Partition>),
@@ -34,7 +35,7 @@ pub(super) enum Machine {
 }
 
 impl Machine {
-    /// Whether nobody waits for anything here.
+    /// Whether no request is waiting.
     fn is_idle(&self) -> bool {
         match self {
             Machine::Partition(partition) => partition.is_idle(),
@@ -43,19 +44,21 @@ impl Machine {
     }
 }
 
-/// One replica.
+/// A local replica: a Raft group and its state machine.
 #[derive(Debug)]
 pub(super) struct Replica {
     pub group: Group,
     pub machine: Machine,
+    /// The remaining ticks in which the replica campaigns if it knows no leader.
     pub(super) eager: u32,
-    /// A snapshot's append that waits for the installation: the log write.
+    /// The log write that must follow once the snapshot in progress is installed.
     pub(super) installing: Option<LogWrite>,
     was_leader: bool,
     had_lease: bool,
-    /// When its ticket was last published, and until when its lease was to hold then, µs.
+    /// When the read delegate was last published, and the lease expiry at that time, in µs.
     published: (u64, u64),
-    /// The step in which it began to serve, or in which it last applied something while there were intents.
+    /// The step in which the replica began to serve, or last applied entries while it had intents.
+    /// The read delegate allows no strong reads in that step.
     guarded_at: Option<u64>,
     answered: Answered,
 }
@@ -75,7 +78,7 @@ impl Replica {
         }
     }
 
-    /// Whether only its leader, or a request, gives it something to do.
+    /// Whether the replica has no work until its leader or a request gives it some.
     pub(super) fn is_idle(&self) -> bool {
         self.eager == 0
             && self.installing.is_none()
@@ -83,10 +86,11 @@ impl Replica {
             && self.machine.is_idle()
     }
 
-    /// A tick. True if there is something to do for the group now.
+    /// Ticks the replica. Returns whether the group has work to do.
     pub(super) fn tick(&mut self, tick: Tick) -> bool {
         let now = tick.now;
-        // Asked for only where it counts: of a group at rest as little as possible is looked at.
+        // Check for idleness only when it matters, to touch as little as possible of a quiesced
+        // group.
         let is_asked = tick.is_due() && self.group.is_leader();
         let is_idle = !is_asked || self.is_idle();
         if self.group.tick_or_rest(tick, is_idle) {
@@ -100,7 +104,7 @@ impl Replica {
                 self.eager = 0;
             }
         }
-        // Most groups have nothing to do at most ticks.
+        // Most groups have nothing to do in most ticks.
         self.group.has_work()
             || self.partition().is_some_and(|p| p.load() > 0)
             || self.lease_ran_out(now)
@@ -114,13 +118,14 @@ impl Replica {
         }
     }
 
-    /// A heartbeat or its answer changed nothing else: whether readers have to know of it now.
+    /// Whether the read delegate must be republished after a heartbeat or heartbeat response that
+    /// changed nothing else.
     pub(super) fn is_to_publish(&self, now: Now) -> bool {
         let (at_us, until_us) = self.published;
         now.mono_us >= at_us + FRESH_AGAIN_US || self.group.lease_until() > until_us
     }
 
-    /// The lease that was published has ended meanwhile.
+    /// Whether the published lease has expired.
     fn lease_ran_out(&self, now: Now) -> bool {
         self.had_lease && self.group.lease_until() <= now.mono_us
     }
@@ -148,6 +153,8 @@ impl Replica {
 }
 
 impl Shard {
+    /// Runs `act` on a partition, marks its group dirty and emits the effects. Does nothing if the
+    /// partition has no replica here.
     pub(super) fn with_partition(
         &mut self,
         id: GroupId,
@@ -170,6 +177,7 @@ impl Shard {
         self.realise(id, fx);
     }
 
+    /// Like [`Self::with_partition`], for the metadata replica.
     pub(super) fn with_metadata(
         &mut self,
         act: impl FnOnce(&mut Metadata, &mut Group, &mut Sends),
@@ -204,7 +212,7 @@ impl Shard {
             return;
         }
         if message.message.get_msg_type() == MessageType::MsgSnapshot {
-            // Snapshots come in chunks.
+            // Snapshots arrive only as chunks.
             return;
         }
         if self.mood.refuse_entries && id != GroupId::META && brings_entries(&message) {
@@ -215,7 +223,8 @@ impl Shard {
                 "the log of replica {} of group {id} has lost entries that its leader counts on",
                 replica.group.replica
             );
-            // The register refuses an old copy of a disk. A leader of the metadata may be quicker than its answer, and the node's end is the same.
+            // Registration rejects an old copy of a disk, but a message from the metadata leader
+            // may arrive before that response. Both must lead to the same error.
             let fatal = match self.registered {
                 true => super::Fatal::Inconsistent(why),
                 false => super::Fatal::DiskRolledBack(format!("{why}: it is an old copy")),
@@ -229,7 +238,8 @@ impl Shard {
         detach(message.message.mut_entries());
         let is_handed_over = is_hand_over(&message.message);
         replica.group.step(from, message, self.now);
-        // It takes a few syncs: requests that were sent away would come back later than that.
+        // A leader transfer takes only a few syncs. Hold requests meanwhile, because a retry would
+        // take longer.
         if is_handed_over
             && replica.group.leader().is_none()
             && let Some(partition) = replica.partition_mut()
@@ -239,11 +249,12 @@ impl Shard {
         self.dirty.insert(id);
     }
 
-    // ---- the ready loop ----
+    // ---- The ready loop ----
 
-    /// Takes what a group has to do until there is nothing left.
+    /// Processes a group's ready state until none is left.
     pub(super) fn drive(&mut self, id: GroupId) {
-        // The metadata's leader does something at each tick, mostly without their log.
+        // Do not wake the metadata group. Its leader is driven in every tick, usually without
+        // writing to the log.
         if let Some(replica) = self.replicas.get_mut(&id)
             && id != GroupId::META
         {
@@ -263,7 +274,8 @@ impl Shard {
         self.publish_ticket(id);
     }
 
-    /// Lets a partition ask for confirmations and serve what had to wait; its effects may make the group dirty again.
+    /// Lets a partition start a ReadIndex and retry its queued requests. This may make the group
+    /// dirty again.
     fn with_partition_if(&mut self, id: GroupId) {
         let Some(Replica {
             group,
@@ -394,11 +406,13 @@ impl Shard {
                 let had_intents = partition.has_intents();
                 partition.apply(group, committed, &mut fx);
                 partition.hear_time(self.now);
-                // What was applied is in the engine only once the outputs of this step are executed, and a ticket is at once.
+                // Applied entries reach the engine only when the outputs of this step are executed,
+                // but the read delegate takes effect immediately.
                 if had_intents || partition.has_intents() || partition.is_serving() != served {
                     *guarded_at = Some(steps);
                 }
-                // Duplicates that were answered without the log since the last time are among them.
+                // These include the duplicates that were answered without the log since the last
+                // apply.
                 self.counts.not_applied += std::mem::take(&mut partition.not_applied);
                 self.counts.duplicate_requests += std::mem::take(&mut partition.duplicates);
                 self.counts.misdated += std::mem::take(&mut partition.misdated);
@@ -415,7 +429,7 @@ impl Shard {
             }
         }
         self.tails.keep(id, committed, &mut fx.batch);
-        // Before what was applied: it may be of the new version already.
+        // This must precede the batch, which may already use the new version.
         self.learn_version(raised);
         let born = std::mem::take(&mut fx.born);
         self.realise(id, fx);
@@ -471,7 +485,8 @@ impl Shard {
                 continue;
             }
             let (sent_at, echo) = replica.group.stamps(&message, now);
-            // What the metadata group commits, all nodes act on.
+            // Messages of the metadata group are never delayed, because all nodes act on its
+            // commits.
             if !replica.answered.is_news(&message) && id != GroupId::META {
                 let stamps = (sent_at, echo);
                 self.piggyback.wait(to, id, message, stamps, now);
@@ -497,7 +512,7 @@ impl Shard {
         }
     }
 
-    /// Publishes what readers outside the shard may rely on.
+    /// Publishes the read delegate: the state that readers outside the reactor may rely on.
     pub(super) fn publish_ticket(&mut self, id: GroupId) {
         let unfed = self.is_unfed(id);
         let Some(replica) = self.replicas.get_mut(&id) else {
@@ -517,7 +532,8 @@ impl Shard {
         let guarded = partition.has_intents() || replica.guarded_at == Some(self.steps);
         ticket.set_guarded(guarded);
         ticket.set_unfed(unfed);
-        // Who has yet to hear that a table was deleted must not find it empty: there may be another of its name.
+        // A reader that does not know yet that the table was deleted must not find it empty,
+        // because another table of the same name may exist.
         ticket.set_range(match partition.is_emptied() {
             true => 0,
             false => partition.state.range_version,
@@ -535,7 +551,7 @@ impl Shard {
         replica.published = (self.now.mono_us, until);
     }
 
-    /// Has partitions that nobody writes to any more forget the last requests.
+    /// Cleans up the dedup tables of partitions that no longer receive writes.
     pub(super) fn forget_requests(&mut self) {
         if !self.ticks.is_multiple_of(FORGET_TICKS) {
             return;
@@ -552,9 +568,9 @@ impl Shard {
         }
     }
 
-    // ---- snapshots ----
+    // ---- Leader transfer ----
 
-    /// Gives leadership of every group to someone else.
+    /// Transfers the leadership of every group to another replica.
     pub(super) fn hand_over(&mut self) {
         let ids: Vec<GroupId> = self.replicas.keys().copied().collect();
         for id in ids {
@@ -569,7 +585,7 @@ impl Shard {
     }
 }
 
-/// The request ids of rows by their numbers.
+/// Builds a dedup table from its numbered rows.
 pub(super) fn requests_of_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
     let mut table = RequestTable::default();
     for (number, remembered) in rows {
@@ -578,8 +594,9 @@ pub(super) fn requests_of_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
     table
 }
 
-/// Gives entries that came in a frame bytes of their own. They stay in memory for long, and would keep all of it there, with what was for others.
-/// One that is as large as a frame had one to itself.
+/// Copies entries out of the frame in which they arrived. They stay in memory for a long time, and
+/// would pin the whole frame, including the messages for other groups. An entry as large as a frame
+/// is not copied, because it had the frame to itself.
 fn detach(entries: &mut [Entry]) {
     for entry in entries {
         if entry.data.len() < RAFT_FRAME_BYTES {
@@ -588,7 +605,7 @@ fn detach(entries: &mut [Entry]) {
     }
 }
 
-/// Whether a leader wants entries to be kept here.
+/// Whether the message is an append that carries entries.
 fn brings_entries(message: &RaftMessage) -> bool {
     message.message.get_msg_type() == MessageType::MsgAppend
         && !message.message.get_entries().is_empty()

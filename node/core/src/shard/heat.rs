@@ -1,4 +1,5 @@
-//! How hard the partitions are driven that are led here, told to the metadata's leader, which may want them led elsewhere.
+//! Measures the load of the partitions that this reactor leads, and reports it to the metadata
+//! leader. The scheduler may respond with a leader transfer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +15,21 @@ use crate::partition::{Partition, ReadResult};
 use crate::ticket::Ticket;
 use crate::wire::{Forward, Lead};
 
-/// Ticks between two halvings of what samples hold.
+/// Ticks between halvings of the counts in the row samples.
 const DECAY_TICKS: u64 = 10;
-/// A partition with fewer small requests a second, or as much in larger ones, is never too much for its node, unless set.
+/// The default threshold for a hot partition, in small requests per second. Larger requests count
+/// proportionally more.
 const HOT_REQUESTS: u32 = 500;
-/// A load that has grown by so much since it was told is told at once: by this factor, and by as much as is worth a look.
+/// Load is reported immediately once it exceeds the last reported load times this factor, plus the
+/// sampling threshold.
 const GROWN: f64 = 1.5;
-/// A cut is told once it has divided the load for so long, µs. Where rows are written in their order, or scanned, the load has left it behind by then.
+/// A split key is reported once it has divided the load for this long, in µs. Sequential writes and
+/// scans have moved past the key by then.
 const STEADY_US: u64 = 1_500_000;
-/// With fewer requests a second a partition is looked at every so many ticks.
+/// A partition with fewer requests per second is updated only every `IDLE_TICKS` ticks.
 const IDLE_REQUESTS: f64 = 1.0;
 const IDLE_TICKS: u64 = 2;
-/// Partitions told of at once in one tick.
+/// The maximum number of immediate reports per tick.
 const TOLD_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -34,20 +38,20 @@ struct Led {
     ticket: Arc<Ticket>,
     rates: Rates,
     told: f64,
-    /// Where the load was to be cut at a moment, µs.
+    /// The candidate split key, and when it was chosen, in µs.
     cut: Option<(Bytes, u64)>,
-    /// The cut before it still divided the load then.
+    /// Whether the previous candidate still divided the load at that time.
     is_steady: bool,
 }
 
-/// What is known of partitions led here.
+/// The load of the partitions that this reactor leads.
 #[derive(Debug, Default)]
 pub(super) struct Heats {
     led: BTreeMap<GroupId, Led>,
 }
 
 impl Shard {
-    /// A request that this node's replica is asked to serve.
+    /// Records a request to a local leader.
     pub(super) fn meter(&self, group: GroupId, forward: &Forward) {
         let leads = |id| self.replicas.get(&id).is_some_and(|r| r.group.is_leader());
         let Some(ticket) = self.view.ticket(group).filter(|_| leads(group)) else {
@@ -71,7 +75,7 @@ impl Shard {
         }
     }
 
-    /// A read that was metered when it came has been made.
+    /// Records the bytes returned by a read, which was counted when it arrived.
     pub(super) fn meter_found(&self, group: GroupId, result: &ReadResult) {
         let bytes = match result {
             ReadResult::Answer(Answer::Got(got)) => got.item.as_ref().map_or(0, |item| item.len()),
@@ -83,7 +87,7 @@ impl Shard {
         }
     }
 
-    /// Requests a second, small ones, from which on a partition may be too much for its node.
+    /// The rate of small requests per second at which a partition may be too hot for its node.
     pub(super) fn hot_requests(&self) -> f64 {
         f64::from(match self.config.hot_requests {
             0 => HOT_REQUESTS,
@@ -91,12 +95,12 @@ impl Shard {
         })
     }
 
-    /// Requests a second from which on a partition's load is looked at row by row.
+    /// The rate of requests per second at which a partition's load is analyzed row by row.
     fn look_at(&self) -> f64 {
         self.hot_requests() / 5.0
     }
 
-    /// Other partitions may be led here than before, or in other terms.
+    /// Updates the set of tracked partitions after leaders or terms may have changed.
     pub(super) fn follow_led(&mut self) {
         let mut known = std::mem::take(&mut self.heats.led);
         for (id, replica) in &self.replicas {
@@ -144,7 +148,8 @@ impl Shard {
         }
     }
 
-    /// Looks where the load halves, and whether the last cut still divides it; returns whether that is news.
+    /// Finds the key that halves the load, and checks whether the previous one still divides it.
+    /// Returns whether the split key has just become stable.
     fn look_for_cut(&self, id: GroupId, led: &mut Led, is_looked_at: bool) -> bool {
         let was_steady = led.is_steady;
         if !is_looked_at {
@@ -163,14 +168,14 @@ impl Shard {
         led.is_steady && !was_steady
     }
 
-    /// The metadata's leader has been told of a group.
+    /// Notes that a group's load was reported to the metadata leader.
     pub(super) fn told_heat(&mut self, id: GroupId) {
         if let Some(led) = self.heats.led.get_mut(&id) {
             led.told = led.rates.cost();
         }
     }
 
-    /// What is to be told of a group led here.
+    /// The load to report for a group that this reactor leads.
     pub(super) fn heat_of(&self, id: GroupId) -> Option<Heat> {
         let led = self.heats.led.get(&id)?;
         let rates = led.rates;
@@ -190,7 +195,7 @@ impl Shard {
         Some(heat)
     }
 
-    /// The rows that are asked for most, and what that says.
+    /// The most requested rows, and the distribution of load that they imply.
     fn shape_of(&self, id: GroupId) -> Option<(Vec<(Bytes, u64)>, Shape)> {
         let rows = self.view.ticket(id)?.meter.rows();
         let record = self.view.group(id)?;
@@ -199,7 +204,7 @@ impl Shard {
         Some((rows, shape))
     }
 
-    /// The metadata's leader wants this group to be led elsewhere.
+    /// Handles the metadata leader's request for a leader transfer.
     pub(super) fn on_lead(&mut self, lead: &Lead) {
         let (id, to) = (GroupId(lead.group), ReplicaId(lead.replica));
         let now = self.now;
@@ -214,7 +219,8 @@ impl Shard {
             && group.voters().contains(&to.0)
             && group.is_close(to, now)
             && !is_splitting
-            // What is kept for a copy that is being made is here alone: it would begin again.
+            // The catch-up log exists only on this leader, so a transfer would restart the
+            // snapshot.
             && !self.tails.hold(id);
         if may {
             self.counts.leads_moved += 1;

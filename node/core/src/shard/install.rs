@@ -1,4 +1,5 @@
-//! A replica's content by snapshot: asked for, sent in pieces, installed, and read back into memory.
+//! Connects snapshot transfers to replicas: starts them when Raft asks, admits incoming ones,
+//! installs them, and rebuilds the in-memory state.
 
 use prost::Message as _;
 use raft::eraftpb::Message;
@@ -21,7 +22,7 @@ fn index_of_request(key: &[u8]) -> Option<u64> {
     (key.first() == Some(&b'q')).then(|| key.get(9..17)?.try_into().ok().map(u64::from_be_bytes))?
 }
 
-/// The request ids among a group's state rows, in order.
+/// Builds the dedup table from a group's state rows, which must be in key order.
 pub(super) fn requests_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> RequestTable {
     let mut table = RequestTable::default();
     for (keyspace, key, value) in pairs {
@@ -34,7 +35,7 @@ pub(super) fn requests_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> R
     table
 }
 
-/// The intents among a group's state rows.
+/// Builds the intents from a group's state rows.
 pub(super) fn intents_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> Intents {
     let mut intents = Intents::default();
     for (keyspace, key, value) in pairs {
@@ -70,7 +71,7 @@ impl Shard {
         }
     }
 
-    /// Distinguishes transfers and stages of different shards.
+    /// A prefix that makes transfer and stage ids unique across reactors and restarts.
     pub(super) fn origin(&self) -> u64 {
         u64::from(self.config.shard) << 24 | self.config.incarnation & 0xff_ffff
     }
@@ -118,7 +119,8 @@ impl Shard {
             let kind = Kind::SnapshotAck(ack);
             return self.send(from, Target::Shard(shard), Lane::Small, kind);
         }
-        // Who fell behind gets no answer: it would be sent the same again at once, and not after a while.
+        // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
+        // it immediately, instead of after a timeout.
         if self.mood.refuse_entries && id != GroupId::META {
             return;
         }
@@ -156,7 +158,7 @@ impl Shard {
                         replica.group.step(from, raft, self.now);
                         self.drive(id);
                     }
-                    // Not taken by raft: it knew all that already.
+                    // Raft ignored the snapshot, because the replica already had its entries.
                     if !self
                         .replicas
                         .get(&id)
@@ -179,14 +181,15 @@ impl Shard {
         }
     }
 
-    /// Whether a newcomer to a partition has room. Where copies are missing it may use what users' writes may not.
+    /// Whether the disk has space for a new learner. A repair may use the space that is reserved
+    /// from client writes.
     fn has_room(&self, id: GroupId) -> bool {
         let (state, now_us) = (&self.view.state, self.now.mono_us);
         let is_missing = || { self.view.group(id) }.is_some_and(|g| plan::is_repaired(state, g));
         !self.crowded.lasts(now_us) || !self.full.lasts(now_us) && is_missing()
     }
 
-    /// Room has run out: what those have copied so far who have none gives it back.
+    /// Discards the staged snapshots of the learners for which there is no longer enough space.
     pub(super) fn refuse_newcomers(&mut self) {
         let here = self.replicas.iter();
         let refused = here.filter(|(id, replica)| {
@@ -197,14 +200,15 @@ impl Shard {
         }
     }
 
-    /// Whether a replica is to hold a partition that others hold as yet. One that only fell behind is counted on, and replaces what it has.
+    /// Whether a replica is being added to a partition. A voter that has only fallen behind is not:
+    /// the group relies on it, and its snapshot replaces existing data.
     fn is_newcomer(&self, id: GroupId, replica: ReplicaId) -> bool {
         let members = self.view.group(id).map_or(&[][..], |group| &group.members);
         let mut voters = members.iter().filter(|m| m.role() == Role::Voter);
         id != GroupId::META && !voters.any(|member| member.replica == replica.0)
     }
 
-    /// Raft takes the snapshot: what was staged replaces what is here.
+    /// Replaces a replica's data with the staged snapshot, which Raft has accepted.
     pub(super) fn install(&mut self, id: GroupId, hard_state: Option<raft::eraftpb::HardState>) {
         let Some(received) = self.receivers.take(id) else {
             return;
@@ -290,7 +294,9 @@ impl Shard {
         if id == GroupId::META {
             self.publish_own_metadata();
         }
-        // Its table was deleted meanwhile, or its group has left it behind: that had to wait, or its rows would have come after they were deleted.
+        // The table may have been deleted, or the replica removed, during the installation.
+        // Destroying the replica had to wait, or the snapshot's rows would have been written after
+        // their deletion.
         let is_named = self.view.group(id).is_some_and(|group| {
             let mut named = group.members.iter().chain(&group.target);
             named.any(|member| member.replica == name.0)
@@ -321,7 +327,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(10);
     const REPLICA: ReplicaId = ReplicaId(7);
-    /// Newcomers wait for so long after the disk was nearly full, µs.
+    /// How long learners are rejected after the disk was low on space, in µs.
     const PAUSE_US: u64 = 100;
 
     fn at(mono_us: u64) -> Now {
@@ -341,7 +347,7 @@ mod tests {
         shard
     }
 
-    /// The metadata name the replica, of a partition that is to have so many voters.
+    /// Publishes a view that lists the replica, with a replication factor of `wanted`.
     fn name(shard: &mut Shard, role: Role, wanted: u32) {
         let member = Member {
             node: 1,
@@ -360,7 +366,7 @@ mod tests {
         shard.view = Arc::new(shard.view.next(state, None));
     }
 
-    /// Whether the replica takes the first chunk of a snapshot.
+    /// Whether the replica accepts the first chunk of a snapshot.
     fn takes(shard: &mut Shard, now: Now) -> bool {
         let pair = Pair {
             key: "k".into(),
@@ -380,7 +386,7 @@ mod tests {
         outputs.any(|output| matches!(output, Output::Stage { .. }))
     }
 
-    /// Whether what was copied so far is dropped when this happens.
+    /// Whether `input` causes the staged snapshot to be discarded.
     fn drops(shard: &mut Shard, input: Input, now: Now) -> bool {
         shard.out.clear();
         let outputs = shard.step([input], now);

@@ -1,7 +1,8 @@
-//! What goes into a shard and what comes out.
+//! The inputs and outputs of a reactor.
 //!
-//! The rim executes outputs **in their order**: a `Write` is visible to every `Read`, `Reply` and `OpenSnapshot` behind it. Appends,
-//! flushes, and snapshot work end later, each with its input.
+//! The runtime executes outputs **in order**: a `Write` is visible to every later `Read`, `Reply`
+//! and `OpenSnapshot`. Appends, flushes and snapshot work complete asynchronously, and each reports
+//! its completion with an input.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,93 +17,95 @@ use crate::partition::ReadResult;
 use crate::partition::split::Birth;
 use crate::store::{Batch, KeyRange, Keyspace, LogWrite};
 
-/// A client's request, on the node that it came to.
+/// A client request, on the node that received it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// Comes back with the reply.
+    /// Identifies the request in its response.
     pub token: u64,
     pub caller: api::Caller,
     pub operation: api::Operation,
-    /// Monotonic µs.
+    /// The deadline, in monotonic µs.
     pub deadline_us: u64,
 }
 
-/// Writes that happen together or not at all.
+/// A write transaction. Either all of its writes happen or none does.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transact {
-    /// Comes back with the outcome.
+    /// Identifies the transaction in its response.
     pub token: u64,
     pub caller: api::Caller,
-    /// Under which the client may ask again without a second effect; none: it never does.
+    /// The idempotency token, under which the client may retry without a second effect. `None` if
+    /// the client never retries.
     pub client_token: Option<String>,
-    /// Of everything that was asked for: another request under the same token is a mistake.
+    /// A digest of the whole request. Reusing `client_token` with another digest is an error.
     pub digest: Bytes,
-    /// Of different items.
+    /// The writes. Each must address a different item.
     pub writes: Vec<api::Write>,
-    /// Monotonic µs.
+    /// The deadline, in monotonic µs.
     pub deadline_us: u64,
 }
 
-/// Reads of items as they were at one moment.
+/// A read transaction. It returns all items as of one point in time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactRead {
     pub token: u64,
     pub caller: api::Caller,
     pub gets: Vec<api::Get>,
-    /// Monotonic µs.
+    /// The deadline, in monotonic µs.
     pub deadline_us: u64,
 }
 
-/// What a transaction is answered.
+/// The result of a successful transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Transacted {
-    /// In the order of the writes.
+    /// The results of the writes, in request order.
     Written(Vec<api::Written>),
-    /// It was done before, under the same token. Holds the billed size of each item at that time.
+    /// The transaction had already committed under the same client token. Holds the billed size of
+    /// each item at that time.
     Before(Vec<u64>),
-    /// In the order of the reads.
+    /// The results of the reads, in request order.
     Read(Vec<api::Got>),
 }
 
-/// Why a transaction was not done.
+/// Why a transaction failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TransactError {
-    /// Nothing was written; why, by item.
+    /// Nothing was written. Holds the reason, if any, for each item.
     #[error("the transaction was cancelled")]
     Cancelled(Vec<Option<api::Error>>),
-    /// The token was used for another request.
+    /// The client token was used for a different request.
     #[error("the token was used with other parameters")]
     Mismatch,
-    /// The same request is under way.
+    /// A transaction with the same client token is in progress.
     #[error("a transaction under the same token is under way")]
     InProgress,
     #[error(transparent)]
     Failed(#[from] api::Error),
 }
 
-/// Why a change of the metadata had no outcome.
+/// Why a metadata change has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    /// Nobody could be asked in time; it may have happened all the same if it was sent at all.
+    /// No leader responded before the deadline. If the change was sent, it may still be applied.
     #[error(
         "the cluster's metadata can't be changed now: no majority of its voters answered in time"
     )]
     Unavailable,
 }
 
-/// What happens to a shard.
+/// An event that a reactor processes.
 #[derive(Debug)]
 pub enum Input {
-    /// A tick's time has passed.
+    /// The tick interval has elapsed.
     Tick,
-    /// A frame from another node, or from another shard of this one.
+    /// A frame from another node, or from another reactor of this node.
     Frame(NodeId, Bytes),
     Request(Request),
-    /// The clients of the requests with these tokens have left.
+    /// The clients of the requests with these tokens have disconnected.
     Cancel(BTreeSet<u64>),
     Transact(Transact),
     TransactRead(TransactRead),
-    /// A change of the metadata; to the first shard only.
+    /// Requests a metadata change. Send it to reactor 0 only.
     Meta {
         token: u64,
         change: Change,
@@ -110,77 +113,80 @@ pub enum Input {
     },
     /// Every append up to this number is on stable storage.
     Appended(u64),
-    /// A read has ended.
+    /// An engine read has completed.
     Read {
         id: u64,
         group: GroupId,
         result: ReadResult,
     },
-    /// The flush of this number has ended.
+    /// The flush with this number has completed.
     Flushed(u64),
-    /// More disk space would be given back after a flush.
+    /// A flush would free disk space.
     WantFlush,
-    /// A piece of an open snapshot; `done` with the last one.
+    /// A piece of an open snapshot. `done` is set on the last piece.
     SnapshotPiece {
         transfer: u64,
         pairs: Vec<(Keyspace, Bytes, Bytes)>,
         done: bool,
     },
-    /// A snapshot is installed, durably.
+    /// A snapshot has been installed durably.
     Installed(GroupId),
-    /// A new picture of the metadata, from the first shard.
+    /// A new metadata view from reactor 0.
     View(Arc<View>),
-    /// The disk is nearly full, or no longer.
+    /// Whether the disk is low on space, so that client writes must be rejected.
     RefuseWrites(bool),
-    /// Nodes that seem to be away, as gossip has it: a hint where not to ask first, never truth.
+    /// The nodes that gossip suspects to be down. This is only a hint to try other nodes first.
     Suspects(BTreeSet<NodeId>),
-    /// The disk is full up to what recovery needs, or no longer: followers here take no entries and no snapshots of partitions.
+    /// Whether only the space reserved for recovery is left on the disk. Partition followers then
+    /// reject entries and snapshots.
     RefuseEntries(bool),
-    /// The volume was made larger: what filled it before may fit now.
+    /// The volume was expanded, so replicas that filled it before may fit now.
     DiskGrew,
-    /// Give up leadership of everything, for a planned stop.
+    /// Transfers the leadership of all groups away, before a planned shutdown.
     HandOver,
-    /// The processor time that the node took in the last second, µs.
+    /// The CPU time that the node used in the last second, in µs.
     Processor(u64),
-    /// A cluster begins on this node; to the first shard only.
+    /// Bootstraps a cluster on this node. Send it to reactor 0 only.
     Bootstrap(Box<crate::meta::MetaState>),
-    /// A partition has about so many bytes, and so many more in its change log; rows that cut it into equal parts, if it is too large.
+    /// The estimated size of a partition and, separately, of its change log. If the partition is
+    /// too large, `cuts` holds row keys that divide it into equal parts.
     Measured {
         group: GroupId,
         bytes: u64,
         log_bytes: u64,
         cuts: Vec<Bytes>,
     },
-    /// A partition of this shard was split off one of another shard.
+    /// Initializes a split child in this reactor. Its parent is in another reactor.
     Birth(Box<Birth>),
 }
 
-/// Which connection a frame takes.
+/// The connection on which a frame is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
+    /// Latency-sensitive messages.
     Small,
-    /// Snapshots.
+    /// Snapshots and full metadata pages.
     Bulk,
 }
 
-/// Why the node can't go on.
+/// Why the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
-    /// The cluster knows a later start of this node than its disk does.
+    /// The cluster has registered a later start of this node than the disk records.
     #[error("the disk is an old copy: {0}")]
     DiskRolledBack(String),
-    /// The cluster does not know this node any more.
+    /// The node was removed from the cluster.
     #[error("{0}")]
     Removed(String),
-    /// The cluster writes what this build can't.
+    /// The cluster version is too new for this build.
     #[error("{0}")]
     OldBuild(String),
-    /// What is on the disk contradicts itself.
+    /// The data on the disk is inconsistent.
     #[error("the disk lost what it had promised: {0}")]
     Inconsistent(String),
 }
 
-/// What a shard wants done.
+/// An action that the runtime must execute for a reactor.
 #[derive(Debug)]
 pub enum Output {
     Send {
@@ -188,15 +194,16 @@ pub enum Output {
         lane: Lane,
         frame: Bytes,
     },
-    /// Append to the log; when it and all before it are synced: [`Input::Appended`].
+    /// Appends to the Raft log. [`Input::Appended`] follows when this append and all earlier ones
+    /// are durable.
     Append {
         number: u64,
         writes: Vec<LogWrite>,
         sync: bool,
     },
-    /// Apply to the engine.
+    /// Applies a batch to the engine.
     Write(Batch),
-    /// Read the engine. `raw` wants the record of a row as it is.
+    /// Reads from the engine. If `raw` is set, the result is the row's stored record.
     Read {
         id: u64,
         group: GroupId,
@@ -215,42 +222,48 @@ pub enum Output {
         token: u64,
         result: Result<Transacted, TransactError>,
     },
+    /// Flushes the engine. [`Input::Flushed`] follows with the same number.
     Flush(u64),
-    /// Keep the engine as it is now for a transfer of these ranges.
+    /// Opens an engine snapshot of these ranges for a transfer.
     OpenSnapshot {
         transfer: u64,
         ranges: Vec<KeyRange>,
     },
-    /// Read on from where the last piece ended.
+    /// Reads the next piece of an open snapshot.
     ReadSnapshot {
         transfer: u64,
         max_bytes: usize,
     },
     CloseSnapshot(u64),
+    /// Adds received snapshot data to a staging area.
     Stage {
         stage: u64,
         pairs: Vec<(Keyspace, Bytes, Bytes)>,
     },
+    /// Discards a staging area.
     Unstage(u64),
+    /// Replaces the ranges in `clear` with the staged data and `batch`. [`Input::Installed`]
+    /// follows.
     Install {
         group: GroupId,
         stage: u64,
         clear: Vec<KeyRange>,
         batch: Batch,
     },
-    /// Mark the disk with a version of the cluster, durably, before any output behind this one: they may be of that version.
+    /// Records a cluster version on the disk. It must be durable before any later output is
+    /// executed, because those may use the version.
     Mark(u32),
-    /// A new picture of the metadata, for all shards and the front ends.
+    /// Publishes a new metadata view to all reactors and to the front ends.
     View(Arc<View>),
-    /// Say how large a range of the engine is, and if it is larger than so many bytes, where it falls into some equal parts; and how large the
-    /// range of its change log is, if that counts.
+    /// Estimates the size of a range in the engine, and of its change log if `log` is set. If the
+    /// range exceeds `cut_above` bytes, also finds keys that divide it into equal parts.
     Measure {
         group: GroupId,
         range: KeyRange,
         log: Option<KeyRange>,
         cut_above: u64,
     },
-    /// A partition was split off: for the shard that owns its group.
+    /// Passes a split child to the reactor that owns its group.
     Birth(Box<Birth>),
     Fatal(Fatal),
 }

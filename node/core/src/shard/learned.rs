@@ -1,7 +1,7 @@
-//! What a gateway has learned from partitions about themselves before the metadata told it.
+//! The gateway's cache of routes that it has learned from partitions before the metadata has them.
 //!
-//! A partition that was split answers an old route with its record and its child's. They are used at once, and forgotten when the view is as
-//! new.
+//! A partition that was split responds to a stale route with its own record and its child's. The
+//! gateway uses them immediately, and drops them once the view has caught up.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::Group;
 
-/// Records kept; a node learns the metadata within a fraction of a second, and with them all that happened meanwhile.
+/// The maximum number of cached records. Few are needed, because the view catches up within a
+/// fraction of a second.
 const RECORDS_MAX: usize = 256;
 
-/// Where a row is served, as far as known.
+/// The partition that serves a row, and its presumed leader.
 #[derive(Debug)]
 pub(super) struct Way {
     pub group: Group,
@@ -21,7 +22,7 @@ pub(super) struct Way {
 
 #[derive(Debug, Default)]
 pub(super) struct Learned {
-    /// With the leader as far as known.
+    /// The records, each with its presumed leader.
     records: BTreeMap<GroupId, (Group, Option<NodeId>)>,
 }
 
@@ -32,19 +33,19 @@ fn is_newer(record: &Group, view: &View) -> bool {
     }
 }
 
-/// Whether a group that the view does not name is one that it has yet to hear of.
+/// Whether a group that is missing from the view is newer than the view, rather than deleted.
 pub(super) fn is_to_come(group: u64, view: &View) -> bool {
     group >= view.state.cluster.next_group || is_wanted(group, view)
 }
 
-/// Whether a split is wanted that makes this group; without one it is a group of the past.
+/// Whether a pending split will create this group.
 fn is_wanted(child: u64, view: &View) -> bool {
     let mut groups = view.state.groups.values();
     groups.any(|g| g.split.as_ref().is_some_and(|split| split.child == child))
 }
 
 impl Learned {
-    /// The way to a row of a table; `back`: to the last row before it.
+    /// The route to a row of a table, or to the last row before it if `back` is set.
     pub fn way(&self, view: &View, table: u64, row: &[u8], back: bool) -> Option<Way> {
         let holds = |group: &Group| {
             let (start, end) = (&group.start[..], &group.end[..]);
@@ -79,7 +80,8 @@ impl Learned {
         }
     }
 
-    /// Takes records over that the view does not know; returns whether there were any. Who told is likely to lead them.
+    /// Caches the records that are newer than the view, and returns whether there were any. Their
+    /// sender is presumed to be their leader.
     pub fn learn(&mut self, view: &View, records: Vec<Group>, from: NodeId) -> bool {
         let mut news = false;
         for record in records {
@@ -89,7 +91,8 @@ impl Learned {
             if record.table == 0 || !is_newer(&record, view) {
                 continue;
             }
-            // Known already, but not to whoever asked by the older route.
+            // Even if the record is already cached, it is news to the request that used the stale
+            // route.
             news = true;
             if !older {
                 continue;
@@ -111,7 +114,7 @@ impl Learned {
         }
     }
 
-    /// Forgets what the view knows as well.
+    /// Drops the records that the view has caught up with.
     pub fn on_view(&mut self, view: &View) {
         self.records.retain(|_, (record, _)| is_newer(record, view));
     }

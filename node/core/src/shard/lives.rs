@@ -1,4 +1,5 @@
-//! The life of a replica: made by its group's leader, by a split or by the metadata; given up when its group has left it behind.
+//! The lifecycle of a replica. It is created by a message from its leader, by a split or by the
+//! metadata, and destroyed once it is removed from its group.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +17,24 @@ use crate::partition::command::{Command, Do, Place, ReplicaState, content, repli
 use crate::store::{Batch, Keyspace, LogWrite};
 use crate::wire::RaftMessage;
 
-/// Ticks for which the first replica of a new group campaigns, until the others exist and there is a leader.
+/// For this many ticks, the first replica of a new group campaigns until the others exist and a
+/// leader is elected.
 pub(super) const EAGER_TICKS: u32 = 10;
 
 impl Shard {
-    /// Partitions take no part before the cluster knows this start of the node.
+    /// Whether a group may run. Partitions stay inactive until this start of the node is
+    /// registered.
     pub(super) fn takes_part(&self, group: GroupId) -> bool {
         group == GroupId::META || self.registered
     }
 
-    /// A message for a replica of the metadata group that does not exist here yet: it begins empty and is told everything.
+    /// Creates an uninitialized metadata replica for a message to one that does not exist yet.
+    /// Returns whether it was created.
     pub(super) fn meet_metadata(&mut self, message: &RaftMessage) -> bool {
         if message.group != GroupId::META || self.config.shard != 0 || message.message.to == 0 {
             return false;
         }
-        // Who has a newer picture knows whether that replica is one of the past.
+        // A registered node's view is recent enough to tell whether the replica id is obsolete.
         let replica = ReplicaId(message.message.to);
         let past = self.view.group(GroupId::META).is_some_and(|group| {
             let me = self.config.node;
@@ -43,14 +47,14 @@ impl Shard {
             && self.await_group(GroupId::META, replica)
     }
 
-    /// A replica that knows nothing yet but perhaps how it voted: its leader tells it everything.
+    /// Creates a replica that knows nothing except possibly its vote. Its leader initializes it.
     pub(super) fn await_group(&mut self, group: GroupId, replica: ReplicaId) -> bool {
         let state = ReplicaState {
             group: group.0,
             replica: replica.0,
             ..Default::default()
         };
-        // What another replica left here goes before this one gets anything.
+        // Delete the data of an earlier replica before this one receives any.
         self.clear_remains(group);
         let orphan = self.orphans.remove(&replica);
         let restarted = orphan.is_some();
@@ -107,14 +111,16 @@ impl Shard {
         }
     }
 
-    /// A new partition has a replica here: its log begins with its state, the same on all of its replicas.
+    /// Creates an initial member of a new partition. The first log entry holds the initial state,
+    /// and is the same on all replicas.
     pub(super) fn create_replica(
         &mut self,
         record: &crate::meta::records::Group,
         replica: ReplicaId,
         consumers: Vec<String>,
     ) {
-        // One that was split off it since is here already: this one has to begin with less.
+        // If a split child already holds part of the range, this replica must start from a snapshot
+        // of the smaller range.
         let territory = &self.config.territory;
         if !territory.claim(replica, &record.start, &record.end) {
             self.await_group(record.group(), replica);
@@ -157,7 +163,8 @@ impl Shard {
         });
         self.sync = true;
         if self.begin_from_genesis(replica, vec![entry], hard_state, false) {
-            // Another member leads first in each partition of a table, so that its leaders spread.
+            // A different member campaigns first in each partition of a table, which spreads the
+            // leaders.
             let turn = (record.id % record.members.len().max(1) as u64) as usize;
             let first = record
                 .members
@@ -170,7 +177,7 @@ impl Shard {
         }
     }
 
-    /// Starts a replica from a log whose first entry is its state.
+    /// Starts a replica from a log whose first entry holds its initial state.
     pub(super) fn begin_from_genesis(
         &mut self,
         replica: ReplicaId,
@@ -205,15 +212,15 @@ impl Shard {
         )
     }
 
-    /// A replica's group is gone for good, or has left it behind: so are its log and its data. The log goes first: data that were deleted
-    /// under a replica which a crash brings back would be served.
+    /// Destroys a replica whose group was deleted or has removed it. The log is removed before the
+    /// data. Otherwise a crash could bring back a replica that serves reads from deleted data.
     pub(super) fn destroy_replica(&mut self, id: GroupId) {
         let Some(replica) = self.replicas.remove(&id) else {
             return;
         };
         self.rounds.is_stale = true;
         let mut batch = Batch::default();
-        // One that was never told its range has none.
+        // An uninitialized replica has no range.
         if replica.state().applied_index > 0 {
             for range in content(replica.state()) {
                 batch.delete_range(range);
@@ -222,7 +229,7 @@ impl Shard {
         batch.delete(Keyspace::State, replica_key(id, replica.group.replica));
         let name = replica.group.replica;
         let is_metadata = id == GroupId::META;
-        // Ids only grow: one mark stands for all before it.
+        // Replica ids only grow, so one tombstone covers all earlier ones.
         if is_metadata && let Some(replica) = self.buried.replace(name) {
             self.writes.push(LogWrite {
                 replica,
@@ -249,7 +256,8 @@ impl Shard {
         self.dirty.remove(&id);
     }
 
-    /// Logs up to this append are gone for good: now the data may go.
+    /// Deletes the data of the replicas whose logs were durably removed by the appends up to this
+    /// number.
     pub(super) fn finish_leaving(&mut self, append: u64) {
         let done: Vec<GroupId> = self
             .leaving
@@ -264,7 +272,7 @@ impl Shard {
             }
         }
         if !done.is_empty() {
-            // A group may have another replica here by now.
+            // The view may have placed a new replica of the group on this node in the meantime.
             self.on_view(self.view.clone());
         }
     }

@@ -1,8 +1,13 @@
-//! Which followers borrow their leader's lease ([`consensus::group::loans`](crate::consensus::group::loans)): those that are asked for many strong
-//! reads of a partition that is hardly written. To pass a read on costs both nodes several times what the read does, and no split helps one item.
+//! Decides which followers request a follower lease
+//! ([`consensus::group::loans`](crate::consensus::group::loans)).
+//!
+//! A follower does so if it receives many strong reads for a partition that is rarely written.
+//! Forwarding a read costs both nodes several times as much as the read itself, and a split does
+//! not help a single hot item.
 //!
 //! ```text
-//!   once a second: strong reads that each ticket was asked for ─► many, three times in a row ─► at each tick at which the log has not grown: Borrow
+//!   once per second: count the strong reads of each read delegate
+//!     ─► high three times in a row ─► request a lease in every tick in which the log has not grown
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,21 +18,23 @@ use crate::ids::{GroupId, NodeId};
 use crate::time::TICK_US;
 use crate::wire::{Borrow, Kind, Loan, Target};
 
-/// Ticks between two looks at what followers are asked for.
+/// Ticks between samples of the followers' strong reads.
 const LOOK_TICKS: u64 = 10;
-/// Looks in a row that find many reads before a follower borrows: writes then wait for it, which a burst is not worth.
+/// The number of consecutive busy samples before a follower requests a lease. Writes must then wait
+/// for the follower, which a short burst does not justify.
 const LOOKS_MIN: u32 = 3;
-/// Many reads are this part of what may be too much for a node. A loan costs as much as ten a second that are passed on.
+/// A sample is busy if it reaches the hot partition threshold divided by this number. A lease costs
+/// as much as forwarding ten reads per second.
 const HOT_PART: f64 = 10.0;
 
-/// Followers here that are asked for many strong reads.
+/// The local followers that receive many strong reads.
 #[derive(Debug, Default)]
 pub(super) struct Borrowers(BTreeMap<GroupId, Borrower>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Borrower {
     looks: u32,
-    /// Where its log ended at the last tick.
+    /// The follower's last log index at the previous tick.
     index: u64,
 }
 
@@ -58,7 +65,8 @@ impl Shard {
         }
     }
 
-    /// What a follower asks of its leader now. It tells what it has served since the last tick: that is the partition's heat as much as before.
+    /// The lease request that a follower should send now, if any. It includes the reads served
+    /// since the last tick, because they still count as load of the partition.
     fn question(&mut self, id: GroupId) -> Option<(NodeId, Borrow)> {
         let replica = self.replicas.get_mut(&id);
         let replica = replica.filter(|replica| !replica.group.is_leader())?;
@@ -67,7 +75,7 @@ impl Shard {
         let index = replica.group.last_index();
         let is_still = std::mem::replace(&mut borrower.index, index) == index;
         let is_wanted = borrower.looks == LOOKS_MIN && is_still && !self.handing_over;
-        // What meets an intent has to ask the transaction's record, and only a leader does.
+        // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {
             return None;
         }
@@ -121,7 +129,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(5);
 
-    /// A shard with a follower that has heard its leader, on node 2.
+    /// A reactor with a follower that has heard from its leader on node 2.
     fn follower(now: Now) -> Shard {
         let mut shard = Shard::start(example::config(), &MemoryStore::default(), &[], now).unwrap();
         let conf = ConfState {
@@ -152,7 +160,7 @@ mod tests {
         let mut shard = follower(now);
         assert_eq!(shard.relied_on(), 0);
         let group = &mut shard.replicas.get_mut(&GROUP).unwrap().group;
-        // Whether the answer arrives or not, the leader's writes wait.
+        // The leader's writes wait for the follower whether or not the response arrives.
         group.borrow(now).unwrap();
         shard.now.mono_us = LOAN_US - 1;
         assert_eq!(shard.relied_on(), 1);

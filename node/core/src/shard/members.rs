@@ -1,4 +1,5 @@
-//! Members of the groups of a shard: what their leaders do about targets and tell the metadata leader, and which replicas go.
+//! Group membership: moves led groups towards their target replicas, reports to the metadata
+//! leader, and destroys removed replicas.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ fn report_pages(groups: &[GroupReport]) -> Vec<&[GroupReport]> {
 }
 
 impl Shard {
-    /// Takes the next step of each led group towards its target.
+    /// Takes the next step towards the target replicas in each group that this reactor leads.
     pub(super) fn drive_members(&mut self) {
         let view = self.view.clone();
         for id in &view.moving {
@@ -54,7 +55,7 @@ impl Shard {
         };
         let now = self.now;
         let member_version = replica.state().member_version;
-        // A split that is wanted of just this epoch comes first, if it can come at all.
+        // A split that is pending for the current epoch goes first, if it is possible.
         let split = record.split.as_ref();
         let splits = |partition: &Partition| split.is_some_and(|split| partition.can_split(split));
         if replica.partition().is_some_and(splits) {
@@ -79,7 +80,7 @@ impl Shard {
                 None => return,
             },
             Step::Change(change) => {
-                // Not proposed now: the next tick sees the same need.
+                // If the proposal is dropped, the next tick tries again.
                 if group
                     .propose_conf_change(context(&record.target), change)
                     .is_some()
@@ -91,7 +92,7 @@ impl Shard {
         self.dirty.insert(id);
     }
 
-    /// Destroys replicas that their groups have left behind.
+    /// Destroys the replicas that were removed from their groups.
     pub(super) fn leave_groups(&mut self) {
         if !self.registered {
             return;
@@ -106,7 +107,8 @@ impl Shard {
                 };
                 let name = replica.group.replica.0;
                 let named = record.members.iter().chain(&record.target);
-                // A leader may be quicker than the view that names its newcomer; one that does not know of that id yet can't miss it.
+                // A leader may contact its learner before the view lists it. A view that predates
+                // the replica id says nothing about that replica.
                 name < view.state.cluster.next_replica
                     && record.member_version >= replica.state().member_version
                     && !replica.group.is_installing()
@@ -155,7 +157,8 @@ impl Shard {
         self.give_up(ReplicaId(state.replica));
     }
 
-    /// Tells the metadata leader that this node lives and how the groups do that it leads.
+    /// Reports to the metadata leader that this node is alive, with the state of the groups that
+    /// this reactor leads.
     pub(super) fn report(&mut self) {
         if !self.registered {
             return;
@@ -170,7 +173,7 @@ impl Shard {
         }
     }
 
-    /// Tells at once how one group does that is led here.
+    /// Immediately reports the state of one group that this reactor leads.
     pub(super) fn report_group(&mut self, id: GroupId) {
         let Some(replica) = self.replicas.get(&id).filter(|_| self.registered) else {
             return;
@@ -179,7 +182,8 @@ impl Shard {
         self.send_report(&[report]);
     }
 
-    /// Who may lead the metadata. A leader that its own record does not name yet hears of that change from itself alone.
+    /// The nodes that may lead the metadata. The hint is included because a leader that is not yet
+    /// in the metadata group's record learns of that membership change only from its own report.
     pub(super) fn meta_listeners(&self) -> BTreeSet<NodeId> {
         let mut listeners = self.view.meta_replicas();
         listeners.extend(self.meta_hint);
@@ -215,7 +219,8 @@ impl Shard {
         }
     }
 
-    /// To all who may lead the metadata: whoever does hears it, whether that is known here or not.
+    /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
+    /// not known here.
     fn send_report(&mut self, groups: &[GroupReport]) {
         let crowded = self.crowded.lasts(self.now.mono_us);
         for to in self.meta_listeners() {
@@ -242,7 +247,7 @@ impl Shard {
         }
     }
 
-    /// The version that is written here, where a message may say so.
+    /// The cluster version that this reactor writes, or 0 if `feature` may not be written yet.
     #[cfg(feature = "next")]
     fn written(&self, feature: crate::version::Feature) -> u32 {
         match self.view.may_write(feature) {

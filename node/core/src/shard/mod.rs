@@ -1,10 +1,45 @@
-//! A shard: one state machine of many groups. A node runs one a core; all of them look the same to other nodes.
+//! The reactor: a deterministic event loop that hosts many Raft groups. A node runs one reactor per
+//! core. Other nodes do not need to know which reactor hosts a group.
 //!
 //! ```text
-//!   inputs ─► [ gateway │ partitions │ metadata replica │ snapshots ] ─► outputs, in the order in which the rim executes them
+//!   inputs ─► [ gateway │ partitions │ metadata replica │ snapshots ] ─► ordered outputs
 //! ```
-//! [`Shard::step`] takes what has happened since the last step and the time, and returns what is to be done. It reads no clock, no
-//! file and no randomness, so that a run is a function of its inputs: the simulator runs whole clusters of this very code.
+//!
+//! [`Shard::step`] takes the events since the last step and the current time, and returns the
+//! actions that the runtime must execute. It uses no clock, file or source of randomness, so a run
+//! is a function of its inputs. The simulator runs whole clusters of this same code.
+//!
+//! # Modules
+//!
+//! Event loop:
+//! - [`io`]: the inputs and outputs.
+//! - `recover`: startup from the engine and the Raft logs.
+//! - `frames`: peer messages and clock offsets.
+//! - `rounds`: the sets of groups that a tick must visit.
+//!
+//! Raft replicas:
+//! - `groups`: the Raft ready loop.
+//! - `beats`, `piggyback`: coalesced heartbeats and delayed messages.
+//! - `lives`, `members`, `splits`: replica lifecycle, membership changes and splits.
+//! - `territory`: the key ranges that the node's replicas have reserved.
+//! - `snapshots`, `install`, `tails`: snapshot transfer, installation and catch-up.
+//! - `flush`: engine flushes and log truncation.
+//! - `loans`: follower leases.
+//!
+//! Requests:
+//! - `gateway`, `learned`, `times`: routing and retries, with caches of routes and partition
+//!   clocks.
+//! - `replay`: detection of duplicated frames.
+//! - `transactions`: the transaction coordinator.
+//!
+//! Metadata:
+//! - `metadata`: the metadata replica and the control loops of its leader.
+//! - `follow`, `watch`: the metadata client and its watch.
+//! - `heat`, `sizes`: partition load and size, for the scheduler.
+//!
+//! Background work:
+//! - `feeder`: index propagation, backfill, tombstone GC, stream trimming and TTL.
+//! - `background`, `shortage`: throttling under contention, and back-off after low disk space.
 
 mod background;
 mod beats;
@@ -67,67 +102,73 @@ use crate::time::{Now, TICK_US};
 use crate::version::{self, NEWEST};
 use crate::wire::{Kind, RaftFrame, Refusal, RequestId, Target};
 
-/// Ticks between two tries of a node whose disk is nearly full to hand over what it leads.
+/// Ticks between attempts to transfer leadership away from a node that is low on disk space.
 const FULL_HAND_OVER_TICKS: u64 = 300;
-/// A raft frame is sent when it has this many bytes.
+/// A Raft frame is sent as soon as it reaches this size, in bytes.
 const RAFT_FRAME_BYTES: usize = 256 << 10;
 
-/// What a shard is told at its start.
+/// The startup configuration of a reactor.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
+    /// The index of this reactor on its node, from 0.
     pub shard: u32,
-    /// Shards of this node.
+    /// The number of reactors on this node.
     pub shards: u32,
-    /// Of all randomness.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// This start of the node: a counter and a nonce.
+    /// The node's start counter. Together with `nonce`, it identifies this start of the node.
     pub incarnation: u64,
     pub nonce: u64,
-    /// The version that the disk is marked with.
+    /// The cluster version that is recorded on the disk.
     pub version: u32,
-    /// The limit on this node's partition replicas; 0: none.
+    /// The limit on this node's partition replicas, or 0 for no limit.
     pub replicas_max: u32,
     /// The size of the pages in which watchers get the metadata, in bytes. Must be positive.
     pub meta_page_bytes: usize,
-    /// Nodes that may know the metadata, before any are known here.
+    /// Nodes to ask for the metadata while this node has none.
     pub seeds: Vec<NodeId>,
-    /// Bytes of log after which the engine is flushed; 0: the default.
+    /// Bytes of Raft log after which the engine is flushed, or 0 for the default of 32 MiB.
     pub flush_log_bytes: usize,
-    /// The engine's write buffers are so many times the smallest, 1 at least: so many times as much may come to it, and to the logs, between two
-    /// flushes. What logs keep behind a flush does not grow with it.
+    /// The size of the engine's write buffers as a multiple of the minimum. Must be at least 1. It
+    /// scales the bytes that the engine and the logs take between flushes, but not the bytes that
+    /// the logs retain after a flush.
     pub buffer_scale: usize,
-    /// Pause between two looks for expired items over a partition, µs; 0: the default.
+    /// The interval between TTL scans of a partition, in µs, or 0 for the default of 30 s.
     pub expire_us: u64,
-    /// Tombstones of global indexes are kept for so long at least, ms; 0: the default.
+    /// The minimum retention of global index tombstones, in ms, or 0 for the default of 60 s.
     pub tombstone_ms: u64,
-    /// Changes are kept for streams so long, ms; 0: the default.
+    /// The retention of stream records, in ms, or 0 for the default.
     pub stream_ms: u64,
-    /// A new index is filled with so many bytes of items at a time; 0: the default.
+    /// The page size of an index backfill, in bytes, or 0 for the default of 256 KiB.
     pub fill_bytes: u64,
-    /// How long the phases of an index that is added to a table last at least.
+    /// The minimum durations of the phases of an index that is added to a table.
     pub index_phases: IndexPhases,
-    /// Requests a second from which on a partition may be too much for its node; 0: the default.
+    /// Requests per second at which a partition may count as hot, or 0 for the default of 500.
     pub hot_requests: u32,
-    /// Recent requests that a partition remembers at most; 0: the default.
+    /// The maximum number of requests in a partition's dedup table, or 0 for the default.
     pub requests_max: usize,
-    /// Nothing has moved for so long before partitions are moved to even out what nodes hold, µs; 0: the default.
+    /// How long no replica must have moved before the scheduler balances the nodes' data, in µs, or
+    /// 0 for the default.
     pub calm_us: u64,
-    /// After its disk was nearly full a node takes no newcomers for so long the first time, µs; 0: the default.
+    /// How long a node initially rejects learners after it was low on disk space, in µs, or 0 for
+    /// the default of 5 minutes.
     pub crowded_us: u64,
-    /// Who holds which rows, shared by all shards of the node.
+    /// The key range reservations, shared by all reactors of the node.
     pub territory: Arc<Territory>,
-    /// What the node may send for moves, shared likewise.
+    /// The node's bandwidth for replica moves, shared by all its reactors.
     pub allowance: Arc<Allowance>,
 }
 
-/// What has happened in a shard, for metrics and for the simulator's proof that it exercised something.
+/// A reactor's event counters. They feed the metrics, and let the simulator prove that a run
+/// exercised a code path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub elections: u64,
     pub snapshots_sent: u64,
     pub snapshots_installed: u64,
-    /// Appends of entries that were written while a snapshot was on its way, and had left the log.
+    /// Appends that were sent from a snapshot catch-up log, because their entries had been
+    /// truncated from the Raft log.
     pub pages_sent: u64,
     /// Pages of metadata snapshots, and of single large revisions, that were received and that
     /// another page followed.
@@ -136,55 +177,61 @@ pub struct Counts {
     pub truncations: u64,
     pub not_applied: u64,
     pub duplicate_requests: u64,
-    /// Writes whose deadline did not fit the partition's time, and those refused since it remembered too many.
+    /// Writes rejected for clock skew: their deadline did not fit the partition's HLC.
     pub misdated: u64,
+    /// Writes rejected because the partition's dedup table was full.
     pub ids_full: u64,
     pub expired_leases: u64,
     pub read_indexes: u64,
-    /// Leases that were lent to followers, or lent again.
+    /// Follower leases that were granted or renewed.
     pub loans: u64,
     pub votes_held: u64,
-    /// Heartbeats and answers of groups at rest that raft did not have to see.
+    /// Heartbeats and heartbeat responses of quiesced groups that bypassed Raft.
     pub beats: u64,
     pub applied: u64,
     pub flushes: u64,
     pub stale_routes: u64,
     pub bad_frames: u64,
-    /// Requests that the network brought a second time.
+    /// Forwarded requests that the network delivered a second time.
     pub replays: u64,
-    /// Requests with entries of global indexes that were acknowledged.
+    /// Acknowledged requests that carried global index entries.
     pub index_entries: u64,
-    /// Requests to forget tombstones of global indexes.
+    /// Acknowledged requests to purge global index tombstones.
     pub tombstones_purged: u64,
     /// Items that expired and were deleted.
     pub expired_items: u64,
-    /// Age of the oldest change that a global index may lack, as of the last tick, ms.
+    /// The age of the oldest change that a global index may lack, as of the last tick, in ms.
     pub index_lag_ms: u64,
-    /// Transactions that were committed, and those that were aborted, by coordinators here.
+    /// Transactions that this reactor's coordinator committed.
     pub transactions_committed: u64,
+    /// Transactions that this reactor's coordinator aborted.
     pub transactions_aborted: u64,
-    /// Intents of attempts whose coordinator is late or gone that were ended.
+    /// Intents that were resolved because their coordinator was late or had failed.
     pub intents_resolved: u64,
-    /// Committed records that their coordinators had not closed.
+    /// Committed transaction records that their coordinators had not closed.
     pub orphans_found: u64,
-    /// Changes of members that were proposed, and replicas that were left behind by one.
+    /// Membership changes that were proposed.
     pub member_changes: u64,
+    /// Replicas that were destroyed because a membership change removed them.
     pub replicas_left: u64,
-    /// Groups that were handed over for their load.
+    /// Leader transfers that the scheduler requested to balance load.
     pub leads_moved: u64,
-    /// Partitions that were to get other positions, since some nodes held much more than others.
+    /// Partitions for which a new placement token was proposed, because the nodes' data was uneven.
     pub repositioned: u64,
     /// Splits that replicas applied.
     pub splits: u64,
-    /// Votes asked of replicas that were not here yet, and kept for them.
+    /// Vote requests that were buffered because their replica did not exist yet.
     pub early_votes: u64,
-    /// Replicas that waited here when their parent was split, were found again by replaying it, or had left their group by then.
+    /// Split children that already existed as uninitialized replicas when the parent split.
     pub children_met: u64,
+    /// Split children whose log was found on the disk when the parent's log was replayed.
     pub children_replayed: u64,
+    /// Split children that were discarded because they had already left their group.
     pub children_declined: u64,
-    /// Snapshots that came while another replica held some of their rows.
+    /// Snapshots that were rejected because another replica held some of their rows.
     pub snapshots_held_back: u64,
-    /// Commands applied, pictures of the metadata seen and reports heard that had what the version after this one adds.
+    /// Applied commands that used a field of the next cluster version. The following two counters
+    /// do the same for metadata views and node reports.
     #[cfg(feature = "next")]
     pub next_commands: u64,
     #[cfg(feature = "next")]
@@ -193,6 +240,7 @@ pub struct Counts {
     pub next_reports: u64,
 }
 
+/// A metadata change that this reactor has requested and that has no outcome yet.
 #[derive(Debug)]
 struct MetaPending {
     token: Option<u64>,
@@ -202,17 +250,18 @@ struct MetaPending {
     tries: u32,
 }
 
-/// What a peer's wall clock showed.
+/// An estimate of a peer's wall clock.
 #[derive(Clone, Copy, Debug)]
 struct Clock {
-    /// How far it is ahead of this node's monotonic clock: at most if that is proven, else at least.
+    /// How far the peer's wall clock is ahead of this node's monotonic clock. This is an upper
+    /// bound if `is_upper_bound` is set, and a lower bound otherwise.
     ahead_ms: i64,
     is_proven: bool,
-    /// When that was found, monotonic µs.
+    /// When the estimate was made, in monotonic µs.
     at_us: u64,
 }
 
-/// The state of a shard.
+/// The state of a reactor.
 #[derive(Debug)]
 pub struct Shard {
     config: Config,
@@ -221,47 +270,55 @@ pub struct Shard {
     ticks: u64,
     steps: u64,
     replicas: BTreeMap<GroupId, Replica>,
-    /// Logs found at the start whose group is not known yet.
+    /// Logs found at startup whose group is not known yet.
     orphans: BTreeMap<ReplicaId, RecoveredLog>,
-    /// The last replica of the metadata group that was here and has left it; none up to it is made again. Partitions need no such mark:
-    /// their replicas are made only by a view that is as new as this start of the node, while a metadata replica must be able to begin
-    /// before there is a view.
+    /// The last metadata replica that was removed from this node. No replica with this or a lower
+    /// id is created again. Partitions need no such tombstone, because their replicas are created
+    /// only from a view that is at least as new as this start of the node. A metadata replica must
+    /// be able to start before there is a view.
     buried: Option<ReplicaId>,
-    /// Newcomers to partitions that the metadata called off, and since when, µs: none is made again. Its leader may have taken it in just
-    /// then, and counts on what it was sent: the metadata name it once more, until it is out again.
+    /// Partition learners that the metadata has cancelled, with the time of cancellation in µs.
+    /// They are never created again. The leader may have added one just before the cancellation,
+    /// and relies on the entries that it sent. The metadata then lists the learner again until the
+    /// leader has removed it.
     dismissed: BTreeMap<ReplicaId, u64>,
-    /// State found at the start whose log is gone: a removal that was interrupted, or a loss.
+    /// Replica state found at startup without a log: either an interrupted removal or a lost log.
     remains: BTreeMap<GroupId, ReplicaState>,
     view: Arc<View>,
-    /// The version that is written here: the disk is marked with it before any output that has something of it.
+    /// The cluster version that this reactor writes. It is recorded on the disk before any output
+    /// uses it.
     version: u32,
     registered: bool,
     gateway: Gateway,
-    /// Changes of the metadata that this node wants.
+    /// The metadata changes that this reactor has requested.
     meta_pending: BTreeMap<RequestId, MetaPending>,
     meta_hint: Option<NodeId>,
     registering: bool,
-    /// The metadata as watched, where no replica of them is here.
+    /// The metadata watch. It is used if the node has no up-to-date metadata replica.
     watch: watch::Watch,
     senders: Senders,
     tails: tails::Tails,
     receivers: Receivers,
-    /// Of room on the disk for newcomers, and of that which copies that are missing may use all the same.
+    /// Back-off for learners after the disk was low on space.
     crowded: Shortage,
+    /// Back-off for repairs, which may use the space that is reserved from client writes.
     full: Shortage,
     next_request: u64,
     next_read: u64,
     append: u64,
     flush: u64,
-    /// The running flush: its number, and what was applied when it began.
+    /// The running flush: its number, and each group's applied index when it began.
     flushing: Option<(u64, Vec<(GroupId, u64)>)>,
     flushed_at: u64,
     want_flush: bool,
-    /// Entries applied when the last flush began, and bytes that came to the logs and to the engine since then.
+    /// The number of applied entries when the last flush began.
     flushed_applied: u64,
+    /// Bytes appended to the logs since the last flush began.
     log_came: usize,
+    /// Bytes written to the engine since the last flush began.
     engine_came: usize,
-    /// Replicas that are being destroyed: the append that removes the log, and what then goes from the engine.
+    /// Replicas that are being destroyed, with the number of the append that removes the log and
+    /// the batch that then deletes the data.
     leaving: BTreeMap<GroupId, (u64, ReplicaId, crate::store::Batch)>,
     splitting: splits::Splitting,
     sizes: sizes::Sizes,
@@ -269,23 +326,24 @@ pub struct Shard {
     borrowers: loans::Borrowers,
     rounds: rounds::Rounds,
     background: Scheduler,
-    /// Whether replicas that are missing are made somewhere; that waits for nobody.
+    /// Whether this reactor sends snapshots for moves while a partition is being repaired. Moves
+    /// are not paused then.
     repairs: bool,
-    /// Processor time of the node a second, µs.
+    /// The node's CPU time per second, in µs.
     cpu_us: u64,
-    /// What the start found has been replayed.
+    /// Whether the committed entries found at startup have been replayed.
     begun: bool,
-    /// When it started, µs.
+    /// When the reactor started, in monotonic µs.
     began_us: u64,
-    /// New replicas wait for older ones that may come back.
+    /// Whether the creation of new replicas is waiting for the replay of splits.
     settles_late: bool,
-    /// Groups that wait for an append.
+    /// By append number: the groups that wait for that append to become durable.
     awaiting: BTreeMap<u64, BTreeSet<GroupId>>,
     mood: Mood,
-    /// Requests sent to each node, and those taken from each.
+    /// The last sequence number of the requests forwarded to each node.
     forwarded: BTreeMap<NodeId, u64>,
     replays: Replays,
-    /// Of each node that was heard lately.
+    /// The clocks of the nodes that were heard from recently.
     clocks: BTreeMap<NodeId, Clock>,
     handing_over: bool,
     feeder: Feeder,
@@ -293,7 +351,7 @@ pub struct Shard {
     piggyback: piggyback::Piggyback,
     pub counts: Counts,
 
-    // of the running step
+    // State of the current step.
     dirty: BTreeSet<GroupId>,
     local: VecDeque<Kind>,
     writes: Vec<LogWrite>,
@@ -304,14 +362,15 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Processes what has happened by `now`.
+    /// Processes the inputs that have arrived by `now`. Returns the outputs, which the caller must
+    /// execute in order before the next step.
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Now) -> Vec<Output> {
         self.now = now;
         self.steps += 1;
         self.charge_background();
         self.release_rows();
         if !std::mem::replace(&mut self.begun, true) {
-            // What is known to be committed is applied before anything else happens.
+            // Apply the entries that are known to be committed before handling any input.
             while let Some(group) = self.dirty.pop_first() {
                 self.drive(group);
             }
@@ -353,7 +412,7 @@ impl Shard {
         std::mem::take(&mut self.out)
     }
 
-    /// Monotonic µs by which a step is wanted even if nothing happens.
+    /// The time by which the reactor needs a step even without input, in monotonic µs.
     pub fn next_time(&self) -> u64 {
         let tick = self.last_tick + TICK_US;
         let gateway = self.gateway.next_time();
@@ -362,16 +421,18 @@ impl Shard {
         others.fold(tick, u64::min)
     }
 
+    /// The current metadata view.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// Whether the node takes part: the cluster knows this start of it, and its partitions are here.
+    /// Whether this start of the node is registered in the metadata. Its partition replicas are
+    /// active only then.
     pub fn is_ready(&self) -> bool {
         self.registered
     }
 
-    /// Partitions here: (replicas, those that this node leads, those that miss a leader).
+    /// Counts the local partition replicas: (all, leaders, replicas without a leader).
     pub fn census(&self) -> (u64, u64, u64) {
         let partitions = || {
             self.replicas
@@ -385,13 +446,13 @@ impl Shard {
         (partitions().count() as u64, led as u64, leaderless as u64)
     }
 
-    /// What the leader of the metadata knows of all groups; `None` elsewhere.
+    /// The scheduler's status of all groups, or `None` unless this reactor leads the metadata.
     pub fn governed(&self) -> Option<Governed> {
         let metadata = self.replicas.get(&GroupId::META)?.metadata()?;
         metadata.governed(self.now)
     }
 
-    /// The progress of all index builds. The list is empty unless this shard leads the metadata.
+    /// The progress of all index builds. The list is empty unless this reactor leads the metadata.
     pub fn index_builds(&self) -> Vec<IndexBuild> {
         let metadata = self
             .replicas
@@ -405,7 +466,8 @@ impl Shard {
         replica.is_some_and(|replica| replica.group.is_leader())
     }
 
-    /// Groups that would wait for this node if it ended now: it leads them and others could, or has borrowed their lease.
+    /// The number of groups that would stall if this node stopped now: those that it leads and that
+    /// have other voters, and those for which it may hold a follower lease.
     pub fn relied_on(&self) -> u64 {
         let groups = self.replicas.values().map(|replica| &replica.group);
         groups
@@ -413,12 +475,13 @@ impl Shard {
             .count() as u64
     }
 
-    /// The consensus state and what is applied, for invariants.
+    /// The Raft state and the applied state of each replica, for invariant checks.
     pub fn inspect(&self) -> impl Iterator<Item = (&crate::consensus::Group, &ReplicaState)> {
         self.replicas.values().map(|r| (&r.group, r.state()))
     }
 
-    /// Until when each partition here answers strong reads by itself, monotonic µs; 0: it does not.
+    /// Until when each local partition may serve strong reads under its lease, in monotonic µs, or
+    /// 0 if it has no lease.
     pub fn leases(&self) -> impl Iterator<Item = (&ReplicaState, u64)> {
         self.replicas.values().filter_map(|r| {
             let partition = r.partition()?;
@@ -430,7 +493,7 @@ impl Shard {
         })
     }
 
-    /// Bytes and counts that are bounded: (log bytes, requests remembered, requests under way).
+    /// The quantities that must stay bounded: (log bytes, dedup table entries, requests in flight).
     pub fn memory(&self) -> (usize, usize, usize) {
         let (mut log, mut remembered) = (0, 0);
         let mut load = self.gateway.len() + self.coordinator.len();
@@ -444,7 +507,7 @@ impl Shard {
         (log, remembered, load)
     }
 
-    /// Hands one group's leadership to another replica (tests and balance).
+    /// Transfers the leadership of a group to its replica on node `to`, for tests and balancing.
     pub fn transfer(&mut self, group: GroupId, to: NodeId) {
         if let Some(replica) = self.replicas.get_mut(&group) {
             let target = replica
@@ -544,7 +607,7 @@ impl Shard {
     }
 
     fn on_tick(&mut self) {
-        // A tick that comes early would shorten the promises that leases rest on.
+        // An early tick would shorten the election timeouts that leases depend on.
         if self.now.mono_us < self.last_tick + TICK_US && self.ticks > 0 {
             return;
         }
@@ -552,7 +615,8 @@ impl Shard {
         self.last_tick = self.now.mono_us;
         self.ticks += 1;
         self.tick_groups();
-        // With a full disk only now and then: where all disks are full, leaders would go round and round.
+        // Transfer leadership only occasionally for low disk space. If all disks are full, it would
+        // otherwise circulate forever.
         let is_full = self.mood.refuse_writes && self.ticks.is_multiple_of(FULL_HAND_OVER_TICKS);
         self.compare_clocks();
         if self.mood.clock_ahead || self.handing_over || is_full {
@@ -579,7 +643,7 @@ impl Shard {
         self.maybe_flush();
     }
 
-    /// The cluster has a version, as a committed command, a picture of it, or a peer that knows of it says.
+    /// Adopts a cluster version learned from a committed command, a metadata view or a peer.
     fn learn_version(&mut self, version: u32) {
         if version <= self.version {
             return;
@@ -593,7 +657,7 @@ impl Shard {
         self.out.push(Output::Mark(version));
     }
 
-    // ---- requests ----
+    // ---- Requests ----
 
     fn pace(&self) -> Pace {
         Pace {
@@ -617,6 +681,7 @@ impl Shard {
         }
     }
 
+    /// Executes the gateway's actions.
     fn perform(&mut self, acts: Vec<Act>) {
         for act in acts {
             match act {
@@ -640,6 +705,7 @@ impl Shard {
         }
     }
 
+    /// Turns a partition's effects into outputs.
     fn realise(&mut self, group: GroupId, fx: Effects) {
         for since in &fx.written {
             self.background

@@ -1,11 +1,15 @@
-//! Raft messages that nobody waits for go along with others to the same node, or alone after a few milliseconds.
+//! Delays Raft messages that no request waits for. They are sent with the next frame to the same
+//! node, or on their own after a few milliseconds.
 //!
 //! ```text
-//!   commit ──► reply to whoever wrote ──► frame ──┬─► the node that asked: it shows what was written, as the writer expects
-//!      └─────► "this is committed" ───── waits ──┘
+//!   commit ──► response to the writer ──► frame ──┬─► the gateway's node, which then shows the write
+//!      └─────► commit notification ───── delayed ─┘
 //! ```
-//! Each write makes four messages that tell little: each follower is told what is committed, and answers that it has no more than before. Sent at
-//! once they are about two fifths of the messages between nodes that are read and written by half, each with its wake-ups on both sides. Raft allows any delay of any message.
+//!
+//! Each write causes four messages with little information: each follower is sent the new commit
+//! index, and responds with an unchanged last index. If sent immediately, they are about two fifths
+//! of the messages between nodes under a load of half reads and half writes. Each causes wake-ups
+//! on both sides. Raft tolerates any delay of any message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,25 +21,26 @@ use crate::ids::{GroupId, NodeId};
 use crate::time::Now;
 use crate::wire::RaftFrame;
 
-/// How long a message waits for company, µs. So much older is what a follower shows to eventual reads.
+/// The maximum delay of a message, in µs. Eventually consistent reads on a follower are this much
+/// staler.
 const WAIT_US: u64 = 5_000;
 
-/// What waits; a message a group and node at most.
+/// The delayed messages, at most one per node and group.
 #[derive(Debug, Default)]
 pub(super) struct Piggyback {
     waiting: BTreeMap<(NodeId, GroupId), Waiting>,
-    /// When the first of them have waited long enough, at the latest, monotonic µs.
+    /// The time by which the oldest message must be sent, in monotonic µs.
     due_us: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     message: Message,
-    /// As of when it was made: what leases rest on.
+    /// The send time and the echo as of the message's creation. Leases depend on them.
     stamps: (u64, u64),
 }
 
-/// The highest index that a replica has answered to have, and in which term.
+/// The highest index that a replica has acknowledged, and the term in which it did so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answered {
     term: u64,
@@ -43,7 +48,7 @@ pub(super) struct Answered {
 }
 
 impl Answered {
-    /// Whether somebody may wait for a message; notes what it says.
+    /// Whether a request may be waiting for the message. Records the index that it acknowledges.
     pub fn is_news(&mut self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgAppend => !message.entries.is_empty(),
@@ -60,7 +65,7 @@ impl Answered {
 }
 
 impl Piggyback {
-    /// Keeps a message, in place of an older one.
+    /// Delays a message. It replaces an older one for the same node and group.
     pub fn wait(
         &mut self,
         to: NodeId,
@@ -74,7 +79,7 @@ impl Piggyback {
             .insert((to, group), Waiting { message, stamps });
     }
 
-    /// Entries are on their way, and with them what is committed.
+    /// Drops a delayed message because an append, which carries the commit index, is being sent.
     pub fn forget(&mut self, to: NodeId, group: GroupId) {
         self.waiting.remove(&(to, group));
     }
@@ -85,8 +90,8 @@ impl Piggyback {
 }
 
 impl Shard {
-    /// Adds what waits to the frames of this step: all of it once the first has waited for long enough, else what is for nodes that get something
-    /// anyhow.
+    /// Adds delayed messages to the frames of this step: all of them if the oldest is due, and
+    /// otherwise those for nodes to which a frame is sent anyway.
     pub(super) fn add_piggyback(&mut self) {
         let Some(due_us) = self.piggyback.due_us else {
             return;

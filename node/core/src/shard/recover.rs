@@ -1,7 +1,7 @@
-//! A shard's start: from what the engine and the logs hold to running replicas.
+//! Reactor startup: recovers the replicas from the engine and the Raft logs.
 //!
-//! The engine may be behind the log by whatever was not flushed; committed entries are applied again. Of a replica whose state was
-//! never flushed the log's first entry tells how it began.
+//! The engine lacks the writes that were not flushed, so committed entries are applied again. If a
+//! replica's state was never flushed, the first entry of its log provides the initial state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::store::{self, KeyRange, Keyspace, LogWrite, Reader, RecoveredLog};
 use crate::time::Now;
 use crate::wire::shard_of;
 
-/// Why a shard can't start.
+/// Why a reactor cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the engine can't be read")]
@@ -36,7 +36,7 @@ pub enum Error {
 }
 
 impl Shard {
-    /// An empty shard.
+    /// Creates a reactor without replicas.
     fn empty(config: Config, now: Now) -> Shard {
         let mood = Mood {
             requests_max: config.requests_max,
@@ -108,7 +108,11 @@ impl Shard {
         }
     }
 
-    /// Starts a shard from what is on the disk. All shards of a node get all logs, and take their own.
+    /// Starts a reactor from the data on the disk. Every reactor of a node is given all logs, and
+    /// picks its own.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot be read or a replica's state cannot be decoded.
     pub fn start(
         config: Config,
         store: &dyn Reader,
@@ -165,7 +169,8 @@ impl Shard {
             }
             let is_buried = shard.buried >= Some(ReplicaId(state.replica));
             if state.group() == GroupId::META && state.applied_index == 1 && !is_buried {
-                // Bootstrap was cut off between the state and the log: the log never existed, so nothing was promised.
+                // Bootstrap was interrupted between writing the state and the log. The log never
+                // existed, so the replica has not voted or acknowledged anything.
                 let write = LogWrite {
                     replica: ReplicaId(state.replica),
                     reset: Some((1, 1)),
@@ -195,7 +200,7 @@ impl Shard {
             }
         }
         shard.publish_own_metadata();
-        // A lone voter need not wait for anyone.
+        // A sole voter need not wait for an election timeout.
         let lone: Vec<GroupId> = shard
             .replicas
             .iter()
@@ -214,7 +219,7 @@ impl Shard {
         shard_of(group, self.config.shards) == self.config.shard
     }
 
-    /// A replica with state in the engine and a log.
+    /// Recovers a replica that has both a log and state in the engine.
     fn resume(
         &mut self,
         state: ReplicaState,
@@ -239,7 +244,7 @@ impl Shard {
         let mut hard_state = hard_state;
         let log =
             if applied.0 > last || applied.0 >= base.0 && term_of(applied.0) != Some(applied.1) {
-                // The engine holds a snapshot whose log was not begun anew before the crash.
+                // The node crashed after it installed a snapshot and before it reset the log.
                 hard_state.commit = applied.0;
                 hard_state.term = hard_state.term.max(applied.1);
                 self.writes.push(LogWrite {
@@ -285,7 +290,7 @@ impl Shard {
     }
 }
 
-/// Where the requests are that a replica remembers.
+/// The ranges that hold a replica's dedup table and intents.
 fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     content(state)
         .into_iter()
@@ -325,7 +330,7 @@ fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState
     let ranges = content(replica).into_iter();
     for range in ranges.filter(|range| range.keyspace == Keyspace::Meta) {
         store.scan(&range, false, &mut |key, value| {
-            // A row that cannot be decoded is of a newer kind.
+            // A row that cannot be decoded was written by a newer version.
             let _ = state.put_row(key, Some(Bytes::copy_from_slice(value)));
             true
         })?;

@@ -1,25 +1,27 @@
-//! Recognises requests that the network delivers a second time.
+//! Detects forwarded requests that the network delivers a second time.
 //!
-//! A request that was refused leaves no trace, and its client was told that nothing happened. Were the same frame to arrive again later,
-//! when it would be served, the refusal would have been a lie. So each sender numbers the requests that it forwards, and a receiver takes a
-//! number once: the sliding window of RFC 4303 §3.4.3, which takes what comes late within the window and drops what is older.
+//! A rejected request leaves no trace, and its client is told that it had no effect. If the same
+//! frame arrived again later and succeeded, that response would be wrong. Each sender therefore
+//! numbers the requests that it forwards, and the receiver accepts each number once. This is the
+//! sliding window of RFC 4303 §3.4.3, which accepts late arrivals within the window and drops older
+//! ones.
 
 use std::collections::BTreeMap;
 
 use crate::ids::NodeId;
 
-/// Numbers below the greatest that may still come.
+/// How many sequence numbers below the greatest are still accepted.
 const WINDOW: u64 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
-/// Shards of a node that are told apart; more make older ones forgotten, whose requests are then dropped and asked again.
+/// The maximum number of sending reactors that are tracked. Beyond that, a window is evicted.
 const SHARDS_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Window {
-    /// Start of the sender.
+    /// The sender's incarnation.
     incarnation: u64,
     greatest: u64,
-    /// Bit `n % WINDOW`: number `n` has come.
+    /// Bit `n % WINDOW` is set if number `n` has arrived.
     seen: [u64; WORDS],
 }
 
@@ -54,14 +56,15 @@ impl Window {
     }
 }
 
-/// What every sender has sent here.
+/// The sequence numbers received from each sending reactor.
 #[derive(Debug, Default)]
 pub struct Replays {
     windows: BTreeMap<(NodeId, u32), Window>,
 }
 
 impl Replays {
-    /// Whether request `number` of this start of a sender's shard comes for the first time. Requests of an earlier start are nobody's any more.
+    /// Whether request `number` from this reactor and incarnation arrives for the first time.
+    /// Requests from an earlier incarnation are rejected, because no client waits for them.
     pub fn admit(&mut self, from: NodeId, shard: u32, incarnation: u64, number: u64) -> bool {
         if self.windows.len() >= SHARDS_MAX && !self.windows.contains_key(&(from, shard)) {
             self.windows.pop_first();

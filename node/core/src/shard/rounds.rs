@@ -1,25 +1,27 @@
-//! What each tick of a shard goes through, found by one pass over its replicas after something has happened to any of them: most do nothing
-//! most of the time, and a pass costs more than what there is to do.
+//! The sets of groups that a tick must visit. One pass over all replicas rebuilds them after any
+//! replica was active. Most replicas are idle most of the time, so a pass in every tick would cost
+//! more than the work itself.
 
 use std::collections::BTreeSet;
 
 use super::Shard;
 use crate::ids::GroupId;
 
-/// Partitions here by what there is to do for them without being asked.
+/// The local groups, by the periodic work that they need.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
-    /// Groups that do not rest: raft is asked at each tick.
+    /// The groups that are not quiesced. Raft is ticked for them in every tick.
     pub awake: BTreeSet<GroupId>,
-    /// Something has happened since the lists below were made.
+    /// Whether the lists below must be rebuilt.
     pub is_stale: bool,
-    /// Led here, with readers of the change log or items that expire; in order.
+    /// The led partitions that have change log consumers or TTL, in ascending order.
     pub readers: Vec<GroupId>,
-    /// Hold intents of transactions.
+    /// The serving partitions that hold transaction intents.
     pub intents: Vec<GroupId>,
 }
 
 impl Shard {
+    /// Rebuilds the lists if they are stale.
     pub(super) fn look_over(&mut self) {
         if !std::mem::take(&mut self.rounds.is_stale) {
             return;

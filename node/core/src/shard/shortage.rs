@@ -1,21 +1,25 @@
-//! Room on the disk that ran out. Newcomers would use it up again, so they are kept waiting once there is some again: twice as long where they came and
-//! it ran out again, but never for good, since something else may have gone. Where the volume has grown they come at once.
+//! Back-off for new learners after the disk was low on space.
+//!
+//! Learners could fill the disk again, so they are rejected for a while after space is available.
+//! The back-off doubles each time that they are admitted and space runs out again. It is never
+//! permanent, because other data may have been deleted. Expanding the volume ends it immediately.
 
-/// They wait for so long the first time, unless set, µs.
+/// The default for the first back-off, in µs.
 const PAUSE_US: u64 = 300_000_000;
-/// The longest pause, in first ones.
+/// The longest back-off, as a multiple of the first.
 const PAUSES_MAX: u64 = 12;
 
 #[derive(Debug, Default)]
 pub struct Shortage {
     is_there: bool,
-    /// Newcomers wait until then, monotonic µs.
+    /// Learners are rejected until this time, in monotonic µs.
     until: u64,
     pause_us: u64,
 }
 
 impl Shortage {
-    /// Notes whether there is one. `first_us`: the first pause; 0: the default.
+    /// Records whether the disk is low on space. `first_us` is the first back-off, or 0 for the
+    /// default.
     pub fn note(&mut self, is_there: bool, first_us: u64, now_us: u64) {
         let first = match first_us {
             0 => PAUSE_US,
@@ -34,12 +38,12 @@ impl Shortage {
         self.is_there = is_there;
     }
 
-    /// What ran out so far says nothing of what fits from now on: no pause follows it.
+    /// Clears the back-off, because earlier shortages say nothing about what fits from now on.
     pub fn forget(&mut self) {
         (self.until, self.pause_us) = (0, 0);
     }
 
-    /// Whether newcomers are to wait.
+    /// Whether learners must be rejected.
     pub fn lasts(&self, now_us: u64) -> bool {
         self.is_there || now_us < self.until
     }
@@ -58,7 +62,7 @@ mod tests {
             now += 500;
             assert!(shortage.lasts(now));
             for _ in 0..2 {
-                // To be told again changes nothing.
+                // A repeated notification changes nothing.
                 shortage.note(false, 10, now);
                 now += 1;
             }

@@ -1,7 +1,10 @@
-//! How large the partitions are that are led here; one that is too large wants to be split where it halves.
+//! Measures the partitions that this reactor leads, and requests a split in the middle of any that
+//! is too large.
 //!
-//! One partition is measured at a time, each again after a while. What is measured is an estimate of the engine's, so a partition is split
-//! somewhat late rather than twice. What a stream keeps for a day takes space on the nodes, too, but no split makes less of it.
+//! One partition is measured at a time, and each is measured periodically. Sizes are the engine's
+//! estimates, so a partition is split somewhat late rather than twice. The change log that a stream
+//! retains for a day counts towards a node's data, but not towards a split, which would not shrink
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -19,25 +22,26 @@ use crate::partition::collections::{self, Collections};
 use crate::partition::feeds::{FeedKind, key_at, log_end};
 use crate::store::{KeyRange, Keyspace};
 
-/// Pause between two looks at a partition that has applied something since, µs.
+/// The interval between measurements of a partition that has applied entries since, in µs.
 const LOOK_US: u64 = 10_000_000;
-/// And at one that has not: compactions change what is estimated.
+/// The interval for an unchanged partition, in µs. Compactions change the estimate too.
 const LOOK_AGAIN_US: u64 = 120_000_000;
-/// Pause after a tick at which none was due, µs: to find that out takes a pass over all.
+/// The pause after a tick in which no measurement was due, in µs. Finding that out takes a pass
+/// over all replicas.
 const REST_US: u64 = 1_000_000;
-/// A look that has no answer is given up, µs.
+/// The timeout of a measurement, in µs.
 const ANSWER_US: u64 = 60_000_000;
-/// Time for the metadata to take a split up, µs.
+/// The timeout of a split request to the metadata, in µs.
 const SPLIT_US: u64 = 3_000_000;
 
-/// What is known of sizes.
+/// The measured sizes of the partitions that this reactor leads.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    /// The look under way, and since when.
+    /// The partition that is being measured, and since when, in monotonic µs.
     looking: Option<(GroupId, u64)>,
-    /// None is due before, monotonic µs.
+    /// No measurement is due before this time, in monotonic µs.
     rests_until: u64,
-    /// By partition led here.
+    /// The last measurement of each led partition.
     known: BTreeMap<GroupId, Size>,
 }
 
@@ -47,15 +51,15 @@ struct Size {
     log_bytes: u64,
     /// The number of partitions in its table or global index at that time.
     siblings: usize,
-    /// When that was learnt, µs, what the partition had applied then, and how often the engine had been flushed: what it estimates
-    /// hardly has what was not.
+    /// When the partition was measured, in µs, with its applied index and the number of flushes at
+    /// that time. The estimate barely includes unflushed data.
     at_us: u64,
     applied: u64,
     flushes: u64,
 }
 
 impl Sizes {
-    /// Bytes of a partition with its change log, about; 0: not known.
+    /// The approximate size of a partition and its change log in bytes, or 0 if it is unknown.
     pub fn bytes(&self, group: GroupId) -> u64 {
         let size = self.known.get(&group);
         size.map_or(0, |size| size.bytes + size.log_bytes)
@@ -65,7 +69,7 @@ impl Sizes {
         self.known.contains_key(&group)
     }
 
-    /// A partition has other rows now.
+    /// Discards the size of a partition whose range has changed.
     pub fn forget(&mut self, group: GroupId) {
         self.known.remove(&group);
     }
@@ -78,7 +82,7 @@ impl Shard {
         self.view.group(id).map_or(0, count)
     }
 
-    /// Looks at the partition that was not looked at for longest.
+    /// Starts measuring the partition that is most overdue.
     pub(super) fn tick_sizes(&mut self) {
         let now = self.now.mono_us;
         if !self.registered
@@ -98,7 +102,8 @@ impl Shard {
         let split_size = SplitSize::of(&self.view.state);
         let due_us = |id, partition: &Partition| {
             self.sizes.known.get(&id).map_or(0, |size| {
-                // One that is too large waits for its split, or is so since the threshold fell.
+                // A partition that is too large is waiting for its split, or the threshold has
+                // fallen.
                 let is_settled = (size.applied, size.flushes)
                     == (partition.state.applied_index, self.counts.flushes)
                     && size.bytes <= split_size.bytes(size.siblings);
@@ -115,7 +120,8 @@ impl Shard {
             start: partition.state.start.clone(),
             end: partition.state.end.clone(),
         };
-        // Without a stream it is soon cut, and what the engine has yet to give back of it would look like a change of sizes.
+        // Without a stream the change log is soon trimmed. The space that the engine has yet to
+        // reclaim would then look like a change in size.
         let mut feeds = partition.state.feeds.iter();
         let is_kept = feeds.any(|feed| feed.kind() == FeedKind::Stream);
         let log = is_kept.then(|| KeyRange {
@@ -137,7 +143,8 @@ impl Shard {
         });
     }
 
-    /// A partition was measured; with rows that cut it into about equal parts if it is too large.
+    /// Handles a measurement. If the partition is too large, `cuts` divides it into roughly equal
+    /// parts.
     pub(super) fn on_measured(&mut self, id: GroupId, bytes: u64, log_bytes: u64, cuts: &[Bytes]) {
         let now = self.now.mono_us;
         self.sizes.looking.take_if(|(looking, _)| *looking == id);
@@ -170,7 +177,7 @@ impl Shard {
         let Some(record) = self.view.group(id).filter(|_| leads) else {
             return;
         };
-        // A move is finished first: what it copies would be copied again.
+        // Let a move finish first, or its data would be copied again.
         if record.split.is_some() || !record.target.is_empty() {
             return;
         }

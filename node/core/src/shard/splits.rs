@@ -1,14 +1,17 @@
-//! Splits in a shard: proposing those that the metadata want, and the births of the partitions that come of them.
+//! Proposes the splits that the metadata requests, and initializes their children.
 //!
 //! ```text
-//!   shard of the parent:  applied (engine batch) ─► commit index durable ─► Birth ─► shard of the child: adopted, keeping votes and log
+//!   parent's reactor: apply (one engine batch) ─► commit index is durable ─► Birth
+//!   child's reactor:  Birth ─► initialize the child, keeping its vote and log
 //! ```
-//! A child promises nothing (no vote, no append) before its parent's log knows durably that the split is committed: so a restart always
-//! finds it again by itself, by replaying the parent, before anything else can happen to either.
 //!
-//! What else the order of things rests on: an engine that lost its last writes lost them from some moment on, in all shards; so where a
-//! split is lost, all that its child wrote is lost with it, and comes again from both logs. The parent's log stays until a flush has made
-//! its splits durable.
+//! A child neither votes nor acknowledges an append before the parent's log durably records that
+//! the split is committed. A restart therefore always re-creates the child by replaying the parent,
+//! before anything else can happen to either.
+//!
+//! The ordering also relies on the engine losing only a suffix of its writes, across all reactors.
+//! If a split is lost, all writes of its child are lost too, and are replayed from the two logs.
+//! The parent's log is retained until a flush has made its splits durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,30 +29,31 @@ use crate::partition::split::Birth;
 use crate::store::{Batch, Keyspace, LogWrite};
 use crate::wire::{Kind, RaftMessage, SnapshotAck, Target, shard_of};
 
-/// Votes that wait for the partition that they are asked for.
+/// The maximum number of buffered vote requests for replicas that do not exist yet.
 const EARLY_MAX: usize = 256;
-/// They wait so long, µs.
+/// How long such a vote request is buffered, in µs.
 const EARLY_US: u64 = 2_000_000;
 
-/// What a shard keeps for splits.
+/// A reactor's state for splits.
 #[derive(Debug, Default)]
 pub(super) struct Splitting {
-    /// By append: births whose parents' commit index it makes durable.
+    /// By append number: the children that wait for that append to make their parent's commit index
+    /// durable.
     births: BTreeMap<u64, Vec<Birth>>,
-    /// Until when they are kept, who asked, and what.
+    /// Buffered vote requests, each with its expiry time in µs and its sender.
     early: VecDeque<(u64, NodeId, RaftMessage)>,
-    /// Replicas whose rows are given up once the outputs of the last step are executed.
+    /// The replicas whose ranges are released once the outputs of the last step have been executed.
     releases: Vec<ReplicaId>,
-    /// By group: the log index of its last split here, until the engine has it durably.
+    /// By group: the log index of its last split, until that split is durable in the engine.
     unflushed: BTreeMap<GroupId, u64>,
-    /// A replica has to go and may not yet.
+    /// Whether a replica cannot be destroyed until the next flush.
     pub(super) waits_for_flush: bool,
 }
 
 impl Shard {
-    // ---- intents ----
+    // ---- Proposing ----
 
-    /// Proposes the splits that the metadata want of groups led here.
+    /// Proposes the pending splits of the groups that this reactor leads.
     pub(super) fn drive_splits(&mut self) {
         let view = self.view.clone();
         for id in view.splitting.iter().copied() {
@@ -63,9 +67,9 @@ impl Shard {
         }
     }
 
-    // ---- the parent ----
+    // ---- The parent ----
 
-    /// A replica has applied splits; their engine batch is on its way.
+    /// Called after a replica has applied splits and their engine batch has been emitted.
     pub(super) fn on_births(&mut self, parent: GroupId, births: Vec<Birth>) {
         let Some(replica) = self.replicas.get_mut(&parent) else {
             return;
@@ -97,7 +101,8 @@ impl Shard {
         }
     }
 
-    /// Appends up to this number are durable.
+    /// Initializes the children that waited for the appends up to this number, which are now
+    /// durable.
     pub(super) fn release_births(&mut self, append: u64) {
         let later = self.splitting.births.split_off(&(append + 1));
         let due = std::mem::replace(&mut self.splitting.births, later);
@@ -111,7 +116,7 @@ impl Shard {
         }
     }
 
-    /// Whether a replica's log is still needed to bring its splits back; a flush is asked for then.
+    /// Whether a replica's log is still needed to replay its splits. If so, requests a flush.
     pub(super) fn is_needed(&mut self, id: GroupId) -> bool {
         let needed = self.splitting.unflushed.contains_key(&id);
         if needed {
@@ -120,7 +125,7 @@ impl Shard {
         needed
     }
 
-    /// What these groups had applied is durable in the engine.
+    /// Called when the engine has made these applied indexes durable.
     pub(super) fn splits_flushed(&mut self, applied: &[(GroupId, u64)]) {
         for (group, index) in applied {
             let flushed = self.splitting.unflushed.get(group);
@@ -133,12 +138,12 @@ impl Shard {
         }
     }
 
-    // ---- the child ----
+    // ---- The child ----
 
-    /// Whether the metadata, as they are known here, let this replica of a partition that was split off be.
+    /// Whether the current view allows this replica of a split child to exist.
     fn is_wanted(&self, state: &ReplicaState) -> bool {
         let (id, replica) = (state.group(), ReplicaId(state.replica));
-        // A view that may be older than what an earlier start of the node knew says nothing.
+        // Before registration, the view may be older than one that an earlier start has seen.
         if !self.registered {
             return true;
         }
@@ -152,7 +157,7 @@ impl Shard {
         }
     }
 
-    /// Whether a split is wanted that makes this group.
+    /// Whether a pending split will create this group.
     pub(super) fn is_intended(&self, child: GroupId) -> bool {
         let splits = self
             .view
@@ -163,7 +168,7 @@ impl Shard {
         splits.into_iter().any(|split| split.child == child.0)
     }
 
-    /// Takes over the replica of a partition that was split off on this node.
+    /// Initializes the replica of a child that was split off on this node.
     pub(super) fn adopt(&mut self, birth: Birth) {
         let Birth {
             state,
@@ -172,9 +177,11 @@ impl Shard {
             campaigns,
         } = birth;
         let (id, name) = (state.group(), ReplicaId(state.replica));
-        // One that was called off has voted, perhaps, and forgotten that: a parent that is replayed must not bring it back.
+        // A cancelled replica may have voted and forgotten its vote. Replaying the parent must not
+        // re-create it.
         let is_wanted = self.is_wanted(&state);
-        // One that had begun may have been split as well, and brings that back before it leaves.
+        // A child that had started may have split too. It must replay those splits before it is
+        // destroyed.
         let had_begun = self.orphans.get(&name).is_some_and(|log| log.base.0 > 0);
         if !is_wanted && !had_begun || self.dismissed.contains_key(&name) {
             return self.decline(state);
@@ -186,7 +193,7 @@ impl Shard {
                 return self.decline(state);
             }
             if existing.state().applied_index > 0 || existing.group.is_installing() {
-                // It is newer than its birth.
+                // The replica already has newer state than the split provides.
                 return;
             }
             self.counts.children_met += 1;
@@ -234,8 +241,8 @@ impl Shard {
         }
     }
 
-    /// The log with which a child goes on: its own if it has one that was begun, else one that begins at its birth with the promises that
-    /// it made before.
+    /// The log with which a child continues: its own if that was initialized, and otherwise a new
+    /// one that starts at the split and keeps the child's term and vote.
     fn log_of_child(
         &mut self,
         replica: ReplicaId,
@@ -269,7 +276,7 @@ impl Shard {
         GroupLog::new(at, Vec::new(), hard_state, conf, at)
     }
 
-    /// A child whose replica here has left its group already: its rows go.
+    /// Deletes the rows of a child whose local replica has already left its group.
     fn decline(&mut self, state: ReplicaState) {
         self.counts.children_declined += 1;
         let (id, name) = (state.group(), ReplicaId(state.replica));
@@ -285,7 +292,8 @@ impl Shard {
         }
     }
 
-    /// A child whose state is in the engine and whose log never began: it has promised nothing.
+    /// Recovers a child that has state in the engine but no log. It has not voted or acknowledged
+    /// anything.
     pub(super) fn begin_child(
         &mut self,
         state: ReplicaState,
@@ -307,21 +315,22 @@ impl Shard {
         self.add_replica(id, name, log, places, false, machine);
     }
 
-    // ---- rows ----
+    // ---- Range reservations ----
 
-    /// A replica's rows are given up when the outputs of this step are executed.
+    /// Releases a replica's range once the outputs of this step have been executed.
     pub(super) fn give_up(&mut self, replica: ReplicaId) {
         self.splitting.releases.push(replica);
     }
 
-    /// What the last step wanted done is done.
+    /// Releases the ranges queued by the previous step, whose outputs have now been executed.
     pub(super) fn release_rows(&mut self) {
         for replica in std::mem::take(&mut self.splitting.releases) {
             self.config.territory.release(replica);
         }
     }
 
-    /// A snapshot comes while another replica here holds some of its rows: it is offered again later.
+    /// Rejects a snapshot because another local replica holds some of its rows. The leader retries
+    /// later.
     pub(super) fn refuse_snapshot(&mut self, from: NodeId, shard: u32, ack: SnapshotAck) {
         self.counts.snapshots_held_back += 1;
         self.receivers.forget(GroupId(ack.group), &mut self.out);
@@ -333,7 +342,8 @@ impl Shard {
         self.send(from, Target::Shard(shard), Lane::Small, kind);
     }
 
-    /// Takes the rows of a snapshot that is here whole; false if another replica holds some of them.
+    /// Reserves the range of a fully received snapshot. Returns false if another replica holds some
+    /// of it.
     pub(super) fn claim_received(&mut self, id: GroupId, replica: ReplicaId) -> bool {
         let Some(state) = self.receivers.state_of(id) else {
             return false;
@@ -344,7 +354,7 @@ impl Shard {
         }
     }
 
-    /// A snapshot that was not taken changed nothing about a replica's rows.
+    /// Restores a replica's reservation after Raft has ignored a snapshot.
     pub(super) fn keep_rows(&mut self, id: GroupId) {
         let Some(replica) = self.replicas.get(&id).filter(|_| id != GroupId::META) else {
             return;
@@ -356,9 +366,10 @@ impl Shard {
         }
     }
 
-    // ---- early votes ----
+    // ---- Early votes ----
 
-    /// Keeps a vote that is asked of a replica which is not here yet, since it may be on its way.
+    /// Buffers a vote request for a replica that does not exist yet, because it may be created
+    /// soon.
     pub(super) fn keep_early(&mut self, from: NodeId, message: RaftMessage) {
         if !is_vote(message.message.get_msg_type()) || message.message.to == 0 {
             return;
@@ -379,7 +390,7 @@ impl Shard {
         self.splitting.early.push_back((until, from, message));
     }
 
-    /// The replica is here: votes that came before it are heard now.
+    /// Delivers the buffered vote requests to a replica that now exists.
     pub(super) fn hear_early(&mut self, id: GroupId) {
         let now = self.now.mono_us;
         let (mine, rest): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut self.splitting.early)

@@ -1,12 +1,16 @@
-//! What is written while a snapshot is on its way, kept in the engine until its receiver follows.
+//! The snapshot catch-up log: entries that are applied during a snapshot transfer, stored in the
+//! engine until the receiver has caught up.
 //!
 //! ```text
-//!   a transfer begins as of N ─► entries N+1.. go to the engine as well when they are applied, and may leave the log
-//!   its receiver has N ─► raft wants N+1, which has left the log, and asks for a snapshot ─► a page of entries instead ─► its answer ─► the next
-//!                                                                                             └─► it has nearly all: raft goes on, the rows go
+//!   a transfer starts at index N ─► entries from N+1 are also written to the engine when applied,
+//!                                   and may be truncated from the Raft log
+//!   the receiver has N ─► Raft lacks N+1 and asks for a snapshot ─► a page of entries is sent instead
+//!     ─► response ─► next page ─► ... ─► nearly caught up: Raft takes over, the rows are deleted
 //! ```
-//! The log is in memory, and to copy a large partition takes longer than there is memory for what is written meanwhile: the copy would begin
-//! again for ever. A page is an ordinary append. It names the entry before it, so it does no harm if it comes twice or in vain.
+//!
+//! The Raft log is in memory, and cannot hold all that is written while a large partition is
+//! copied. Without the catch-up log, the snapshot would restart forever. A page is an ordinary
+//! append. It names the preceding entry, so a duplicate or obsolete page is harmless.
 
 use std::collections::BTreeMap;
 
@@ -26,21 +30,22 @@ use crate::store::{self, Batch, KeyRange, Keyspace, Reader};
 use crate::time::Now;
 use crate::wire::{codec, shard_of};
 
-/// Bytes of entries in one page.
+/// The size of a page of entries, in bytes.
 const PAGE_BYTES: usize = 512 << 10;
-/// A page that has no answer is sent again, µs.
+/// A page is resent if it has no response after this long, in µs.
 const RESEND_US: u64 = 1_000_000;
-/// Who has got nothing more for so long is given up, µs. While it may be installing its snapshot that does not count.
+/// A receiver that makes no progress for this long is abandoned, in µs. The time in which it may be
+/// installing its snapshot does not count.
 const STANDS_STILL_US: u64 = 60_000_000;
-/// So many times the log that makes the shard flush are kept; with more the snapshot begins again. From half of that on transfers of the group wait
-/// for no limit.
+/// The maximum size of a catch-up log, as a multiple of the flush limit. Beyond that, the snapshot
+/// restarts. From half that size, the group's transfers ignore the bandwidth limit.
 const LOGS_MAX: u64 = 128;
 
-/// What is kept, by group led here.
+/// The catch-up logs of the groups that this reactor leads.
 #[derive(Debug, Default)]
 pub(super) struct Tails {
     kept: BTreeMap<GroupId, Tail>,
-    /// Pages that are being read, and for whom.
+    /// By transfer id: the group and receiver of each page that is being read.
     reads: BTreeMap<u64, (GroupId, ReplicaId)>,
 }
 
@@ -51,42 +56,42 @@ struct Tail {
     receivers: BTreeMap<ReplicaId, Receiver>,
 }
 
-/// Which entries are kept.
+/// The range of entries in a catch-up log.
 #[derive(Clone, Copy, Debug)]
 struct Span {
-    /// Index before the first.
+    /// The index before the first entry.
     base: u64,
-    /// (index, term) of the last: all that is applied.
+    /// The index and term of the last entry, which is the last one applied.
     last: (u64, u64),
-    /// What was applied at the last tick.
+    /// The applied index at the last tick.
     ticked: u64,
 }
 
 #[derive(Debug, Default)]
 struct Receiver {
-    /// What it had when it last got more, and when that was, µs.
+    /// The receiver's matched index when it last made progress, and the time of that, in µs.
     matched: u64,
     moved_at: u64,
-    /// It has its snapshot, and gets pages.
+    /// Whether the receiver has its snapshot and is being sent pages.
     is_paged: bool,
-    /// Index before the last page, and when that was read, µs.
+    /// The index before the last page, and when that page was read, in µs.
     page: (u64, u64),
 }
 
-/// What is next for a receiver.
+/// The next action for a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Wait,
-    /// The page behind this index.
+    /// Read the page after this index.
     Read(u64),
-    /// It needs nothing that is kept.
+    /// The receiver no longer needs the catch-up log.
     Leave,
-    /// It needs a snapshot, or is away.
+    /// The receiver needs a new snapshot, or is unreachable.
     Fail,
 }
 
 impl Receiver {
-    /// `is_busy`: its snapshot is on its way, or being installed.
+    /// `is_busy` is set while the receiver's snapshot is being sent or installed.
     fn next(&mut self, progress: &Progress, is_busy: bool, span: Span, now_us: u64) -> Next {
         if is_busy || progress.matched > self.matched {
             (self.matched, self.moved_at) = (progress.matched, now_us);
@@ -116,7 +121,8 @@ impl Receiver {
     }
 }
 
-/// Up to where a replica that raft wants a snapshot for is taken to have the log. What was sent and not yet applied here says nothing of that.
+/// The last index that a replica is assumed to have while Raft wants a snapshot for it. Entries
+/// that were sent but are not yet applied here say nothing about that.
 fn reached(progress: &Progress) -> u64 {
     match progress.next_idx.saturating_sub(1) {
         asked if asked < progress.pending_snapshot => asked,
@@ -124,14 +130,15 @@ fn reached(progress: &Progress) -> u64 {
     }
 }
 
-/// Whether a replica may be installing its snapshot: it says nothing meanwhile, and its node lives. That takes as long as the disk there needs for it
-/// and for what it was asked before.
+/// Whether a replica may be installing its snapshot: it is silent, but its node is up. That lasts
+/// as long as its disk needs for the snapshot and for the work queued before it.
 fn may_install(group: &Group, to: ReplicaId, view: &View, now: Now) -> bool {
     let node = group.members().get(&to).and_then(|node| view.node(*node));
     !group.hears(to, now) && node.is_some_and(|node| node.down_since_ms == 0)
 }
 
-/// The rows of a group's entries from an index on: beside those of [`partition::command`](crate::partition::command), and no part of its content.
+/// The rows of a group's catch-up log from an index on. They lie next to the rows of
+/// [`partition::command`](crate::partition::command), but are not part of the replica's content.
 fn rows(group: GroupId, from: u64) -> KeyRange {
     KeyRange {
         keyspace: Keyspace::State,
@@ -146,18 +153,18 @@ fn row(group: GroupId, index: u64) -> Bytes {
 }
 
 impl Tails {
-    /// Whether a replica gets from the engine what it lacks.
+    /// Whether a replica catches up from the engine.
     pub fn serve(&self, group: GroupId, replica: ReplicaId) -> bool {
         let tail = self.kept.get(&group);
         tail.is_some_and(|tail| tail.receivers.contains_key(&replica))
     }
 
-    /// Whether somebody counts on what is kept here, and nowhere else.
+    /// Whether a group has a catch-up log, which exists only on this leader.
     pub fn hold(&self, group: GroupId) -> bool {
         self.kept.contains_key(&group)
     }
 
-    /// A snapshot as of `applied` is on its way.
+    /// Registers the receiver of a snapshot taken at `applied`.
     fn begin(&mut self, group: GroupId, to: ReplicaId, applied: (u64, u64), now_us: u64) {
         let tail = self.kept.entry(group).or_insert_with(|| Tail {
             span: Span {
@@ -175,7 +182,8 @@ impl Tails {
         tail.receivers.insert(to, receiver);
     }
 
-    /// Keeps what is applied, if it may be needed, in the batch that applies it: as appends of one entry each.
+    /// Adds applied entries to the group's catch-up log, if it has one, in the batch that applies
+    /// them. Each is stored as an append message with one entry.
     pub fn keep(&mut self, group: GroupId, entries: &[Entry], batch: &mut Batch) {
         let Some(tail) = self.kept.get_mut(&group) else {
             return;
@@ -200,7 +208,8 @@ impl Tails {
 }
 
 impl Shard {
-    /// A snapshot is on its way to a replica, as of what is applied now.
+    /// Starts a catch-up log for a replica that is being sent a snapshot of the current applied
+    /// state.
     pub(super) fn begin_tail(&mut self, id: GroupId, to: ReplicaId) {
         let replica = self.replicas.get(&id);
         if let Some(state) = replica.map(Replica::state)
@@ -211,7 +220,8 @@ impl Shard {
         }
     }
 
-    /// Lets a replica have what it lacks instead of the snapshot that raft wants for it; false if that was not kept.
+    /// Sends a replica the entries that it lacks instead of the snapshot that Raft requested.
+    /// Returns false if the catch-up log does not have them.
     pub(super) fn page_tail(&mut self, id: GroupId, to: ReplicaId) -> bool {
         let replica = self.replicas.get(&id);
         let progress = replica.and_then(|replica| replica.group.progress(to));
@@ -241,13 +251,14 @@ impl Shard {
         }
     }
 
-    /// Goes on with those who get pages, and forgets what nobody needs any more.
+    /// Advances the receivers of a catch-up log, and deletes the log once none needs it.
     pub(super) fn work_tail(&mut self, id: GroupId) {
         let most = LOGS_MAX * self.flush_limit() as u64;
         let Some(tail) = self.tails.kept.get_mut(&id) else {
             return;
         };
-        // Where the disk is nearly full users write nothing, so little is added, and copies soon have what there is.
+        // On a disk that is low on space, client writes are rejected. Little is added to the Raft
+        // log, so a new snapshot soon catches up.
         let is_kept = tail.bytes <= most && !self.mood.refuse_writes;
         let replica = self.replicas.get_mut(&id);
         let replica = replica.filter(|replica| is_kept && replica.group.is_leader());
@@ -285,7 +296,7 @@ impl Shard {
         let Some(tail) = self.tails.kept.remove(&id) else {
             return;
         };
-        // Raft waits for them as for those who get a snapshot.
+        // Raft is waiting for these receivers as if they were receiving a snapshot.
         let receivers = tail.receivers.iter();
         let paged = receivers.filter(|(_, receiver)| receiver.is_paged);
         if let Some(replica) = self.replicas.get_mut(&id) {
@@ -313,7 +324,7 @@ impl Shard {
         self.out.push(Output::CloseSnapshot(transfer));
     }
 
-    /// Sends a page that was read; false if the piece is one of a snapshot.
+    /// Sends a page that was read. Returns false if the piece belongs to a snapshot instead.
     pub(super) fn send_page(&mut self, transfer: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> bool {
         let Some((id, to)) = self.tails.reads.remove(&transfer) else {
             return false;
@@ -329,7 +340,7 @@ impl Shard {
         true
     }
 
-    /// Deletes what a start finds: for whom it was kept nobody knows any more.
+    /// Deletes the catch-up logs found at startup, because their receivers are no longer known.
     pub(super) fn clear_tails(&mut self, store: &dyn Reader) -> store::Result<()> {
         let mut batch = Batch::default();
         let mut left = KeyRange {
@@ -389,7 +400,8 @@ mod tests {
         Shard::start(example::config(), store, &[], NOW).unwrap()
     }
 
-    /// The log of a group of one voter and a newcomer: `last` entries, of which the first is gone and all are applied.
+    /// The log of a group with one voter and one learner. It has `last` entries, all applied, of
+    /// which the first is truncated.
     fn log(last: u64) -> GroupLog {
         let entry = |index| Entry {
             index,
@@ -415,7 +427,7 @@ mod tests {
         )
     }
 
-    /// A shard that leads the group; the newcomer is on node 2, which was never heard.
+    /// A reactor that leads the group. The learner is on node 2, which has never responded.
     fn leader() -> Shard {
         let mut shard = start(&MemoryStore::default());
         let state = ReplicaState {
@@ -464,7 +476,7 @@ mod tests {
         assert!(!holds(1), "its node is down");
     }
 
-    /// Takes all that a group has to do: what is committed, and what it says.
+    /// Processes all ready state of a group. Returns the committed entries and the messages.
     fn settle(group: &mut Group) -> (Vec<Entry>, Vec<Message>) {
         let (mut committed, mut said) = (Vec::new(), Vec::new());
         while let Some(work) = group.ready(1) {
@@ -573,7 +585,7 @@ mod tests {
         for (next_idx, at, next) in [
             (11, STANDS_STILL_US, Next::Read(10)),
             (11, STANDS_STILL_US + 1, Next::Fail),
-            // It has no entry 10.
+            // The receiver lacks entry 10.
             (10, 0, Next::Fail),
         ] {
             let mut progress = Progress::new(next_idx, 8);

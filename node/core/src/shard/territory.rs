@@ -1,10 +1,12 @@
-//! Which replica holds which rows of a node's engine, over all of its shards.
+//! Range reservations: which replica holds which rows of a node's engine, across all reactors.
 //!
-//! A partition that is split off lives in a shard of its own. Before its parent has been split on this node a snapshot of it must not be
-//! installed, since the parent's replica still covers its rows; nor a snapshot of the parent from before the split, once the child is here.
-//! So whoever installs claims the rows first.
+//! A split child may be in a different reactor than its parent. A snapshot of the child must not be
+//! installed before the parent has split on this node, because the parent still covers its rows.
+//! Likewise, a snapshot of the parent from before the split must not be installed once the child
+//! exists. A replica therefore reserves the range before it installs a snapshot.
 //!
-//! Invariant: no two replicas of a node hold a row at a time. A replica gives rows up only when nothing that it still writes touches them.
+//! Invariant: no two replicas of a node hold the same row. A replica releases rows only when none
+//! of its pending writes touches them.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ use crate::store::{Reader, RecoveredLog};
 
 type Range = (Bytes, Bytes);
 
-/// The claims of a node's replicas.
+/// The key ranges that a node's replicas have reserved.
 #[derive(Debug, Default)]
 pub struct Territory {
     claims: Mutex<BTreeMap<ReplicaId, Range>>,
@@ -28,10 +30,11 @@ fn overlap(a: &Range, b: &Range) -> bool {
 }
 
 impl Territory {
-    /// What the replicas hold that a start finds on the disk. Made once a start, for all shards.
+    /// Recovers the reservations of the replicas on the disk. Call it once at startup, for all
+    /// reactors.
     ///
     /// # Errors
-    /// The engine can't be read, or holds what this version can't.
+    /// Fails if the engine cannot be read, or holds state that this version cannot decode.
     pub fn recovered(
         store: &dyn Reader,
         logs: &[RecoveredLog],
@@ -54,7 +57,7 @@ impl Territory {
         })
     }
 
-    /// Whether nobody but this replica holds any of the rows.
+    /// Whether no other replica holds any row in `start..end`.
     pub fn is_free(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
         let range = (start.clone(), end.clone());
         let claims = self.claims.lock();
@@ -62,7 +65,8 @@ impl Territory {
         !others.any(|(_, held)| overlap(held, &range))
     }
 
-    /// Takes rows for a replica, beside those that it holds; false if another one holds some of them.
+    /// Extends a replica's reservation to cover `start..end`. Returns false if another replica
+    /// holds some of the rows.
     pub fn claim(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
         let mut range = (start.clone(), end.clone());
         let mut claims = self.claims.lock();
@@ -77,13 +81,13 @@ impl Territory {
         true
     }
 
-    /// A replica holds these rows of its own and no others any more.
+    /// Sets a replica's reservation to `start..end`, which it must already hold.
     pub fn shrink(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) {
         let mut claims = self.claims.lock();
         claims.insert(replica, (start.clone(), end.clone()));
     }
 
-    /// A replica gives what lies behind its new end to the one that was split off it.
+    /// Shrinks a parent's reservation to its new range, and gives the rest to its child.
     pub fn split(&self, parent: ReplicaId, state: &ReplicaState, child: Option<&ReplicaState>) {
         let mut claims = self.claims.lock();
         claims.insert(parent, (state.start.clone(), state.end.clone()));
@@ -93,13 +97,13 @@ impl Territory {
         }
     }
 
-    /// A replica is gone, and what it wrote is written.
+    /// Releases the reservation of a destroyed replica. All its writes must have been executed.
     pub fn release(&self, replica: ReplicaId) {
         self.claims.lock().remove(&replica);
     }
 }
 
-/// Whether a replica holds rows at all.
+/// Whether a replica holds any rows.
 pub(super) fn is_territorial(state: &ReplicaState) -> bool {
     state.group() != GroupId::META && state.applied_index > 0
 }

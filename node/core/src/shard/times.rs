@@ -1,7 +1,8 @@
-//! What a gateway has learned of partitions' hybrid time, where it is not what the wall clock here shows.
+//! The gateway's estimates of partitions' HLCs, for those that differ from the local wall clock.
 //!
-//! A deadline is hybrid time of the partition. A wall clock that was set back since something was written there, or that is wrong here, would
-//! make deadlines that have passed already, or ids that are remembered for hours: the leader refuses them and tells its time.
+//! A request's deadline is a timestamp of the partition's HLC. If the local clock is wrong, or a
+//! clock was set back after a write to the partition, deadlines would already have passed, or would
+//! keep ids in the dedup table for hours. The leader rejects such requests and reports its time.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +10,17 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::time::{Hybrid, Now};
 
-/// Partitions remembered; one that is forgotten refuses one more request.
+/// The maximum number of cached partitions. Evicting one costs one more rejected request.
 const GROUPS_MAX: usize = 4096;
-/// A partition that is behind the wall clock by less is as good as not, ms.
+/// A partition that is behind the wall clock by less than this counts as in sync, in ms.
 const BEHIND_MS: u64 = 1000;
 
 #[derive(Debug)]
 struct Told {
     time: Hybrid,
-    /// Monotonic µs.
+    /// When the time was reported, in monotonic µs.
     at_us: u64,
-    /// The wall clock here was far ahead of it, and so is no help.
+    /// Whether the partition was far behind the local wall clock, which must then be ignored.
     is_behind: bool,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// A partition's time, as far as known; it may be later there.
+    /// Estimates a partition's HLC. The actual value may be later.
     pub fn of(&self, group: GroupId, now: Now) -> Hybrid {
         let wall = Hybrid::from_wall(now.wall_ms);
         let Some(told) = self.by_group.get(&group) else {
@@ -42,7 +43,7 @@ impl Times {
         }
     }
 
-    /// A partition's leader says its time.
+    /// Records the time that a partition's leader has reported.
     pub fn learn(&mut self, group: GroupId, time: Hybrid, now: Now) {
         self.by_group.remove(&group);
         let is_behind = time.wall_ms() + BEHIND_MS < now.wall_ms;

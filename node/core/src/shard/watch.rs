@@ -1,4 +1,4 @@
-//! Drives the metadata watch of a node whose own metadata replica is absent or out of touch.
+//! Drives the metadata watch of a node whose own metadata replica is absent or stale.
 //!
 //! [`meta::watch`](crate::meta::watch) defines the protocol. This module decides when to send a
 //! request, and to which node.

@@ -11,8 +11,9 @@ const TABLE_BYTES: usize = 8;
 const TOKEN_BYTES: usize = 16;
 
 impl Shard {
-    /// Starts the next page of a backfill. A shard has one page in flight, which bounds its memory.
-    /// Partitions and indexes take turns, so that a large build does not hold up a small one.
+    /// Starts the next page of a backfill. A reactor has one page in flight, which bounds its
+    /// memory. Partitions and indexes take turns, so that a large build does not hold up a small
+    /// one.
     pub(super) fn continue_backfill(&mut self) {
         let is_ready = |shard: &Shard| {
             shard.background.admits(Work::IndexBuild)

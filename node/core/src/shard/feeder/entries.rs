@@ -1,4 +1,4 @@
-//! Entries of a global index that follow from changes and from items, and the requests that carry them.
+//! Derives global index entries from changes and items, and builds the requests that carry them.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::api::{Entries, Entry, Operation, Row};
 use crate::partition::Definition;
 use crate::partition::command::Change;
 
-/// By row of the index: the version, and the projected item or none if there is no entry any more.
+/// By index row: the version and the projected item, or `None` if the entry is deleted.
 pub type ByRow = BTreeMap<Bytes, (u64, Option<Bytes>)>;
 
 pub fn entries_to(keyspace: u64, entries: Vec<Entry>) -> Operation {
@@ -21,7 +21,7 @@ pub fn entries_to(keyspace: u64, entries: Vec<Entry>) -> Operation {
     })
 }
 
-/// The item in a record; none without a record, or if it is no item's.
+/// The item in a record. Returns `None` if the record is missing, a tombstone or an intent.
 fn item_in(record: Option<&Bytes>) -> Option<Bytes> {
     let record = record?;
     let parsed = Record::parse(record).ok()?;

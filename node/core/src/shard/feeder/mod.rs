@@ -1,17 +1,30 @@
-//! Feeding: the leader of a partition brings its changes to global indexes, forgets tombstones, trims, and expires items.
+//! The changefeed worker. A partition's leader propagates its changes to global indexes, purges
+//! their tombstones, trims its change log and deletes expired items.
 //!
 //! ```text
-//!   job of a reader:  read rows (engine) ─► writes for other partitions ─► gateway ─► all acknowledged ─► position, by a command
-//!      Feed   changes behind the index's position        ─► entries, tombstones                              │
-//!      Fill   items that were there before the index     ─► entries of their versions                        └─► next read
-//!      Sweep  changes that all indexes have, a while old ─► purges of their tombstones (`sweep.rs`: unread where they made none)
-//!      Settle (after a split)                            ─► has the parent sent all that it had logged?
-//!      Trim   changes that no stream needs any more      ─► nothing: the position alone
-//!      Expire items whose time has come                  ─► deletes of the version seen
+//!   read rows ─► derive writes ─► gateway ─► all acknowledged ─► replicate checkpoint ─► next read
+//!
+//!   Job          Reads                                  Writes
+//!   Propagate    changes after the index's checkpoint   index entries and tombstones
+//!   Backfill     items that predate the index           index entries at the items' versions
+//!   TombstoneGc  older changes that all indexes have    purges of their tombstones
+//!   AwaitParent  the parent's log state, after a split  only that the parent has sent its log
+//!   Trim         changes that no stream needs           only the checkpoint
+//!   Expire       items whose TTL has passed             deletes of the versions that were read
 //! ```
-//! Whatever is lost on its way (a leader, a message, a position) is done again from the replicated position; versions make that harmless.
-//! For the same reason several batches may be on their way to an index at a time; the position follows them in the order in which they were read.
-//! A write made of what was read must arrive within [`WRITE_US`] of the read, and tombstones live much longer ([`TOMBSTONE_MS`]).
+//!
+//! After the loss of a leader, a message or a checkpoint update, the work is repeated from the
+//! replicated checkpoint. Versions make that harmless. For the same reason, several batches may be
+//! in flight to one index. The checkpoint advances in the order in which they were read.
+//!
+//! A write must arrive within [`WRITE_TIMEOUT_US`] of the read that it was derived from. Tombstones
+//! are retained much longer ([`TOMBSTONE_MS`]).
+//!
+//! # Modules
+//! - `tasks`: the state of each job.
+//! - `plan`, `entries`: what a job reads, and the writes that it derives.
+//! - `backfill`: scheduling and progress of index builds.
+//! - `sweep`, `ripe`: tombstone GC and its safe point.
 
 mod backfill;
 mod entries;
@@ -37,17 +50,20 @@ use crate::mutants::{Mutant, active};
 use crate::partition::feeds::{Feed, FeedKind, FeedsChange, STREAM_KEPT_MS, SWEEP, has_sent};
 use crate::partition::{Partition, ReadResult};
 
-/// A write must arrive so long after the read that it was made of, µs.
+/// A write must arrive within this time of the read that it was derived from, in µs.
 const WRITE_US: u64 = 4_000_000;
-/// A tombstone of an index is kept so long at least: far longer than a write made of an older version can be on its way.
+/// The minimum retention of an index tombstone, in ms. It is far longer than a write of an older
+/// version can be in flight.
 const TOMBSTONE_MS: u64 = 60_000;
-/// Pause between two sweeps that found nothing, and the shortest after such a trim, µs.
+/// The pause after a tombstone GC read that found nothing, and the minimum pause after such a trim,
+/// in µs.
 const SWEEP_US: u64 = 5_000_000;
-/// An index whose page has failed gives way to others for this multiple of the time that it took.
+/// An index whose page has failed yields to others for this multiple of the time that the page
+/// took.
 const FAILING_PAUSE_FACTOR: u64 = 7;
 
 impl Shard {
-    /// Lets a partition know what the metadata say of its table.
+    /// Gives a partition the current definition of its table.
     pub(super) fn define(&mut self, id: GroupId) {
         let state = &self.view.state;
         let Some(replica) = self.replicas.get_mut(&id) else {
@@ -59,7 +75,8 @@ impl Shard {
         }
     }
 
-    /// In one pass over all replicas, as most have no readers and this is done at each tick.
+    /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
+    /// not.
     pub(super) fn tick_feeds(&mut self) {
         for id in self.rounds.readers.clone() {
             self.pass_unburied(id);
@@ -70,7 +87,7 @@ impl Shard {
         self.counts.index_lag_ms = self.index_lag_ms();
     }
 
-    /// Serving leader of a partition: (term, partition).
+    /// The term and the partition, if the local replica is the serving leader.
     fn leading(&self, id: GroupId) -> Option<(u64, &Partition)> {
         let replica = self.replicas.get(&id)?;
         let partition = replica.partition()?;
@@ -78,7 +95,8 @@ impl Shard {
             .then(|| (replica.group.term(), partition))
     }
 
-    /// Commits how far the readers are, and makes them those of the table.
+    /// Proposes the consumers' checkpoints, and adds or removes consumers to match the table's
+    /// definition.
     fn keep_feeds(&mut self, id: GroupId) {
         let Some((term, partition)) = self.leading(id) else {
             return;
@@ -131,7 +149,8 @@ impl Shard {
         });
     }
 
-    /// Which readers in the making are set up in partitions led here.
+    /// Reports which consumers of tables that are being created or updated are ready, for the
+    /// partitions that this reactor leads.
     pub(super) fn ready_feeds(&self) -> Vec<FeedReport> {
         let making = self.view.making.iter();
         let groups = making.flat_map(|table| self.view.state.groups_of(*table));
@@ -153,7 +172,7 @@ impl Shard {
             .collect()
     }
 
-    /// Starts what can be started for the readers of a partition.
+    /// Starts all jobs of a partition that can run now.
     pub(super) fn work_feeds(&mut self, id: GroupId) {
         let Some((term, partition)) = self.leading(id) else {
             return;
@@ -196,7 +215,7 @@ impl Shard {
                 FeedKind::Sweep => {
                     let (now_ms, kept_ms) = (self.now.mono_us / 1000, self.tombstone_ms());
                     let sweep = self.feeder.task(task(Job::Sweep), term, at);
-                    // It may have begun for an index that was deleted since.
+                    // The task may have started for an index that has since been deleted.
                     if sweep.done.at < feed.at {
                         sweep.done = at();
                     }
@@ -221,7 +240,7 @@ impl Shard {
         if expires {
             self.start_task(task, term, Progress::default, |_| true);
         } else if self.feeder.tasks.contains_key(&task) {
-            // A look that was left half-way would slow down all others.
+            // An abandoned scan would still count as active, and slow down all others.
             self.feeder.forget(task);
         }
     }
@@ -241,7 +260,8 @@ impl Shard {
             return;
         }
         let at = task.ahead().at.clone();
-        // A leader of the past must not bring what others have brought, and forgotten since.
+        // A deposed leader must not send entries that a successor has already sent, and whose
+        // tombstones it has purged.
         let replica = self.replicas.get(&id.group);
         if !replica.is_some_and(|r| r.group.hears_majority(now)) || !self.may_end(id.job) {
             return;
@@ -268,7 +288,8 @@ impl Shard {
         });
     }
 
-    /// Whether a job may go by the time, if it ends what that says is over. The wall clock may have jumped since the last tick.
+    /// Whether the wall clock can be trusted, for a job that deletes data by age. The clock may
+    /// have jumped since the last tick.
     fn may_end(&mut self, job: Job) -> bool {
         if !matches!(job, Job::Trim | Job::Expire) {
             return true;
@@ -277,7 +298,7 @@ impl Shard {
         !self.mood.clock_ahead
     }
 
-    /// Rows that a task wanted are here.
+    /// Handles the rows that a task has read.
     pub(super) fn on_feed_read(&mut self, read: u64, group: GroupId, result: ReadResult) {
         let Some(id) = self.feeder.reads.remove(&read) else {
             return;
@@ -315,7 +336,7 @@ impl Shard {
         self.send_operations(id, read, operations, asked_at + WRITE_US);
     }
 
-    /// Sends what followed from a read.
+    /// Sends the operations that were derived from a read.
     fn send_operations(
         &mut self,
         id: TaskId,
@@ -323,7 +344,7 @@ impl Shard {
         operations: Vec<Operation>,
         deadline_us: u64,
     ) {
-        // Numbered before the first is sent, for an answer may come at once.
+        // Assign all tokens before sending the first request, because a response may be immediate.
         let mut requests = Vec::with_capacity(operations.len());
         for operation in operations {
             self.feeder.next_token += 1;
@@ -356,7 +377,8 @@ impl Shard {
         }
     }
 
-    /// A partition that was split off forgets no tombstone before its parent has sent what it had logged for these items.
+    /// Queries the parent's log state. A split child purges no tombstone before its parent has sent
+    /// all changes that it had logged for the child's items.
     fn ask_parent(&mut self, id: TaskId, term: u64, parent: u64) {
         let now = self.now.mono_us;
         let task = self.feeder.task(id, term, Progress::default);
@@ -398,7 +420,7 @@ impl Shard {
         }
     }
 
-    /// What the parent says of its log.
+    /// Handles the parent's log state.
     fn on_parent(&mut self, id: TaskId, log: &LogState) {
         let Some((_, partition)) = self.leading(id.group) else {
             return;
@@ -407,7 +429,8 @@ impl Shard {
         if !sweep.is_some_and(|sweep| has_sent(log, sweep.parent_version)) {
             return;
         }
-        // What an earlier leader of the parent sent may still be on its way for as long as a tombstone is kept.
+        // Entries from an earlier leader of the parent may still be in flight. Wait for one
+        // tombstone retention period.
         let (now_ms, kept_ms) = (self.now.mono_us / 1000, self.tombstone_ms());
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
             return;
@@ -425,7 +448,7 @@ impl Shard {
         });
     }
 
-    /// Whether an index may lack what a partition led here has logged.
+    /// Whether an index may lack changes of a partition that this reactor leads.
     pub(super) fn is_unfed(&self, id: GroupId) -> bool {
         let Some((term, partition)) = self.leading(id) else {
             return false;
@@ -443,9 +466,9 @@ impl Shard {
         })
     }
 
-    /// Age of the oldest change that an index of a partition led here may lack, ms.
+    /// The age of the oldest change that an index may lack, over all led partitions, in ms.
     fn index_lag_ms(&self) -> u64 {
-        // The task of an index that was deleted is there for as long as its table has other readers.
+        // The task of a deleted index remains for as long as its table has other consumers.
         let is_read = |id: TaskId| {
             let feeds = self.leading(id.group).map(|(_, p)| &p.state.feeds);
             feeds.is_some_and(|feeds| feeds.iter().any(|feed| feed.id == id.feed))
@@ -458,7 +481,7 @@ impl Shard {
         let Some((id, read)) = self.feeder.sends.remove(&token) else {
             return;
         };
-        // Records of transactions are nobody's items.
+        // Transaction records do not count as expired items.
         let expires_items = id.job == Job::Expire
             && self.leading(id.group).map(|(_, p)| p.state.table) != self.records();
         let Some(task) = self.feeder.tasks.get_mut(&id) else {
@@ -476,7 +499,8 @@ impl Shard {
             }
             (_, Job::Settle) => {}
             (Ok(_), Job::Expire) => self.counts.expired_items += u64::from(expires_items),
-            // Changed meanwhile, or it will be met again: not at once, for its leader may have too much to do.
+            // Either the item has changed, or the next scan finds it again. Pause, because the
+            // leader may be overloaded.
             (Err(_), Job::Expire) => batch.next.rest_us = batch.next.rest_us.max(EXPIRE_PAGE_US),
             (Ok(_), Job::Sweep) => self.counts.tombstones_purged += 1,
             (Ok(_), _) => self.counts.index_entries += 1,
@@ -489,7 +513,7 @@ impl Shard {
         }
     }
 
-    /// Moves a task on by what is done of it, and begins what comes next.
+    /// Advances a task past its completed batches, and starts the next work.
     fn settle_task(&mut self, id: TaskId) {
         let now_us = self.now.mono_us;
         let logged = self.leading(id.group).map_or(0, |(_, p)| p.state.logged);
@@ -513,7 +537,7 @@ impl Shard {
                 }
                 self.continue_backfill();
             }
-            // Nobody waits for that.
+            // No client waits for tombstone GC, so it pauses for as long as it has run.
             Job::Sweep => task.not_before = task.not_before.max(now_us + took_us),
             _ => {}
         }
@@ -521,7 +545,7 @@ impl Shard {
         self.publish_ticket(id.group);
     }
 
-    /// Nothing comes of what was read.
+    /// Fails a task's current read, so that it is retried.
     fn fail_task(&mut self, id: TaskId) {
         if let Some(task) = self.feeder.tasks.get_mut(&id) {
             task.failed = true;
@@ -560,7 +584,7 @@ mod tests {
         }
     }
 
-    /// A shard that leads a partition with these readers, who lack something of its log.
+    /// A reactor that leads a partition with these consumers, which lag behind its change log.
     pub(super) fn leader(feeds: Vec<Feed>) -> Shard {
         let at = |ticks: u64| Now {
             mono_us: ticks * TICK_US,

@@ -1,4 +1,4 @@
-//! What a job reads next, and the writes that follow from the rows that were read.
+//! Determines what a job reads next, and derives its writes from the rows.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +17,28 @@ use crate::partition::feeds::{FeedKind, key_after, log_end};
 use crate::partition::{Partition, record_of, tombstone_of};
 use crate::time::Hybrid;
 
-/// Rows looked at in one go, bytes.
+/// The size of one read, in bytes.
 const READ_BYTES: u64 = 256 << 10;
-/// Entries in one request.
+/// The maximum number of index entries in one request.
 const ENTRIES_MAX: usize = 256;
 const ENTRIES_BYTES: usize = 512 << 10;
-/// Pause between two looks for expired items over a whole partition, µs.
+/// The default pause between TTL scans of a partition, in µs.
 const EXPIRE_US: u64 = 30_000_000;
-/// Pause between two pages of such a look, µs, and how many partitions of a shard are looked through at that pace. More of them go more slowly: a shard
-/// reads 25 MB a second for it at most, but where many have expired there is no pause.
+/// The pause between pages of a TTL scan, in µs. There is no pause while many items have expired.
 pub(super) const EXPIRE_PAGE_US: u64 = 100_000;
+/// The number of partitions that a reactor scans at full pace. More scans slow each other down, so
+/// that a reactor reads at most 25 MB per second for them.
 const EXPIRE_LOOKS: usize = 10;
-/// Expired items deleted in one go.
+/// The maximum number of expired items that are deleted per page.
 const EXPIRE_ROWS: u32 = 100;
-/// An item that expired longer ago than this is left alone, as the service does: five years.
+/// As in DynamoDB, an item that expired more than five years ago is not deleted.
 const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
-/// Pause after a read that found nothing, µs.
+/// The pause after a read that found nothing, in µs.
 const EMPTY_US: u64 = 50_000;
-/// The longest pause until a change is old enough to be trimmed, µs: the clock that says so may have been wrong.
+/// The longest wait for a change to become old enough to trim, in µs. It is bounded because the
+/// clock may have been wrong.
 const TRIM_MAX_US: u64 = 600_000_000;
-/// Where a position begins in a change's key: behind the group.
+/// The offset of the log position in a change's key, after the group id.
 const POSITION_AT: usize = 8;
 
 impl Shard {
@@ -85,7 +87,8 @@ impl Shard {
         })
     }
 
-    /// What follows from rows that were read; none if it can't be done now.
+    /// Derives a task's operations and its next progress from the rows that it has read. Returns
+    /// `None` if that is not possible now.
     pub(super) fn plan(
         &self,
         id: TaskId,
@@ -177,7 +180,8 @@ impl Shard {
         }
     }
 
-    /// Requests with entries, by partition of the index; none while one of the partitions is not known here.
+    /// Groups index entries into requests by index partition. Returns `None` if one of the
+    /// partitions is not known here yet.
     pub(super) fn group_entries(
         &self,
         keyspace: u64,
@@ -222,12 +226,12 @@ impl Shard {
     }
 }
 
-/// The least key behind `key`.
+/// The smallest key after `key`.
 fn behind(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// The changes that were made by `until_ms`, and the place of the last of them.
+/// The changes that were made by `until_ms`, and the progress after the last of them.
 fn changes_until(read: &RowsRead, until_ms: u64, done: &Progress) -> (Vec<Change>, Progress) {
     let mut changes = Vec::new();
     let mut next = Progress {
@@ -235,7 +239,7 @@ fn changes_until(read: &RowsRead, until_ms: u64, done: &Progress) -> (Vec<Change
         ..done.clone()
     };
     for row in &read.rows {
-        // What can't be read was written by a newer version, and is for its readers.
+        // A change that cannot be decoded was written by a newer version, for its own consumers.
         let Ok(change) = Change::decode(row.value.clone()) else {
             continue;
         };
@@ -252,7 +256,8 @@ fn changes_until(read: &RowsRead, until_ms: u64, done: &Progress) -> (Vec<Change
     (changes, next)
 }
 
-/// How long until the oldest change that was read is from `until_ms`, and so is trimmed.
+/// The time until the oldest change that was read can be trimmed, in µs. `until_ms` is the current
+/// trim horizon.
 fn until_due_us(read: &RowsRead, until_ms: u64) -> u64 {
     let oldest = read.rows.first();
     let oldest = oldest.and_then(|row| Change::decode(row.value.clone()).ok());
@@ -261,8 +266,8 @@ fn until_due_us(read: &RowsRead, until_ms: u64) -> u64 {
     left_us.clamp(SWEEP_US, TRIM_MAX_US)
 }
 
-/// The pause after a page of a look for expired items, while so many partitions are looked through; none as long as there are many of them,
-/// or they would come faster than they go.
+/// The pause after a page of a TTL scan, given the number of active scans. There is none while
+/// pages hold many expired items, or items could expire faster than they are deleted.
 fn expire_rest_us(read: &RowsRead, looks: usize) -> u64 {
     let found = read.rows.iter().map(|row| row.key.len() + row.value.len());
     let is_rich =
@@ -273,7 +278,7 @@ fn expire_rest_us(read: &RowsRead, looks: usize) -> u64 {
     }
 }
 
-/// Deletes an item that expired, if it is still of the version that was read.
+/// Deletes an expired item, on condition that it still has the version that was read.
 fn delete_of(table: u64, row: &Row) -> Option<Operation> {
     let version = Record::parse(&row.value).ok()?.clock;
     Some(Operation::Write(Write {
@@ -289,7 +294,8 @@ fn delete_of(table: u64, row: &Row) -> Option<Operation> {
     }))
 }
 
-/// Deletes records of transactions that expired, all with one command: no index or stream follows their table, and each transaction leaves one.
+/// Deletes expired transaction records with one command. Every transaction leaves a record, and
+/// their table has no index or stream.
 fn forget_records(table: u64, rows: &[Row]) -> Option<Operation> {
     let forget = |row: &Row| {
         Some(Entry {

@@ -1,22 +1,25 @@
-//! From when on tombstones may be forgotten.
+//! The safe point of tombstone GC.
 
 use std::collections::VecDeque;
 
-/// Steps in which a log ripens, in the time that a tombstone is kept.
+/// The number of steps in which the safe point advances during one tombstone retention period.
 const RIPE_STEPS: u64 = 240;
 
-/// How much of a change log all indexes have had for as long as a tombstone is kept. That is told by the monotonic clock alone: a wall clock that
-/// is set ahead would make old what is still on its way.
+/// The change log offset that all indexes have had for at least the tombstone retention period. It
+/// uses only the monotonic clock, because a wall clock that jumps ahead would age writes that are
+/// still in flight.
 #[derive(Debug, Default)]
 pub struct Ripe {
-    /// [`ReplicaState::logged`](crate::partition::command::ReplicaState::logged) up to which it is so.
+    /// The safe point, as a value of
+    /// [`ReplicaState::logged`](crate::partition::command::ReplicaState::logged).
     pub logged: u64,
-    /// Up to which it will be, and when, ms: a few steps, since all at once would be a burst of work.
+    /// Future safe points, with the time at which each takes effect, in ms. Small steps avoid a
+    /// burst of work.
     next: VecDeque<(u64, u64)>,
 }
 
 impl Ripe {
-    /// By now all indexes have the log up to `sent`.
+    /// Records that all indexes have the log up to `sent`, and advances the safe point.
     pub fn look(&mut self, sent: u64, now_ms: u64, kept_ms: u64) {
         while let Some((logged, at_ms)) = self.next.front().copied()
             && now_ms >= at_ms

@@ -1,14 +1,19 @@
-//! A change log that is kept for indexes alone is short where their entries only come, or change where they lie.
+//! Keeps the change log short if only indexes consume it, and their entries are only inserted or
+//! updated in place.
 //!
 //! ```text
-//!   change log  ├── cut ──┼── sent; made no tombstone ──┼── not sent ──►
-//!                         sweep ───── at once, unread ──► the slowest index
+//!   change log  ├── trimmed ──┼── sent, without tombstones ──┼── not sent ──►
+//!                       tombstone GC ── skips, unread ──► slowest index
 //! ```
-//! Changes are kept behind the indexes so that their tombstones can be purged a minute later. Those behind the last that made one are passed at once, and
-//! not read a second time. The log is cut while most of them are still in the engine's memory, and these are never flushed.
 //!
-//! Invariant: the sweep passes unread only what this leader has read for every index, in this term. A tombstone of another reading that this one
-//! did not make is replaced by an entry of this one: a later change of the same batch has brought the row back.
+//! Changes are retained after the indexes have them, so that their tombstones can be purged a
+//! minute later. Tombstone GC skips the changes after the last one that produced a tombstone,
+//! without reading them again. Most of them are then trimmed while still in the engine's memory,
+//! and are never flushed.
+//!
+//! Invariant: tombstone GC skips only changes that this leader has read for every index in the
+//! current term. If another pass over them produced a tombstone and this one did not, an entry of
+//! this pass replaces it, because a later change in the same batch restored the row.
 
 use kv_model::encoding::record::Record;
 
@@ -19,9 +24,10 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::feeds::{Feed, FeedKind, SWEEP};
 
-/// Ticks between two cuts of a log: few, since reads of the log pass over what each cut leaves.
+/// Ticks between trims of a change log. Trims are infrequent, because reads of the log must skip
+/// the deletion markers that each one leaves.
 const CUT_TICKS: u64 = 50;
-/// It is cut sooner where so many bytes were swept.
+/// A log is trimmed sooner once tombstone GC has passed this many bytes.
 const CUT_BYTES: u64 = 256 << 10;
 
 pub(super) fn has_tombstone(operations: &[Operation]) -> bool {
@@ -41,7 +47,7 @@ fn sweep_of(group: GroupId) -> TaskId {
 }
 
 impl Shard {
-    /// Moves the sweep up to the slowest index if no tombstone lies between them.
+    /// Advances tombstone GC to the slowest index if no change between them produced a tombstone.
     pub(super) fn pass_unburied(&mut self, id: GroupId) {
         if let Some(to) = self.unburied(id)
             && let Some(sweep) = self.feeder.tasks.get_mut(&sweep_of(id))
@@ -73,9 +79,9 @@ impl Shard {
         })
     }
 
-    /// Whether a log that has something to lose is to be cut now; it counts as cut then.
+    /// Whether a log with consumed changes should be trimmed now. If so, records the trim.
     pub(super) fn is_time_to_cut(&mut self, id: GroupId) -> bool {
-        // Also where readers have come to rest.
+        // The periodic trim also covers consumers that have become idle.
         let is_due = self.ticks.is_multiple_of(CUT_TICKS);
         let Some(sweep) = self.feeder.tasks.get_mut(&sweep_of(id)) else {
             return is_due;

@@ -1,4 +1,4 @@
-//! What is under way for the readers of change logs, and how far it is.
+//! The state and progress of the jobs that serve change log consumers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,13 +9,15 @@ use crate::admission::background::Work;
 use crate::ids::GroupId;
 use crate::partition::feeds::Feed;
 
-/// Distinguishes the feeder's tokens from the rim's.
+/// The bit that distinguishes the changefeed worker's request tokens from the runtime's.
 pub(super) const TOKEN: u64 = 1 << 63;
-/// Batches that are on their way to one index at a time, and how long after the last another one begins, µs: one that takes longer than most would keep
-/// all later changes waiting.
+/// The maximum number of batches in flight to one index. With only one, a slow batch would delay
+/// all later changes.
 const BATCHES_MAX: usize = 4;
+/// The minimum time between the starts of overlapping batches, in µs.
 const BETWEEN_US: u64 = 10_000;
-/// The second pause after a failure, µs; each is twice the one before. The first try again is at once: it sends to the partitions that there are by then.
+/// The back-off before the second retry, in µs. It doubles each time. The first retry is immediate,
+/// because it uses the current partitions.
 const PAUSE_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 200_000;
 
@@ -48,27 +50,27 @@ pub(super) struct TaskId {
     pub(super) job: Job,
 }
 
-/// The requests that followed from one read.
+/// The requests that were derived from one read.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) read: u64,
-    /// Without an answer.
+    /// The number of requests without a response.
     pub(super) left: usize,
-    /// One of them was refused: this batch and all behind it are read again.
+    /// Whether a request was rejected. This batch and all later ones are then read again.
     pub(super) failed: bool,
-    /// How far the task is once all are done.
+    /// The task's progress once all requests have succeeded.
     pub(super) next: Progress,
 }
 
-/// How far a task is.
+/// The progress of a task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Progress {
-    /// A position of the log, or a row.
+    /// A position in the change log, or a row key.
     pub(super) at: Bytes,
     pub(super) logged: u64,
-    /// Nothing more to do for so long, µs.
+    /// The pause before the next read, in µs.
     pub(super) rest_us: u64,
-    /// When the newest of its changes was made, ms.
+    /// When the newest processed change was made, in ms.
     pub(super) newest_ms: u64,
 }
 
@@ -81,7 +83,7 @@ impl Progress {
         }
     }
 
-    /// With a pause if it did not move.
+    /// Sets the pause to `pause_us` if the read made no progress.
     pub(super) fn rested(self, pause_us: u64) -> Progress {
         let rest_us = if self.rest_us > 0 { pause_us } else { 0 };
         Progress { rest_us, ..self }
@@ -91,26 +93,28 @@ impl Progress {
 #[derive(Debug, Default)]
 pub(super) struct Task {
     pub(super) term: u64,
-    /// Rows are being read for it.
+    /// Whether a read is in flight.
     pub(super) reads: bool,
-    /// When it last began to read, monotonic µs.
+    /// When the last read started, in monotonic µs.
     pub(super) asked_at: u64,
-    /// What is on its way, in the order in which it was read.
+    /// The batches in flight, in the order in which they were read.
     pub(super) batches: VecDeque<Batch>,
-    /// A read or a batch failed: all behind `done` is read again, once nothing is on its way any more.
+    /// Whether a read or a batch has failed. Once nothing is in flight, the task restarts from
+    /// `done`.
     pub(super) failed: bool,
-    /// Times that it failed since it last got on.
+    /// The number of failures since the last progress.
     pub(super) failures: u32,
     pub(super) done: Progress,
     pub(super) not_before: u64,
-    /// Wall clock from which on changes may wait, ms; 0: none do.
+    /// The wall-clock time since which changes may be waiting, in ms, or 0 if none are.
     pub(super) behind_ms: u64,
-    /// Monotonic ms since when the parent is known to have sent everything.
+    /// Since when the parent is known to have sent all its changes, in monotonic ms.
     pub(super) sent_ms: Option<u64>,
     pub(super) ripe: Ripe,
-    /// Of a feed: behind this `logged` nothing that it has read made a tombstone. What lies before its beginning may have.
+    /// For propagation: no change that the task has read after this `logged` offset produced a
+    /// tombstone. Changes from before the task started may have.
     pub(super) buried: u64,
-    /// Of a sweep: its `logged` when the log was last cut in this term.
+    /// For tombstone GC: its `logged` offset when the log was last trimmed in this term.
     pub(super) cut: u64,
 }
 
@@ -119,12 +123,12 @@ impl Task {
         !self.reads && self.batches.is_empty()
     }
 
-    /// How far it is once all that is on its way is done: there the next read begins.
+    /// The progress once all batches in flight have completed. The next read starts there.
     pub(super) fn ahead(&self) -> &Progress {
         self.batches.back().map_or(&self.done, |batch| &batch.next)
     }
 
-    /// Whether it may begin something now.
+    /// Whether the task may start a read now.
     pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
         let may_join = job == Job::Feed
             && self.batches.len() < BATCHES_MAX
@@ -135,8 +139,8 @@ impl Task {
             && (self.batches.is_empty() || may_join)
     }
 
-    /// Moves on by what is done, in the order in which it was read: all before a position has reached its reader. The partition has logged
-    /// `logged` by now.
+    /// Advances past the completed batches in read order, so that all changes before a checkpoint
+    /// have reached the consumer. `logged` is the current end of the change log.
     pub(super) fn settle(&mut self, logged: u64, now_us: u64) {
         let is_done = |batch: &Batch| batch.left == 0 && !batch.failed;
         while self.batches.front().is_some_and(is_done)
@@ -167,12 +171,12 @@ impl Task {
     }
 }
 
-/// What leaders of this shard do for readers of their change logs.
+/// The changefeed jobs of the partitions that a reactor leads.
 #[derive(Debug, Default)]
 pub struct Feeder {
     pub(super) tasks: BTreeMap<TaskId, Task>,
     pub(super) reads: BTreeMap<u64, TaskId>,
-    /// By token, with the read that the request followed from.
+    /// By request token: the task, and the read that the request was derived from.
     pub(super) sends: BTreeMap<u64, (TaskId, u64)>,
     pub(super) next_token: u64,
     /// The tasks that have a step of background work in flight.
@@ -195,7 +199,7 @@ impl Feeder {
         self.reads.contains_key(&read)
     }
 
-    /// The task in this term; what was under way in another is forgotten.
+    /// Returns the task for this term. A task from another term is discarded and started anew.
     pub(super) fn task(
         &mut self,
         id: TaskId,
@@ -222,13 +226,14 @@ impl Feeder {
         self.running.iter().any(|id| id.job.work() == Some(work))
     }
 
-    /// Partitions that are being looked through for expired items.
+    /// The number of partitions with a TTL scan in progress.
     pub(super) fn looked_through(&self) -> usize {
         let looks = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
         looks.filter(|(_, task)| !task.done.at.is_empty()).count()
     }
 
-    /// Wall clock from which on changes may wait for one of these indexes; none if none do.
+    /// The wall-clock time since which changes may be waiting for an index that passes the filter,
+    /// or `None` if none are.
     pub(super) fn behind_since_ms(&self, is_read: impl Fn(TaskId) -> bool) -> Option<u64> {
         let tasks = self.tasks.iter();
         let behind = tasks.filter(|(id, task)| id.job == Job::Feed && task.behind_ms > 0);
@@ -245,7 +250,7 @@ impl Feeder {
         self.sends.retain(|_, (task, _)| *task != id);
     }
 
-    /// Forgets the tasks of all groups but these, which are in order.
+    /// Drops the tasks of all groups except `groups`, which must be sorted.
     pub(in crate::shard) fn keep_groups(&mut self, groups: &[GroupId]) {
         let tasks = self.tasks.keys();
         let others = tasks.filter(|task| groups.binary_search(&task.group).is_err());

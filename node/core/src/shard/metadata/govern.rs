@@ -1,4 +1,5 @@
-//! What the metadata leader decides by itself: who is down or given up, where replicas are wanted, which leaders and partitions move.
+//! The scheduling loop of the metadata leader. It marks nodes down or failed, sets the target
+//! replicas of groups, and starts leader transfers and splits.
 
 use bytes::Bytes;
 
@@ -16,16 +17,18 @@ use crate::moves::{permit, plan};
 use crate::time::Now;
 use crate::wire::{Lead, RequestId};
 
-/// The metadata are without a leader for so long only where nodes are away: an election takes seconds, µs.
+/// An election takes seconds, so the metadata lacks a leader for this long only if nodes are down,
+/// in µs.
 const UNGOVERNED_US: u64 = 60_000_000;
-/// Members, and load, are looked over this often though nothing changed, µs.
+/// Membership and load are checked at this interval even if nothing has changed, in µs.
 const LOOK_AGAIN_US: u64 = 5_000_000;
-/// Load is looked over this often, µs; more seldom by as much for each so many partitions, since a look is a pass over all.
+/// The interval between load checks, in µs. A check is a pass over all partitions, so the interval
+/// grows by this much for every `GROUPS_PER_LOAD_INTERVAL` partitions.
 const RELIEVE_US: u64 = 500_000;
 const RELIEVE_GROUPS: u64 = 20_000;
 
 impl Metadata {
-    /// What this leader knows of all groups.
+    /// The scheduler's status of all groups, or `None` unless this replica is the serving leader.
     pub fn governed(&self, now: Now) -> Option<Governed> {
         if !self.serving {
             return None;
@@ -68,7 +71,7 @@ impl Metadata {
         self.builds.list(&self.state)
     }
 
-    /// There is a leader, here or elsewhere.
+    /// Records that the metadata has a leader, on this node or another.
     fn note_governed(&mut self, now: Now) {
         if now.mono_us > self.governed_at + UNGOVERNED_US {
             self.governed_from = now.mono_us;
@@ -76,7 +79,8 @@ impl Metadata {
         self.governed_at = now.mono_us;
     }
 
-    /// What the leader does about nodes and members; called each tick, and on those who hear a leader too.
+    /// Updates node states and target replicas. Call it in every tick, also on followers that hear
+    /// from a leader.
     pub fn govern(&mut self, group: &mut Group, now: Now) {
         self.note_governed(now);
         if !self.serving || !group.may_propose() {
@@ -89,7 +93,8 @@ impl Metadata {
         if let Some(back) = self.finished_permit(now) {
             self.want(group, Change::ReturnPermit(back));
         }
-        // A look costs a pass over all groups: again after a change, or for what only time changes.
+        // Planning takes a pass over all groups. Repeat it only after a change, or periodically for
+        // conditions that depend on time.
         let (revision, at_us) = self.settled_at;
         if revision == self.state.revision() && now.mono_us < at_us + LOOK_AGAIN_US {
             return;
@@ -117,10 +122,10 @@ impl Metadata {
         }
     }
 
-    /// Evens load out: has partitions split, and answers which leaders are to hand over. A partition with fewer than `hot` requests a second
-    /// is let be.
+    /// Balances load: proposes splits, and returns the leader transfers to request. A partition
+    /// with fewer than `hot` requests per second is not split.
     pub fn relieve(&mut self, group: &mut Group, hot: f64, now: Now) -> Vec<(NodeId, Lead)> {
-        // What all leaders say is to be known first.
+        // Wait until all partition leaders have had time to report.
         let begins = self.served_from + DOWN_US;
         let (revision, at_us) = self.relieved_at;
         let is_calm = revision == self.state.revision()
@@ -179,8 +184,8 @@ impl Metadata {
         leads
     }
 
-    /// Gives partitions new positions if the nodes are uneven, and returns how many. Call it before
-    /// [`Self::govern`], whose moves it may hold back.
+    /// Gives partitions new placement tokens if the nodes are uneven, and returns how many. Call it
+    /// before [`Self::schedule`], whose moves it may hold back.
     pub fn even_out(&mut self, group: &mut Group, calm_us: u64, now: Now) -> u64 {
         if !self.serving || !group.may_propose() {
             return 0;
@@ -211,7 +216,7 @@ impl Metadata {
         count
     }
 
-    /// Who fell silent, who is back, and who was away for too long.
+    /// Finds the nodes that have gone down, have come back, or have been down for too long.
     fn node_changes(&self, now: Now) -> Vec<NodeChange> {
         if now.mono_us < self.served_from + DOWN_US {
             return Vec::new();
@@ -219,10 +224,11 @@ impl Metadata {
         let cluster = &self.state.cluster;
         let repair_after = cluster.repair_after_ms();
         let is_late = |node: &Node| now.wall_ms > node.down_since_ms.saturating_add(repair_after);
-        // The cluster may have been switched off: who was down then has as long to come back as who goes down now.
+        // The whole cluster may have been off. A node that was down before gets as long to return
+        // as one that goes down now.
         let waited_us = repair_after.saturating_mul(1000);
         let begins = self.governed_from.saturating_add(waited_us);
-        // Who was taken away for a restart may be away for as long as that was given.
+        // A node that holds the restart lock may stay down until the lock expires.
         let restarts = |node: &Node| {
             let mut permit = cluster.permit.iter();
             permit.any(|permit| permit.node == node.id && now.wall_ms < permit.expires_ms)
@@ -245,13 +251,14 @@ impl Metadata {
                     NodeEvent::Heard
                 }
                 NodeState::Down if is_overdue(node) && self.state.may_lose(node) => NodeEvent::Lose,
-                // Where nobody could take over what it holds it stays, until others have come.
+                // If no other node can take over its replicas, the node stays until more nodes
+                // join.
                 NodeState::Down | NodeState::Draining
                     if is_overdue(node) && !node.overdue && !node.lost =>
                 {
                     NodeEvent::Overdue
                 }
-                // A person has changed what nodes are waited for.
+                // An administrator has raised the repair delay.
                 NodeState::Down | NodeState::Draining
                     if node.overdue && !is_late(node) && !node.lost =>
                 {
@@ -269,6 +276,7 @@ impl Metadata {
         changes
     }
 
+    /// Checks whether a node may take the restart lock. The error is the reason for the rejection.
     pub(super) fn may_spare(&self, ask: &TakePermit, now: Now) -> Result<(), String> {
         let node = ask.permit.node;
         if let Some(out) = &self.state.cluster.permit {
@@ -283,7 +291,7 @@ impl Metadata {
         permit::spare(&self.state, &self.reports, node, now.mono_us).map_err(|why| why.to_string())
     }
 
-    /// The permit that is out, if its node has started again and caught up, or was removed and never will.
+    /// The restart lock to release, if its node has restarted and caught up, or was removed.
     fn finished_permit(&self, now: Now) -> Option<ReturnPermit> {
         let out = self.state.cluster.permit.as_ref()?;
         let back = ReturnPermit {
@@ -295,7 +303,7 @@ impl Metadata {
             Some(node) => {
                 let is_up = match node.state() {
                     NodeState::Up => true,
-                    // One that is kept empty restarts as any other does.
+                    // A drained node restarts like any other.
                     NodeState::Draining => node.down_since_ms == 0,
                     _ => false,
                 };
@@ -312,10 +320,11 @@ impl Metadata {
         done.then_some(back)
     }
 
-    /// Proposes a change of the leader's own; one that can't be proposed now is wanted again later.
+    /// Proposes a change that the leader itself has decided on. If the proposal is dropped, a later
+    /// check proposes it again.
     pub(super) fn want(&mut self, group: &mut Group, change: Change) {
         self.own_requests += 1;
-        // Unique over leaders, since a term has one.
+        // The id is unique across leaders, because a term has only one.
         let number = group.term() << 32 | self.own_requests & 0xffff_ffff;
         let id = RequestId {
             origin: OWN_ORIGIN,
@@ -392,7 +401,8 @@ mod tests {
             wall_ms: day_ms + 2,
         };
         let (start, day_us) = (2 * UNGOVERNED_US, 1000 * day_ms);
-        // Whether the node is given up by a leader that has just been elected, after there was none for `gap_us` at noon.
+        // Whether a newly elected leader marks the node failed, if there was no leader for `gap_us`
+        // at noon.
         let is_lost_after = |state: &MetaState, gap_us: u64, end_us: u64| {
             let mut metadata = Metadata::new(ReplicaState::default(), state.clone());
             let noon = start + day_us / 2;

@@ -1,4 +1,5 @@
-//! What the metadata's leader does for tables, indexes and streams by itself: they become active, go through their phases, and go.
+//! The metadata leader's lifecycle management for tables, indexes and streams: it activates them,
+//! advances their phases and drops them.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +9,18 @@ use crate::meta::records::{Index, Stream, Table, TableState};
 use crate::meta::wire::{Change, EndTable, FeedReport, IndexId};
 use crate::time::Now;
 
-/// The time, and how long it has to take.
+/// The current time, and the durations that lifecycle transitions depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub now: Now,
     pub phases: IndexPhases,
-    /// Changes are kept for streams so long, ms.
+    /// The retention of stream records, in ms.
     pub stream_ms: u64,
 }
 
 impl Pace {
-    /// When a stream goes, wall clock, ms: a while after it has ended; never as long as it runs.
+    /// The wall-clock time at which a stream is dropped, in ms: one retention period after its end,
+    /// or never if it is active.
     fn goes_at(&self, stream: &Stream) -> u64 {
         match stream.ended_ms {
             0 => u64::MAX,
@@ -27,14 +29,19 @@ impl Pace {
     }
 }
 
-/// How long the phases of an index that is added to a table last at least, µs; but one that is no vector index ends them once it is filled.
-/// What is done in them is done when it is done; but programs that were written for the service look for each phase of a vector index by
-/// `DescribeTable` every second, or every five, and wait for what they would never see.
+/// The minimum durations of the phases of an index that is added to a table, in µs. An index other
+/// than a vector index skips them once its backfill is complete.
+///
+/// The work may finish sooner. But programs written for DynamoDB poll `DescribeTable` every one to
+/// five seconds for each phase of a vector index, and would wait forever for a phase that they
+/// missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexPhases {
-    /// `Updating`: partitions are made ready. Time for a few requests in a row.
+    /// The table is `Updating` while partitions are allocated. The default allows for a few
+    /// consecutive requests.
     pub allocation_us: u64,
-    /// The table is `Active`, the index is filled. More than five seconds and a request.
+    /// The table is `Active` while the index is backfilled. The default exceeds five seconds plus
+    /// one request.
     pub filling_us: u64,
 }
 
@@ -48,10 +55,11 @@ impl Default for IndexPhases {
 }
 
 impl Metadata {
-    /// A node says how far the indexes and streams in the making are in the partitions that it leads.
+    /// Records which new indexes and streams are ready in the partitions that a node leads.
     pub fn on_feeds(&mut self, feeds: &[FeedReport]) {
         for report in feeds {
-            // One that was split since speaks of a part of its range alone, and the other part is not known here yet.
+            // A report from after a split covers only part of the recorded range, and the other
+            // part is not known here yet.
             let known = self.state.groups.get(&report.group);
             if known.is_some_and(|group| report.range_version <= group.range_version) {
                 self.kept_at = None;
@@ -61,13 +69,13 @@ impl Metadata {
         }
     }
 
-    /// Whether every partition of a table has set up a reader of its change log.
+    /// Whether a change log consumer is ready in every partition of a table.
     fn is_fed(&self, table: u64, reader: u64) -> bool {
         let mut groups = self.state.groups_of(table);
         groups.all(|group| self.fed.contains(&(group.id, reader)))
     }
 
-    /// What becomes of the indexes and streams of a table.
+    /// Adds the changes that advance a table's indexes and streams to `changes`.
     fn keep_readers(
         &self,
         table: &Table,
@@ -79,12 +87,13 @@ impl Metadata {
             table: table.id,
             index,
         };
-        // A table is ready with the last of its indexes, not a moment later: whoever sees the index active or gone may go on.
+        // A table becomes ready together with its last index, because a client that sees the index
+        // active or gone may proceed immediately.
         let (mut steps, mut settled) = (Vec::new(), true);
         for index in table.indexes.iter().filter(|index| !index.local) {
             let is_filled = || self.is_fed(table.id, index.id);
             let step = match index.state() {
-                // A small table has its index before anybody sees it being filled.
+                // The index of a small table becomes active before any client sees the backfill.
                 TableState::Creating if index.vector.is_none() && is_filled() => {
                     Some(Change::IndexReady(id(index.id)))
                 }
@@ -103,7 +112,8 @@ impl Metadata {
         let ready = table.state() == TableState::Updating
             && settled
             && streams.all(|stream| stream.ended_ms > 0 || self.is_fed(table.id, stream.id));
-        // Whoever sees an index active may change the table at once; one that goes is gone as soon as the table is ready.
+        // The order matters. A client that sees an index active may change the table immediately,
+        // and a deleted index must be gone once the table is ready.
         let (filled, others): (Vec<Change>, Vec<Change>) = steps
             .into_iter()
             .partition(|step| matches!(step, Change::IndexReady(_)));
@@ -115,8 +125,9 @@ impl Metadata {
         changes.extend(drop_streams(table, pace));
     }
 
-    /// What becomes of a table that is being deleted, or was: its streams stay for their time, unless a disk that holds them is nearly full.
-    /// To delete a table is how people make room, and there a partition could not even commit that it drops its items.
+    /// Adds the changes that advance a table's deletion to `changes`. Its streams are retained for
+    /// their usual time, unless a disk that holds them is low on space. Users delete tables to free
+    /// space, and on such a disk a partition could not even commit the deletion of its items.
     fn keep_deleted(&self, table: &Table, pace: &Pace, changes: &mut Vec<Change>) {
         let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
         let is_in_the_way =
@@ -131,7 +142,7 @@ impl Metadata {
         }
     }
 
-    /// Whether the phase of an index that was added to a table has lasted as long as it has to.
+    /// Whether the current phase of a new index has lasted for its minimum duration.
     fn has_lasted(&self, index: &Index, pace: &Pace) -> bool {
         let least = match index.allocating {
             true => pace.phases.allocation_us,
@@ -143,7 +154,8 @@ impl Metadata {
         }
     }
 
-    /// Notes which phases have begun. A new leader counts from its own beginning: a phase lasts longer then, never shorter.
+    /// Records when each phase began. A new leader restarts the count, which can only lengthen a
+    /// phase.
     fn note_phases(&mut self, now: Now) {
         let tables = self.state.tables.values();
         let indexes = tables.flat_map(|table| &table.indexes);
@@ -158,7 +170,8 @@ impl Metadata {
         }
     }
 
-    /// Whether all partitions of a new table and of its indexes have leaders, and its change logs readers.
+    /// Whether all partitions of a new table and its indexes have leaders, and all its change log
+    /// consumers are ready.
     fn is_made(&self, table: &Table) -> bool {
         let keyspaces = table
             .indexes
@@ -176,7 +189,8 @@ impl Metadata {
                 .all(|(reader, _)| self.is_fed(table.id, reader))
     }
 
-    /// What the leader does by itself: tables become active, deleted ones go.
+    /// Proposes the lifecycle changes that are due, such as activating new tables and dropping
+    /// deleted ones.
     pub fn housekeeping(&mut self, group: &mut Group, drop_tables: bool, pace: &Pace) {
         let revision = self.state.revision();
         let is_kept = |(at, until_ms): (u64, u64)| at == revision && pace.now.wall_ms < until_ms;
@@ -204,7 +218,7 @@ impl Metadata {
         let groups = &self.state.groups;
         self.led.retain(|g| groups.contains_key(g));
         self.fed.retain(|(g, _)| groups.contains_key(g));
-        // A phase ends by time alone.
+        // A phase ends without a new revision, so keep checking while any is running.
         if changes.is_empty() && drop_tables && self.phases.is_empty() {
             let streams = self.state.tables.values().flat_map(|table| &table.streams);
             let until_ms = streams.map(|s| pace.goes_at(s)).min().unwrap_or(u64::MAX);
@@ -225,7 +239,7 @@ impl Metadata {
     }
 }
 
-/// Drops the streams of a table of which nothing is shown any more.
+/// Drops the streams of a table whose records have all expired.
 fn drop_streams(table: &Table, pace: &Pace) -> impl Iterator<Item = Change> {
     let is_over = |stream: &&Stream| pace.goes_at(stream) <= pace.now.wall_ms;
     let over = table.streams.iter().filter(is_over);
@@ -289,13 +303,13 @@ mod tests {
         metadata.note_phases(pace(59).now);
         assert!(!metadata.has_lasted(&index, &pace(59)));
         assert!(metadata.has_lasted(&index, &pace(60)));
-        // Filled for a time of its own, from the moment in which that is seen.
+        // The backfill phase has its own duration, counted from when the leader observes it.
         index.allocating = false;
         set(&mut metadata, &index);
         metadata.note_phases(pace(70).now);
         assert!(!metadata.has_lasted(&index, &pace(169)));
         assert!(metadata.has_lasted(&index, &pace(170)));
-        // One that is made with its table has no phases, and none stay of what is gone.
+        // An index that is created with its table has no phases. Finished phases are forgotten.
         index.backfilling = false;
         assert!(metadata.has_lasted(
             &Index {
@@ -309,7 +323,7 @@ mod tests {
         assert!(metadata.phases.is_empty());
     }
 
-    /// The metadata of one table, and their group with this replica alone, which leads it.
+    /// Metadata with one table, and a group whose only replica is the leader.
     fn leading(table: Table) -> (Metadata, Group) {
         let conf = ConfState {
             voters: vec![1],
@@ -409,7 +423,7 @@ mod tests {
             group.last_index() - before
         };
         assert_eq!([wants(&mut metadata), wants(&mut metadata)], [1, 0]);
-        // It was applied, and the table has changed again since.
+        // The change was applied, and the table has been updated again since.
         metadata.replica.applied_index = 2;
         assert_eq!(wants(&mut metadata), 1);
     }
@@ -432,7 +446,7 @@ mod tests {
             range_version,
         };
         metadata.state.groups.insert(7, record(7, 1));
-        // It has been split, and no record names the other part yet.
+        // The partition has split, and the child has no record yet.
         metadata.on_feeds(&[says(7, 2)]);
         assert!(!metadata.is_fed(1, 9));
         for group in [7, 8] {

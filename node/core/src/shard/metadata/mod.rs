@@ -1,4 +1,10 @@
-//! The metadata group's replica: its log's commands change the [`MetaState`]; its leader answers requests and feeds the watchers.
+//! The replica of the metadata group. The commands in its log change the [`MetaState`]. Its leader
+//! responds to requests and notifies watchers.
+//!
+//! # Modules
+//! - `govern`: the leader's scheduling loop, for nodes, replicas and load.
+//! - `housekeeping`: the lifecycle of tables, indexes and streams.
+//! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
 
 mod blocked_splits;
 mod builds;
@@ -36,11 +42,11 @@ use crate::store::{Batch, Keyspace};
 use crate::time::Now;
 use crate::wire::{Kind, RequestId};
 
-/// A watcher that has not asked again for this long is forgotten, µs.
+/// A watcher is dropped if it has not renewed its watch for this long, in µs.
 const WATCH_US: u64 = 5_000_000;
-/// Requests that wait for their outcome.
+/// The maximum number of requests that wait for their outcome.
 const REQUESTS_MAX: usize = 4096;
-/// Origin of the requests that the leader makes itself.
+/// The origin in the ids of the leader's own requests.
 const OWN_ORIGIN: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -53,30 +59,32 @@ struct Watcher {
 /// Messages to send.
 pub type Sends = Vec<(ReplyTo, Kind)>;
 
-/// What the metadata leader knows by the reports of all other leaders.
+/// The state of the cluster that the metadata leader derives from the reports of all partition
+/// leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Governed {
     pub health: Health,
-    /// By node: the partitions that it leads.
+    /// By node: the number of partitions that it leads.
     pub leaders: BTreeMap<u64, u64>,
-    /// Nodes without which a group would have no quorum, or nobody knows.
+    /// The nodes without which a group would lose its quorum, or for which that is unknown.
     pub needed: BTreeSet<u64>,
-    /// Nodes whose disks have no room for partitions that are to come.
+    /// The nodes that are too low on disk space for new replicas.
     pub crowded: BTreeSet<u64>,
-    /// Replicas that live and are close behind.
+    /// The replicas that are alive and nearly caught up.
     pub close: BTreeSet<u64>,
-    /// Nodes that have a replica by the word of its leader, which may be ahead of the records.
+    /// The nodes that hold a replica according to its leader, which may be ahead of the records.
     pub hold: BTreeSet<u64>,
-    /// By group: the node that leads it, its load, and its bytes.
+    /// By group: the leader's node, the load, and the size in bytes.
     pub heats: BTreeMap<u64, (u64, Heat, u64)>,
-    /// By group: bytes of it that newcomers have in transfers under way, and of all of it.
+    /// By group: the bytes that learners have received in running transfers, and the group's size.
     pub moving: BTreeMap<u64, (u64, u64)>,
-    /// Bytes that moves have sent since the last time that nothing was left to do, and those a second.
+    /// The bytes that moves have sent since the last time that no move was pending.
     pub moved_bytes: u64,
+    /// The rate of moves, in bytes per second.
     pub moved_rate: f64,
-    /// By node: processor time a second, µs.
+    /// By node: the CPU time per second, in µs.
     pub cpu_us: BTreeMap<u64, u64>,
-    /// By group: rows that are too much for it and that no split relieves.
+    /// By group: the hot key, whose load no split can divide.
     pub hot_keys: BTreeMap<u64, Bytes>,
     pub blocked_splits: BlockedSplits,
     pub index_builds: Vec<IndexBuild>,
@@ -95,6 +103,7 @@ impl Governed {
     }
 }
 
+/// The state machine of a metadata replica, with the in-memory state of its leader.
 #[derive(Debug)]
 pub struct Metadata {
     pub replica: ReplicaState,
@@ -102,43 +111,47 @@ pub struct Metadata {
     source: Source,
     rejected_splits: RejectedSplits,
     serving: bool,
-    /// By log index: (request, whom to answer, term).
+    /// By log index: the request, where to send the response, and the term of the proposal.
     proposed: BTreeMap<u64, (RequestId, ReplyTo, u64)>,
     waiting: Vec<(MetaRequest, ReplyTo)>,
     watchers: BTreeMap<NodeId, Watcher>,
     /// Partitions reported to have a leader.
     led: BTreeSet<u64>,
-    /// (partition, index or stream) that are reported to be set up.
+    /// The pairs of partition and consumer (an index or a stream) that were reported ready.
     fed: BTreeSet<(u64, u64)>,
-    /// By index that is added to a table: its phase, whether of allocation, and since when this leader knows it in it, monotonic µs.
+    /// By new index: whether it is in the allocation phase, and when this leader first saw the
+    /// current phase, in monotonic µs.
     phases: BTreeMap<u64, (bool, u64)>,
-    /// By table: log index of the word that it is ready, until that is applied. Said twice it might come behind a change that it knows
-    /// nothing of.
+    /// By table: the log index of the proposed `TableReady`, until it is applied. A second proposal
+    /// could be applied after a later update, and wrongly mark that update complete.
     readied: BTreeMap<u64, u64>,
     own_requests: u64,
-    /// Commands applied that name who proposed them.
+    /// The number of applied commands that name their proposer.
     #[cfg(feature = "next")]
     pub next_commands: u64,
     pub reports: Reports,
     relief: Relief,
-    /// Revision at which load was last looked over, and when, monotonic µs.
+    /// The revision and the time of the last load check, in monotonic µs.
     relieved_at: (u64, u64),
     balance: Balance,
     progress: Progress,
     builds: Builds,
-    /// When this leadership began to serve, monotonic µs.
+    /// When this replica began to serve as leader, in monotonic µs.
     served_from: u64,
-    /// Since when the metadata have had leaders, whoever they were, and when they last had one, as far as known here, monotonic µs.
+    /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
+    /// in monotonic µs.
     governed_from: u64,
+    /// When the metadata was last known to have a leader, in monotonic µs.
     governed_at: u64,
-    /// Revision at which nothing was left to do for tables, and when the next ended stream goes, wall clock, ms.
+    /// The revision at which no table needed a lifecycle change, and the wall-clock time at which
+    /// the next ended stream is dropped, in ms.
     kept_at: Option<(u64, u64)>,
-    /// Revision at which nothing was left to aim at, and when that was looked at, monotonic µs.
+    /// The revision and the time at which target replicas were last planned, in monotonic µs.
     settled_at: (u64, u64),
 }
 
 impl Metadata {
-    /// Whether no request waits.
+    /// Whether no request is waiting.
     pub fn is_idle(&self) -> bool {
         self.proposed.is_empty() && self.waiting.is_empty()
     }
@@ -272,7 +285,7 @@ impl Metadata {
         }
     }
 
-    /// Applies committed entries; returns whether the state changed.
+    /// Applies committed entries. Returns whether the state has changed.
     pub fn apply(
         &mut self,
         group: &mut Group,
@@ -371,7 +384,8 @@ impl Metadata {
         }
     }
 
-    /// Someone asks for changes. Any replica that knows the state answers; the leader goes on telling.
+    /// Handles a watch request. Any replica that has the state responds. The leader also pushes
+    /// later changes.
     pub fn on_watch(
         &mut self,
         group: &Group,
@@ -436,7 +450,8 @@ impl Metadata {
         });
     }
 
-    /// A node says that it lives, what it leads, and how that does.
+    /// Handles a node's report, which shows that it is alive and describes the groups that it
+    /// leads.
     pub fn on_report(&mut self, group: &mut Group, report: NodeReport, now: Now) {
         if !self.serving {
             return;
@@ -462,7 +477,7 @@ impl Metadata {
         }
     }
 
-    /// Names the proposer of a command, where that may be written.
+    /// Records the proposer in a command, if the cluster version allows that.
     #[cfg(feature = "next")]
     fn sign(&self, group: &Group, request: &mut MetaRequest) {
         if self.state.may_write(crate::version::Feature::ProposedBy) {

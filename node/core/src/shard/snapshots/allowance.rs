@@ -1,18 +1,20 @@
-//! How the shards of a node share what it may send for moves. Few of them send at a time, and a shard that does so alone has all of it.
+//! Divides a node's bandwidth for replica moves among its reactors. Usually only a few of them send
+//! at a time, and a reactor that sends alone gets all of it.
 
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// Which shards of a node send for moves.
+/// The reactors of a node that are sending snapshots for moves.
 #[derive(Debug, Default)]
 pub struct Allowance {
     senders: Mutex<BTreeSet<u32>>,
 }
 
 impl Allowance {
-    /// What a shard, one of so many, may send of a node's bytes a second; it says whether it has something to send. One that has not is ready for
-    /// the part that it gets if all begin at once.
+    /// A reactor's share of the node's `limit`, in bytes per second. `sends` says whether it has
+    /// anything to send. An idle reactor gets the share that it would have if all reactors started
+    /// at once.
     pub fn part(&self, limit: u64, shard: u32, shards: u32, sends: bool) -> u64 {
         let mut senders = self.senders.lock();
         let among = if sends {

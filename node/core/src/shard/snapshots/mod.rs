@@ -1,14 +1,20 @@
-//! Snapshots on their way: chunks of limited size, a few at a time, acknowledged in order.
+//! Snapshot transfer, in chunks of bounded size. A few chunks are in flight at a time, and they are
+//! acknowledged in order.
 //!
 //! ```text
-//!   leader (send)                                           follower (receive)
-//!   MsgSnapshot wanted ─► OpenSnapshot (engine as it is now,
+//!   leader (send)                                   follower (receive)
+//!   MsgSnapshot ─► OpenSnapshot (the engine now,
 //!      with its applied index, term and members)
-//!   ReadSnapshot ─► piece ─► SnapshotChunk n ──────────────► Stage ─► SnapshotAck n+1
-//!   ... last chunk carries the raft message and the state ──► raft takes it? ─► Install ─► Appended ─► follows
+//!   ReadSnapshot ─► piece ─► SnapshotChunk n ─────► Stage ─► SnapshotAck n+1
+//!   last chunk, with the Raft message and state ──► Raft accepts? ─► Install ─► Appended
 //! ```
-//! Invariant: the index, term and members in the message are those of the moment when the engine was fixed, so that data and index
-//! never come apart.
+//!
+//! Invariant: the index, term and members in the message are those of the moment at which the
+//! engine snapshot was opened, so the data always matches the index.
+//!
+//! # Modules
+//! - `send`, `receive`: the two sides of a transfer.
+//! - `allowance`: the node's bandwidth limit, shared by its reactors.
 
 mod allowance;
 mod receive;
@@ -20,17 +26,18 @@ pub use allowance::Allowance;
 pub use receive::{Received, Receivers};
 pub use send::{Senders, Sent};
 
-/// Bytes of a chunk.
+/// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
-/// Chunks of a transfer that are on their way at a time. A receiver keeps those that come before their turn.
+/// The number of chunks in flight per transfer. A receiver buffers those that arrive out of order.
 const WINDOW: usize = 2;
-/// Transfers that a shard sends, and that it receives, at a time. Those of the metadata wait for no
-/// others.
+/// The maximum number of transfers that a reactor sends at a time, and that it receives. Metadata
+/// snapshots are exempt.
 const TRANSFERS_MAX: usize = 4;
-/// Of one kind among those that it sends. So who fell behind never waits for moves, which take their time, nor moves for replicas on a full disk, which
-/// take nothing.
+/// The maximum number of outgoing transfers of one kind: for moves, or for lagging replicas. A
+/// lagging replica thus never waits for slow moves, and moves never wait for replicas on a full
+/// disk, which accept nothing.
 const ALIKE_MAX: usize = TRANSFERS_MAX - 1;
-/// What nothing was heard of for so long has failed, µs.
+/// A transfer fails if the peer is silent for this long, in µs.
 const GIVE_UP_US: u64 = 10_000_000;
 
 fn keyspace_number(keyspace: Keyspace) -> u32 {

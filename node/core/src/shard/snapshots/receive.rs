@@ -1,4 +1,4 @@
-//! The side of a transfer that gets the state: a follower's.
+//! The follower's side of a snapshot transfer.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +14,28 @@ use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};
 
-/// A snapshot that arrives.
+/// An incoming snapshot.
 #[derive(Debug)]
 pub struct Receiving {
     transfer: u64,
     from: NodeId,
     next: u64,
-    /// Chunks that came before their turn, by their numbers; fewer than the window.
+    /// Chunks that arrived out of order, by number. There are fewer than the window size.
     early: BTreeMap<u64, SnapshotChunk>,
     pub stage: u64,
     heard_at: u64,
-    /// Pairs that the core keeps in memory too: request ids and intents.
+    /// The rows that the core also keeps in memory: the dedup table and the intents.
     pub kept: Vec<(Keyspace, Bytes, Bytes)>,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
     pub metadata: MetaState,
     pub state: Option<ReplicaState>,
 }
 
-/// A chunk that no sender of ours makes.
+/// The error for a chunk that no correct sender produces.
 struct Malformed;
 
 impl Receiving {
-    /// Stages the chunk whose turn it is; the last one gives the raft message.
+    /// Stages the next chunk in order. Returns the Raft message if it is the last one.
     fn stage(
         &mut self,
         chunk: SnapshotChunk,
@@ -49,7 +49,8 @@ impl Receiving {
                 let row = (keyspace, pair.key.clone(), pair.value.clone());
                 self.kept.push(row);
             } else if keyspace == Keyspace::Meta {
-                // The sender is an authenticated voter, so an unreadable row is of a newer kind.
+                // The sender is an authenticated voter, so an unreadable row is from a newer
+                // version.
                 let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
             }
             pairs.push((keyspace, pair.key, pair.value));
@@ -62,26 +63,26 @@ impl Receiving {
             return Ok(None);
         };
         let state = chunk.state.ok_or(Malformed)?;
-        // From a slice, so that the replica's range does not keep the whole frame in memory.
+        // Decode from a slice, so that the replica's range does not pin the whole frame in memory.
         self.state = Some(prost::Message::decode(&state[..]).map_err(|_| Malformed)?);
         let message = crate::wire::codec::message(&message);
         message.map(Some).map_err(|_| Malformed)
     }
 }
 
-/// Snapshots that arrive at this shard, one a group.
+/// A reactor's incoming snapshots, at most one per group.
 #[derive(Debug, Default)]
 pub struct Receivers {
     receiving: BTreeMap<GroupId, Receiving>,
     next_stage: u64,
 }
 
-/// What became of a chunk.
+/// The result of receiving a chunk.
 #[derive(Debug)]
 pub enum Received {
-    /// Staged; the raft message, if it was the last.
+    /// The chunk was staged. Holds the Raft message if it was the last one.
     Staged(SnapshotAck, Option<eraftpb::Message>),
-    /// Not taken: the transfer has failed.
+    /// The chunk was rejected, and the transfer has failed.
     Refused(SnapshotAck),
     Ignored,
 }
@@ -107,7 +108,7 @@ impl Receivers {
             .get(&group)
             .is_some_and(|r| r.transfer == chunk.transfer && r.from == from);
         if !known {
-            // A new transfer takes the place of the one before it.
+            // A new transfer replaces the group's previous one.
             let mut others: Vec<GroupId> = self.receiving.keys().copied().collect();
             others.retain(|other| *other != group && *other != GroupId::META);
             let is_taken = group != GroupId::META && others.len() >= TRANSFERS_MAX;
@@ -160,12 +161,12 @@ impl Receivers {
         Received::Staged(ack, message)
     }
 
-    /// The state that came with a snapshot that is here whole.
+    /// The replica state of a fully received snapshot.
     pub fn state_of(&self, group: GroupId) -> Option<&ReplicaState> {
         self.receiving.get(&group)?.state.as_ref()
     }
 
-    /// Takes a snapshot that is here whole.
+    /// Removes and returns a fully received snapshot.
     pub fn take(&mut self, group: GroupId) -> Option<Receiving> {
         self.receiving.remove(&group)
     }

@@ -1,4 +1,4 @@
-//! The side of a transfer that has the state: the leader's.
+//! The leader's side of a snapshot transfer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,15 +15,16 @@ use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{Pair, SnapshotAck, SnapshotChunk};
 
-/// Chunks of a transfer that are in memory: those on their way, and the next.
+/// The number of chunks in memory per transfer: those in flight, and the next one.
 const CHUNKS_MAX: usize = WINDOW + 1;
-/// What is on its way for so long without an answer is sent again, µs.
+/// Chunks in flight are resent if there is no response for this long, in µs.
 const RESEND_US: u64 = 1_000_000;
-/// With a limit a piece is a quarter of a second's bytes, and this at least: the receiver gives up what is silent for long.
+/// The minimum size of a piece, in bytes. Under a bandwidth limit, a piece holds a quarter of a
+/// second's bytes, because the receiver abandons a transfer that is silent for long.
 const PIECE_MIN: u64 = 16 << 10;
-/// Lower limits count as this one, bytes a second.
+/// Lower limits are raised to this one, in bytes per second.
 const LIMIT_MIN: u64 = 8 << 10;
-/// A replica that took a snapshot over has so long to say what it has, µs.
+/// How long a replica has to report its log position after it received a snapshot, in µs.
 const DONE_US: u64 = 1_000_000;
 
 #[derive(Debug)]
@@ -32,23 +33,25 @@ struct Sending {
     to: (ReplicaId, NodeId),
     message: eraftpb::Message,
     state: ReplicaState,
-    /// Number of the next chunk.
+    /// The number of the next chunk.
     next: u64,
-    /// Those that are not acknowledged, with the bytes of each: first what is on its way, then what comes behind it.
+    /// The unacknowledged chunks with their sizes in bytes: first those in flight, then those not
+    /// yet sent.
     chunks: VecDeque<(SnapshotChunk, u64)>,
     on_their_way: usize,
-    /// A piece is being read, or waits for the limit.
+    /// Whether a piece is being read, or is waiting for the bandwidth limit.
     reading: bool,
-    /// All was read.
+    /// Whether the last piece was read.
     last: bool,
-    /// When a chunk was sent or acknowledged last.
+    /// When a chunk was last sent or acknowledged, in monotonic µs.
     moved_at: u64,
     heard_at: u64,
-    /// To a newcomer to a partition: such transfers share a limit. Who only fell behind is helped at once.
+    /// Whether the receiver is a partition's learner. Such transfers share a bandwidth limit.
+    /// Transfers to lagging replicas are not limited.
     is_move: bool,
-    /// So much was written meanwhile that it waits for the limit no more.
+    /// Whether so much was written during the transfer that it ignores the limit.
     hurries: bool,
-    /// Bytes of the chunks that are acknowledged.
+    /// The bytes in the acknowledged chunks.
     acknowledged: u64,
 }
 
@@ -57,7 +60,8 @@ impl Sending {
         self.is_move && !self.hurries
     }
 
-    /// Sends what may be on its way and is not yet. The first chunk goes alone: by it the receiver knows the transfer.
+    /// Sends the chunks that fit into the window. The first chunk is sent alone, because it
+    /// establishes the transfer at the receiver.
     fn send(&mut self, now: Now) -> Vec<Sent> {
         let begins = { self.chunks.front() }.is_some_and(|(chunk, _)| chunk.number == 0);
         let end = self.chunks.len().min(if begins { 1 } else { WINDOW });
@@ -71,22 +75,22 @@ impl Sending {
     }
 }
 
-/// Transfers that this shard sends.
+/// A reactor's outgoing snapshots.
 #[derive(Debug, Default)]
 pub struct Senders {
     sending: BTreeMap<u64, Sending>,
     next: u64,
-    /// Transfers that have ended, and when that is old news, monotonic µs.
+    /// Completed transfers, with the time at which to notify Raft, in monotonic µs.
     done: Vec<(u64, GroupId, ReplicaId)>,
     throttle: Throttle,
-    /// By group led here: bytes that newcomers have taken over.
+    /// By led group: the bytes that learners have acknowledged.
     moved: BTreeMap<GroupId, u64>,
 }
 
-/// Bytes a second that moves may send: a bucket that holds those of one second.
+/// The bandwidth limit for moves: a token bucket that holds the bytes of one second.
 #[derive(Debug, Default)]
 struct Throttle {
-    /// 0: no limit.
+    /// Bytes per second, or 0 for no limit.
     limit: u64,
     budget: f64,
     refilled_at: u64,
@@ -115,8 +119,9 @@ impl Throttle {
         self.budget = (self.budget + limit * past as f64 / 1e6).min(limit);
     }
 
-    /// What is sent without a limit is not held against a later one. A row that is longer than the limit allows is no debt of more than two
-    /// seconds: a receiver forgets what is silent for long.
+    /// Charges sent bytes. Bytes sent without a limit do not count against a later one. An
+    /// oversized row causes at most two seconds of debt, because the receiver abandons a transfer
+    /// that is silent for long.
     fn spend(&mut self, bytes: u64) {
         if self.limit > 0 {
             let least = -2.0 * self.limit as f64;
@@ -129,13 +134,13 @@ impl Throttle {
     }
 }
 
-/// What a sender wants done.
+/// An action that the reactor must execute for a sender.
 #[derive(Debug)]
 pub enum Sent {
     Chunk(NodeId, SnapshotChunk),
     /// The transfer to this replica failed.
     Failed(GroupId, ReplicaId),
-    /// It ended a while ago.
+    /// The transfer to this replica completed a while ago.
     Done(GroupId, ReplicaId),
 }
 
@@ -149,13 +154,13 @@ impl Senders {
         sending.any(|s| s.group == group && s.to.0 == to)
     }
 
-    /// Names a transfer.
+    /// Allocates a transfer id.
     pub fn number(&mut self, origin: u64) -> u64 {
         self.next += 1;
         origin << 32 | self.next
     }
 
-    /// Transfers of a group wait for the limit no more.
+    /// Exempts a group's transfers from the bandwidth limit.
     pub fn hurry(&mut self, group: GroupId) {
         let sending = self.sending.values_mut();
         sending
@@ -163,13 +168,15 @@ impl Senders {
             .for_each(|s| s.hurries = true);
     }
 
-    /// A replica has said what it has, or is sent something else: that a transfer to it has ended is old news.
+    /// Cancels the completion notice of a transfer, because the replica has reported its position
+    /// or is being sent something else.
     pub fn forget_done(&mut self, group: GroupId, to: ReplicaId) {
         self.done
             .retain(|(_, of, receiver)| (*of, *receiver) != (group, to));
     }
 
-    /// Begins a transfer of the state as it is at this point of the outputs; false if there are too many.
+    /// Starts a transfer of the state as of this point in the outputs. Returns false if too many
+    /// transfers are running.
     pub fn begin(
         &mut self,
         mut message: eraftpb::Message,
@@ -223,7 +230,7 @@ impl Senders {
         true
     }
 
-    /// A piece was read; `current` is the group's state by now.
+    /// Handles a piece that was read. `current` is the group's current state.
     pub fn on_piece(
         &mut self,
         transfer: u64,
@@ -289,7 +296,7 @@ impl Senders {
         sent
     }
 
-    /// Wants the next piece, if there is one and it has a place.
+    /// Requests the next piece, if there is one and the buffer has room for it.
     fn read_on(&mut self, transfer: u64, out: &mut Vec<Output>) {
         let Some(sending) = self.sending.get_mut(&transfer) else {
             return;
@@ -308,7 +315,7 @@ impl Senders {
         }
     }
 
-    /// The receiver has all chunks before `ack.next`, or refuses.
+    /// Handles an acknowledgement of all chunks before `ack.next`, or a rejection.
     pub fn on_ack(&mut self, ack: &SnapshotAck, now: Now, out: &mut Vec<Output>) -> Vec<Sent> {
         let Some(sending) = self.sending.get_mut(&ack.transfer) else {
             return Vec::new();
@@ -330,7 +337,8 @@ impl Senders {
             *self.moved.entry(sending.group).or_default() += bytes;
         }
         if sending.last && sending.chunks.is_empty() {
-            // Its receiver tells the leader once it is installed, and that word may be lost.
+            // The receiver notifies the leader after the installation, but that message may be
+            // lost.
             let due = now.mono_us + DONE_US;
             self.done.push((due, sending.group, sending.to.0));
             return Vec::from_iter(self.end(ack.transfer, false, out));
@@ -340,7 +348,7 @@ impl Senders {
         sent
     }
 
-    /// Bytes of a group that newcomers have taken over, in all and in the transfers under way.
+    /// The bytes of a group that learners have acknowledged: in total, and in running transfers.
     pub fn moved_bytes(&self, group: GroupId) -> (u64, u64) {
         let all = self.moved.get(&group).copied().unwrap_or(0);
         let moves = self.sending.values();
@@ -348,7 +356,7 @@ impl Senders {
         (all, moves.map(|s| s.acknowledged).sum())
     }
 
-    /// Whether anything is on its way that the limit is for.
+    /// Whether any running transfer is subject to the bandwidth limit.
     pub fn is_limited(&self) -> bool {
         self.sending.values().any(Sending::is_limited)
     }
@@ -370,7 +378,8 @@ impl Senders {
         self.throttle.paused = paused;
     }
 
-    /// Goes on with what waited for the limit, bytes a second; 0: none.
+    /// Refills the token bucket and resumes the waiting transfers. `limit` is in bytes per second,
+    /// or 0 for no limit.
     pub fn throttle(&mut self, limit: u64, now: Now, out: &mut Vec<Output>) {
         self.throttle.refill(limit, now);
         let piece = self.throttle.piece();
@@ -388,7 +397,7 @@ impl Senders {
             }
         }
         for transfer in &self.throttle.waiting {
-            // It is this side that is silent.
+            // This side is the silent one, so the transfer must not time out.
             let sending = self.sending.get_mut(transfer);
             if let Some(sending) = sending.filter(|s| s.chunks.is_empty()) {
                 sending.heard_at = now.mono_us;
@@ -402,7 +411,8 @@ impl Senders {
         failed.then_some(Sent::Failed(sending.group, sending.to.0))
     }
 
-    /// Sends again what got no answer, gives up what has none for long, or whose group this node leads no longer.
+    /// Resends unacknowledged chunks. Fails the transfers that have timed out, or whose group this
+    /// node no longer leads.
     pub fn tick(
         &mut self,
         leads: impl Fn(GroupId) -> bool,
@@ -446,7 +456,8 @@ mod tests {
         }
     }
 
-    /// A transfer to replica 7 of group 3 whose last chunk is acknowledged at time 0.
+    /// Senders with a transfer to replica 7 of group 3, whose last chunk was acknowledged at time
+    /// 0.
     fn done() -> Senders {
         let mut senders = Senders::default();
         let mut out = Vec::new();

@@ -1,7 +1,9 @@
-//! Records of transactions whose intents are all finished are closed: from then on they may expire.
+//! Closes the records of transactions whose intents are all resolved. Only closed records may
+//! expire.
 //!
-//! Nobody waits for that, so the records of a tick go together, as one command for each of their partitions. One that is not closed, since a request was
-//! lost or its coordinator has ended, is found as an orphan (`orphans.rs`).
+//! No client waits for this, so the records of one tick are batched into one command per partition.
+//! If a record stays open because a request was lost or its coordinator stopped, it is found as an
+//! orphan (`orphans.rs`).
 
 use std::collections::BTreeMap;
 
@@ -12,12 +14,13 @@ use crate::ids::GroupId;
 use crate::time::Hybrid;
 use crate::transactions::record;
 
-/// So many records don't wait for the tick.
+/// A batch of this many records is sent without waiting for the tick.
 const CLOSING_MAX: usize = 256;
-/// Times that a record is sent, a tick apart: those that went together may lie in two partitions after a split, of which this node hears a little later.
+/// The number of attempts per record, one tick apart. A split may have divided a batch between two
+/// partitions, and this node learns of that a little later.
 const TRIES: u32 = 10;
 
-/// A record as it will be.
+/// A closed record that has yet to be written.
 #[derive(Clone, Debug)]
 pub(super) struct Closing {
     entry: Entry,
@@ -25,12 +28,12 @@ pub(super) struct Closing {
 }
 
 impl Shard {
-    /// All intents of a committed transaction are finished.
+    /// Closes the record of a committed transaction whose intents are all resolved.
     pub(super) fn close_record(&mut self, number: u64) {
         let Some(running) = self.coordinator.running.get(&number) else {
             return;
         };
-        // A partition whose clock is behind would let the token go early.
+        // A partition whose clock is behind would let the client token expire early.
         let committed = running.committed.max(Hybrid::from_wall(self.now.wall_ms));
         let Some(version) = running.version else {
             let Attempt {
@@ -56,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Sends what has gathered.
+    /// Sends the batched records.
     pub(super) fn close_records(&mut self) {
         let closing = std::mem::take(&mut self.coordinator.closing);
         let Some(table) = self.records() else {

@@ -1,13 +1,24 @@
-//! The coordinator of transactions that came to this shard, and the questions that partitions ask about intents.
+//! The coordinator for the transactions that this reactor receives. It also queries transaction
+//! records for partitions that encounter intents.
 //!
 //! ```text
-//!   prepare ─► all prepared ─► commit ─► committed ─► finish ─► answered; the record is closed
-//!       │                        │  └ not known ─► settle (the record is told to abort) ─► committed, or aborted
-//!       └ some refused ─► look ──┴─► was it done before? ─► finish (as aborted) ─► answered with the reasons
+//!   prepare ─► all prepared ─► commit ─► committed ─► finish ─► respond, close the record
+//!      │                         ├ outcome unknown ─► try to abort ─► committed or aborted
+//!      └ rejected ─► read record ┴─► already committed? ─► finish as aborted ─► respond
 //! ```
-//! At the first refusal what is prepared is free again, whoever else is waited for: the attempt never commits.
-//! It keeps nothing on disk: when it is gone the record says what became of the transaction, the leaders of the items' partitions find
-//! out about their intents, and the leader of the record's partition brings to its end what was committed.
+//!
+//! After the first rejection the attempt can never commit, so prepared items are released without
+//! waiting for the other responses.
+//!
+//! The coordinator keeps nothing on disk. If it fails, the record determines the outcome. The
+//! leaders of the items' partitions resolve their intents from it, and the leader of the record's
+//! partition completes a committed transaction.
+//!
+//! # Modules
+//! - `writes`, `reads`: write transactions and read transactions.
+//! - `questions`: queries of a record on behalf of an intent.
+//! - `closing`: closes the records of completed transactions.
+//! - `orphans`: completes the transactions of failed coordinators.
 
 mod closing;
 mod orphans;
@@ -31,34 +42,37 @@ use crate::time::Hybrid;
 use crate::transactions::record::{Place, Record};
 use crate::transactions::{ACCOUNT, ATTEMPT_MS, TABLE};
 
-/// Transactions under way in one coordinator.
+/// The maximum number of transactions in flight in one coordinator.
 const RUNNING_MAX: usize = 4_000;
-/// Time that preparing may take of that, µs.
+/// The timeout of the prepare phase, in µs.
 const PREPARE_US: u64 = 4_000_000;
-/// Rounds of reads until nothing changes between two of them.
+/// The maximum number of rounds that a read transaction runs to find two with the same versions.
 const READ_ROUNDS: u32 = 8;
 /// The items that all running reads may hold, in bytes. One read of 100 items of 400 KB fits.
 const READ_BYTES_MAX: usize = 48 << 20;
-/// Pause before what was throttled is sent again, µs.
+/// The delay before a throttled request is retried, in µs.
 const AGAIN_US: u64 = 50_000;
-/// A record is asked about for so long, µs.
+/// The timeout of a query for a record, in µs.
 const ASK_US: u64 = 2_000_000;
-/// Ends without a client may take so long, µs.
+/// The timeout of cleanup requests that no client waits for, in µs.
 const BACKGROUND_US: u64 = 10_000_000;
-/// Ticks between two looks for records that nobody looks after.
+/// Ticks between scans for orphaned records.
 const SWEEP_TICKS: u64 = 50;
-/// Distinguishes the coordinator's tokens from the rim's and the feeder's.
+/// The bit that distinguishes the coordinator's request tokens from those of the runtime and the
+/// changefeed worker.
 const TOKEN: u64 = 1 << 62;
 
+/// The purpose of a request that the coordinator has sent. The numbers identify the transaction and
+/// the item.
 #[derive(Clone, Debug)]
 enum Sent {
     Prepare(u64, usize),
     Commit(u64),
-    /// Abort, unless the record says otherwise.
+    /// Aborts the attempt, unless the record says that it has committed.
     Settle(u64),
     Look(u64),
     Finish(u64, usize),
-    /// The last word to records, which nobody waits for; with those that may be sent again.
+    /// Closes records. No client waits for this. Holds the records that may be retried.
     Close(Vec<Closing>),
     Read(u64, usize),
     Ask(Question),
@@ -66,7 +80,7 @@ enum Sent {
     Sweep(GroupId),
 }
 
-/// A partition asks what an intent's record says.
+/// A partition's query for the transaction record of an intent.
 #[derive(Clone, Debug)]
 struct Question {
     group: GroupId,
@@ -78,37 +92,39 @@ struct Question {
 
 #[derive(Debug)]
 struct Running {
-    /// Of the client; none for what is brought to its end without one.
+    /// The client's request token, or `None` if the transaction is completed without a client.
     token: Option<u64>,
     caller: Caller,
     has_client_token: bool,
     digest: Bytes,
     attempt: Attempt,
     places: Vec<Place>,
-    /// Monotonic µs.
+    /// The start time, in monotonic µs.
     started: u64,
     deadline_us: u64,
-    /// How it ends, once that is known.
+    /// Whether the transaction commits, once that is decided.
     commit: bool,
-    /// By item.
+    /// The result of each item's prepare.
     prepared: Vec<Option<Result<Written, Error>>>,
-    /// Items that are yet to say whether they are prepared.
+    /// The number of prepares without a response.
     left: usize,
-    /// Items that were told that it does not commit.
+    /// The items that were told to abort.
     freed: BTreeSet<usize>,
-    /// Items that are yet to say that they have ended, and whether these are all.
+    /// The number of finish requests without a response.
     finishing: usize,
+    /// Whether all finish requests have been sent.
     ending: bool,
-    /// Some item could not be finished in time.
+    /// Whether an item could not be finished in time.
     unfinished: bool,
     committed: Hybrid,
-    /// Of the record as its commit wrote it, if that is known.
+    /// The version of the record that the commit wrote, if it is known.
     version: Option<u64>,
-    /// Of another attempt under the token, which is brought to its end after this one's.
+    /// The record of another attempt with the same client token. That attempt is completed after
+    /// this one has aborted.
     done_before: Option<Record>,
     /// See [`Record::sizes`].
     sizes: Vec<u64>,
-    /// What the client is told in the end.
+    /// The final response to the client.
     result: Option<Result<Transacted, TransactError>>,
 }
 
@@ -120,25 +136,26 @@ struct Reading {
     deadline_us: u64,
     left: usize,
     rounds: u32,
-    /// Versions that the round before has found, and what this one has.
+    /// The versions found by the previous round.
     before: Option<Vec<u64>>,
+    /// The versions found by the current round.
     versions: Vec<Result<u64, Error>>,
-    /// Items as they were read, but for those that have changed since.
+    /// The items as they were read, except those that have changed since.
     items: Vec<Option<Got>>,
     bytes: usize,
 }
 
-/// The transactions of one shard.
+/// The transactions of one reactor.
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     next: u64,
     next_token: u64,
     running: BTreeMap<u64, Running>,
     reading: BTreeMap<u64, Reading>,
-    /// Of all readings.
+    /// The bytes of the items that all read transactions hold.
     read_bytes: usize,
     sends: BTreeMap<u64, Sent>,
-    /// What is sent again, by monotonic µs.
+    /// The requests to retry, ordered by their due time in monotonic µs.
     again: BTreeMap<(u64, u64), (Sent, Operation, u64)>,
     sweeping: BTreeMap<GroupId, Bytes>,
     /// Records that are closed at the next tick.
@@ -150,14 +167,14 @@ impl Coordinator {
         token & TOKEN != 0
     }
 
-    /// Transactions under way.
+    /// The number of transactions in flight.
     pub fn len(&self) -> usize {
         self.running.len() + self.reading.len()
     }
 }
 
 impl Shard {
-    /// The table of records, where it is known and serves.
+    /// The id of the table of transaction records, if that table exists and is active.
     pub(super) fn records(&self) -> Option<u64> {
         let table = self.view.state.table_named(ACCOUNT, TABLE)?;
         (table.state() == TableState::Active).then_some(table.id)

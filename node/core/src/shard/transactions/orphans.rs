@@ -1,4 +1,5 @@
-//! Committed transactions whose coordinators are gone: their records are found, and they are brought to their ends.
+//! Finds the records of committed transactions whose coordinators have failed, and completes those
+//! transactions.
 
 use bytes::Bytes;
 
@@ -9,7 +10,7 @@ use crate::ids::GroupId;
 use crate::transactions::record::{self, Record};
 
 impl Shard {
-    /// Looks for committed records in partitions led here whose coordinators are gone.
+    /// Scans the partitions that this reactor leads for committed records without a coordinator.
     pub(super) fn sweep_records(&mut self) {
         let Some(table) = self.records() else {
             return;
@@ -52,7 +53,7 @@ impl Shard {
         let Some(table) = self.records() else {
             return;
         };
-        // Behind the last one, or again from the start.
+        // Continue after the last row, or start again from the beginning.
         match page.last {
             Some(last) => {
                 let next = [&last[..], &[0]].concat().into();

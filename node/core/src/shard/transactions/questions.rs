@@ -1,4 +1,4 @@
-//! What partitions led here want to know of the records of their intents.
+//! Queries transaction records for the intents in the partitions that this reactor leads.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::ids::GroupId;
 use crate::transactions::record::{self, Record, Verdict};
 
 impl Shard {
-    /// A partition led here wants to know what the record of an intent says.
+    /// Reads the record of an intent. If `abort` is set, tries to abort the attempt instead.
     pub(in crate::shard) fn ask_record(
         &mut self,
         group: GroupId,
@@ -43,7 +43,8 @@ impl Shard {
         let verdict = match result {
             Ok(Answer::Got(got)) => verdict(got.item),
             Ok(Answer::Written(_)) => Verdict::Aborted,
-            // Deleted: the table of records can't be, but by who runs the cluster.
+            // The condition returns the existing record. Only an administrator can delete the table
+            // of records.
             Err(Error::ConditionFailed { item }) => match verdict(item) {
                 Verdict::Open => {
                     let touch = Operation::Write(record::touch(&question.attempt));
@@ -59,7 +60,8 @@ impl Shard {
         self.tell(question, verdict);
     }
 
-    /// Another attempt has the record; once its partition's time is past this one's, this one can't commit any more.
+    /// Another attempt owns the record. This attempt can no longer commit once the HLC of the
+    /// record's partition has passed its expiry.
     pub(super) fn on_touched(&mut self, question: Question, result: Result<Answer, Error>) {
         let verdict = match result {
             Ok(Answer::Written(written)) if written.version > question.attempt.expires => {

@@ -1,4 +1,5 @@
-//! A transaction that reads: rounds until two find the same versions. An item is sent again only if it has changed.
+//! Read transactions. The items are read in rounds until two consecutive rounds find the same
+//! versions. An item is transferred again only if it has changed.
 
 use bytes::Bytes;
 
@@ -112,7 +113,7 @@ impl Shard {
             return self.end_reading(number, Err(TransactError::Cancelled(errors)));
         }
         let versions: Vec<u64> = reading.versions.iter().flatten().copied().collect();
-        // All items had these versions at the moment between two rounds that found the same.
+        // If two rounds found the same versions, all items had them at a moment between the rounds.
         let same = reading.before.as_ref() == Some(&versions);
         if same || versions.len() == 1 {
             let items = reading.items.drain(..).map(Option::unwrap_or_default);

@@ -1,4 +1,4 @@
-//! What a coordinator does with answers that are given by hand.
+//! Tests of the coordinator with hand-written responses.
 
 use super::*;
 use crate::api::Action;
@@ -17,7 +17,7 @@ fn start() -> Shard {
     Shard::start(example::config(), &store, &[], Now::default()).unwrap()
 }
 
-/// A shard with a transaction of so many items, none of which has answered.
+/// A reactor with a transaction of `items` items, none of which has responded.
 fn begun(items: usize, has_client_token: bool) -> Shard {
     let mut shard = start();
     let place = |row| Place {
@@ -58,7 +58,7 @@ fn failed() -> Result<Written, Error> {
     Err(Error::ConditionFailed { item: None })
 }
 
-/// Items that were told to end, and whether the record was told to abort.
+/// The items that were sent a finish, and whether the record was sent an abort.
 fn told(shard: &Shard) -> (Vec<usize>, bool) {
     let sent = || shard.coordinator.sends.values();
     let finish = |sent: &Sent| match sent {
@@ -69,7 +69,7 @@ fn told(shard: &Shard) -> (Vec<usize>, bool) {
     (sent().filter_map(finish).collect(), settles)
 }
 
-/// All that were told to end have; what the client is answered.
+/// Completes all finish requests, and returns the response to the client.
 fn end(shard: &mut Shard) -> Option<Result<Transacted, TransactError>> {
     for at in told(shard).0 {
         shard.on_finished(NUMBER, at, prepared());
@@ -174,7 +174,7 @@ fn a_record_that_was_refused_is_closed_again_but_not_for_ever() {
     assert_eq!(again.count(), 9);
 }
 
-/// A shard that reads so many items.
+/// A reactor with a read transaction of `items` items.
 fn reads(items: u8) -> Shard {
     let mut shard = start();
     let get = |row| Get {

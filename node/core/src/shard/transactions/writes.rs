@@ -1,4 +1,4 @@
-//! A transaction that writes, from its first `Prepare` to its end.
+//! Write transactions, from the first `Prepare` to the response.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use crate::time::Hybrid;
 use crate::transactions::record::{self, Place, Record, Verdict};
 
 impl Running {
-    /// Items that may be prepared and don't know yet that the attempt does not commit. From now on they do.
+    /// Returns the items that may be prepared and have not been told to abort, and marks them as
+    /// told.
     fn take_locked(&mut self) -> Vec<usize> {
         let mut locked = Vec::new();
         for (at, result) in self.prepared.iter().enumerate() {
@@ -62,7 +63,8 @@ impl Shard {
         let number = self.coordinator.next;
         let client = client_token.as_deref();
         let mut attempt = record::attempt(table, &caller.account, client, id);
-        // By the time of the record's partition, which alone decides: that may be ahead of the wall clock.
+        // Use the HLC of the record's partition, which alone decides. It may be ahead of the wall
+        // clock.
         let row = &attempt.record;
         let time = self.gateway.time_of(&self.view, table, row, self.now);
         attempt.expires = time.0 + (ATTEMPT_MS << 16);
@@ -128,7 +130,8 @@ impl Shard {
             return;
         };
         if running.has_client_token {
-            // Perhaps it was done before: then its conditions need not hold any more.
+            // The transaction may have committed before. Its conditions then need not hold any
+            // more.
             let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
             let get = Operation::Get(record::get(&running.attempt));
             self.send_transaction(Sent::Look(number), caller, get, deadline_us, None);
@@ -181,12 +184,12 @@ impl Shard {
                 self.finish_all(number, true);
             }
             Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
-            // Nothing was proposed of it, and nothing will be.
+            // The commit was not proposed, and never will be.
             Err(error @ (Error::Throttled(_) | Error::Pressed(_) | Error::Unavailable(_))) => {
                 running.result = Some(Err(TransactError::Failed(error)));
                 self.finish_all(number, false);
             }
-            // It is not known: the record settles it.
+            // The outcome is unknown, so the record decides.
             Err(_) => self.settle_transaction(number),
         }
     }
@@ -214,7 +217,7 @@ impl Shard {
             }
             Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
             Err(_) => {
-                // Its intents end by the record, whatever that says.
+                // The intents are resolved from the record, whatever it says.
                 let words = "the deadline passed while the transaction was being committed";
                 let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
                 self.end_transaction(number, Some(Err(error)));
@@ -222,7 +225,7 @@ impl Shard {
         }
     }
 
-    /// The record says something already.
+    /// Handles a commit or an abort that found an existing record.
     pub(super) fn on_other_record(&mut self, number: u64, item: Option<Bytes>) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
@@ -239,7 +242,7 @@ impl Shard {
                 self.finish_all(number, true);
             }
             Verdict::Aborted => {
-                // Somebody found its intents too old.
+                // A partition found the intents too old and aborted the attempt.
                 let words = "the transaction took too long";
                 running.result = Some(Err(TransactError::Failed(Error::Unavailable(words.into()))));
                 self.finish_all(number, false);
@@ -248,7 +251,8 @@ impl Shard {
         }
     }
 
-    /// Another attempt under the token was committed: this one goes, and that one is brought to its end if it is not there yet.
+    /// Another attempt with the same client token has committed. Aborts this attempt, and completes
+    /// the other one if necessary.
     pub(super) fn on_done_before(&mut self, number: u64, record: Record) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
@@ -261,12 +265,13 @@ impl Shard {
             running.result = Some(Ok(Transacted::Before(record.sizes)));
             return self.finish_all(number, false);
         }
-        // One after the other: answered before its own intents are gone, the client's next transaction would be cancelled by them.
+        // Abort this attempt first. If the client got its response while these intents exist, they
+        // would cancel its next transaction.
         running.done_before = Some(record);
         self.finish_all(number, false);
     }
 
-    /// Brings a committed attempt to its end.
+    /// Completes a committed attempt.
     pub(super) fn take_over(
         &mut self,
         table: u64,
@@ -322,7 +327,7 @@ impl Shard {
                 let Some(running) = self.coordinator.running.get_mut(&number) else {
                     return;
                 };
-                // A condition may have failed by what was done before.
+                // A condition may have failed because an earlier attempt committed.
                 let words = "whether it was done before under its token can't be read now";
                 let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
                 running.result = Some(Err(error));
@@ -331,7 +336,7 @@ impl Shard {
         }
     }
 
-    /// Some item refused: so nothing happens to any.
+    /// Aborts a transaction because an item was rejected.
     pub(super) fn cancel_transaction(&mut self, number: u64) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
@@ -358,7 +363,7 @@ impl Shard {
         });
         running.result = Some(Err(match failed {
             _ if in_progress => TransactError::InProgress,
-            // Nothing is committed, so the outcome is known.
+            // Nothing was committed, so the outcome is known.
             Some(Error::OutcomeUnknown(words)) if !reasons => {
                 TransactError::Failed(Error::Unavailable(words.clone()))
             }
@@ -368,7 +373,7 @@ impl Shard {
         self.finish_all(number, false);
     }
 
-    /// Tells the items' partitions how it ended.
+    /// Sends the decision to the items' partitions.
     pub(super) fn finish_all(&mut self, number: u64, commit: bool) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
@@ -410,7 +415,7 @@ impl Shard {
             return;
         };
         match result {
-            // A table that is gone has taken its intents along.
+            // The intents of a deleted table are deleted with it.
             Ok(_) | Err(Error::TableNotFound(_)) => {}
             Err(Error::Throttled(_) | Error::Pressed(_))
                 if now + AGAIN_US < running.deadline_us =>
