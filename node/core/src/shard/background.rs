@@ -14,7 +14,9 @@ impl Shard {
     pub(super) fn charge_background(&mut self) {
         self.background
             .advance(self.now.mono_us, |work| match work {
-                Work::IndexBuild | Work::Expiry => 100 * u32::from(self.feeder.is_running(work)),
+                Work::IndexBuild | Work::Expiry => {
+                    100 * u32::from(self.changefeed.is_running(work))
+                }
                 Work::Rebalance => self.senders.busy_percent(),
             });
         self.pause_moves();
@@ -26,8 +28,11 @@ impl Shard {
         let guaranteed = settings.map_or(0, |settings| settings.background_share_percent);
         // Followers count too, because they serve eventually consistent reads.
         let has_served_reads = || {
-            let tickets = self.replicas.keys().filter_map(|id| self.view.ticket(*id));
-            tickets.filter(|ticket| ticket.meter.take_served()).count() > 0
+            let delegates = self.replicas.keys().filter_map(|id| self.view.ticket(*id));
+            delegates
+                .filter(|delegate| delegate.meter.take_served())
+                .count()
+                > 0
         };
         self.background.tick(delay_us, guaranteed, has_served_reads);
     }

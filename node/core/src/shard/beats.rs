@@ -18,20 +18,20 @@ use crate::ids::{GroupId, NodeId};
 use crate::wire::{Beat, BeatFrame, Beats};
 
 /// This many heartbeats take about 200 KiB.
-const BEATS_PER_FRAME: usize = 5000;
+const HEARTBEATS_PER_FRAME: usize = 5000;
 
 impl Shard {
     pub(super) fn tick_groups(&mut self) {
         let tick = self.tick();
-        let awake = std::mem::take(&mut self.rounds.awake);
+        let awake = std::mem::take(&mut self.tick_sets.awake);
         let ids: Vec<GroupId> = match tick.is_due() {
             true => self.replicas.keys().copied().collect(),
             false => awake.into_iter().collect(),
         };
-        let mut beating = Vec::new();
+        let mut heartbeats = Vec::new();
         for id in ids {
-            let takes_part = self.takes_part(id);
-            let replica = self.replicas.get_mut(&id).filter(|_| takes_part);
+            let is_active = self.is_active(id);
+            let replica = self.replicas.get_mut(&id).filter(|_| is_active);
             let Some(replica) = replica else {
                 continue;
             };
@@ -39,12 +39,12 @@ impl Shard {
                 self.dirty.insert(id);
             }
             if !replica.group.rests() {
-                self.rounds.awake.insert(id);
+                self.tick_sets.awake.insert(id);
             } else if tick.is_due() && replica.group.is_leader() {
-                beating.extend(replica.group.beats());
+                heartbeats.extend(replica.group.beats());
             }
         }
-        self.send_heartbeats(beating);
+        self.send_heartbeats(heartbeats);
     }
 
     fn tick(&self) -> Tick {
@@ -57,26 +57,26 @@ impl Shard {
     fn send_heartbeats(&mut self, mut beats: Vec<(NodeId, Beat)>) {
         beats.sort_by_key(|(to, _)| *to);
         for beats in beats.chunk_by(|a, b| a.0 == b.0) {
-            for part in beats.chunks(BEATS_PER_FRAME) {
+            for part in beats.chunks(HEARTBEATS_PER_FRAME) {
                 let mut frame = BeatFrame::new(self.now.wall_ms, self.now.mono_us, 0);
                 part.iter().for_each(|(_, beat)| frame.push(beat));
-                self.send_beats(part[0].0, frame);
+                self.send_heartbeat_frame(part[0].0, frame);
             }
         }
     }
 
     /// Handles the heartbeats of quiesced leaders, or the responses to this node's heartbeats.
-    pub(super) fn on_beats(&mut self, from: NodeId, frame: Beats) {
+    pub(super) fn on_heartbeats(&mut self, from: NodeId, frame: Beats) {
         let Beats {
             sent_at,
             echo,
             beats,
         } = frame;
         let (now, tick) = (self.now, self.tick());
-        let mut answers = BeatFrame::new(now.wall_ms, 0, sent_at);
+        let mut responses = BeatFrame::new(now.wall_ms, 0, sent_at);
         for beat in beats {
-            let takes_part = self.takes_part(beat.group);
-            let replica = self.replicas.get_mut(&beat.group).filter(|_| takes_part);
+            let is_active = self.is_active(beat.group);
+            let replica = self.replicas.get_mut(&beat.group).filter(|_| is_active);
             let taken = replica.and_then(|replica| {
                 let is_idle = sent_at > 0 && replica.is_idle();
                 let is_taken = match sent_at {
@@ -84,26 +84,26 @@ impl Shard {
                     _ => replica.group.take_beat(&beat, sent_at, is_idle, tick),
                 };
                 if !replica.group.rests() {
-                    self.rounds.awake.insert(beat.group);
+                    self.tick_sets.awake.insert(beat.group);
                 }
-                is_taken.then(|| replica.is_to_publish(now))
+                is_taken.then(|| replica.needs_publish(now))
             });
-            let Some(is_news) = taken else {
+            let Some(needs_publish) = taken else {
                 self.on_raft(from, beat.message(sent_at, echo));
                 continue;
             };
             self.counts.beats += 1;
-            if is_news {
-                self.publish_ticket(beat.group);
+            if needs_publish {
+                self.publish_read_delegate(beat.group);
             }
             if sent_at > 0 {
-                answers.push(&beat.answer());
+                responses.push(&beat.answer());
             }
         }
-        self.send_beats(from, answers);
+        self.send_heartbeat_frame(from, responses);
     }
 
-    fn send_beats(&mut self, to: NodeId, frame: BeatFrame) {
+    fn send_heartbeat_frame(&mut self, to: NodeId, frame: BeatFrame) {
         if !frame.is_empty() {
             self.out.push(Output::Send {
                 to,

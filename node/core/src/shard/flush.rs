@@ -22,21 +22,21 @@ const FLUSH_LOG_BYTES: usize = 32 << 20;
 pub const FLUSH_ENGINE_BYTES: usize = 22 << 20;
 /// The engine limit differs between nodes by multiples of this many bytes, so that the replicas of
 /// a partition flush at different times.
-const FLUSH_APART: usize = 2 << 20;
+const FLUSH_STAGGER_BYTES: usize = 2 << 20;
 /// A request to free log files causes a flush only once the flush limit divided by this number was
 /// appended. Such requests repeat while entries are retained for a replica.
-const WANTED_PART: usize = 4;
+const REQUESTED_FLUSH_DIVISOR: usize = 4;
 /// The maximum interval between flushes if anything was applied, in µs.
 const FLUSH_US: u64 = 60_000_000;
 /// A follower retains this many entries, in case it becomes the leader of replicas that lag
 /// slightly.
-const LOG_KEPT: usize = 256;
+const RETAINED_ENTRIES: usize = 256;
 /// The retained entries take at most the flush limit divided by this number.
-const LOG_KEPT_PART: usize = 32;
+const RETAINED_BYTES_DIVISOR: usize = 32;
 /// Each truncation costs a log write. A log is therefore truncated only if more than
 /// `RETAINED_ENTRIES` entries would be dropped, or if it exceeds the flush limit divided by this
 /// number.
-const LOG_SMALL_PART: usize = 4096;
+const SMALL_LOG_DIVISOR: usize = 4096;
 /// After a flush, all logs of a reactor take at most this multiple of the flush limit. A node that
 /// restarts catches up from the logs unless more than that was written in its absence.
 pub const LOGS_MAX: usize = 4;
@@ -51,19 +51,20 @@ impl Shard {
             && self.counts.applied > self.flushed_applied;
         // Count only new bytes, because another flush would not free the entries that are retained
         // for other replicas. Before the first flush, the recovered entries count too.
-        let came = match self.flush {
+        let appended_bytes = match self.flush {
             0 => self.log_bytes(),
-            _ => self.log_came,
+            _ => self.unflushed_log_bytes,
         };
-        let is_wanted =
-            self.splitting.waits_for_flush || self.want_flush && came >= limit / WANTED_PART;
+        let is_wanted = self.splitting.waits_for_flush
+            || self.want_flush && appended_bytes >= limit / REQUESTED_FLUSH_DIVISOR;
         let scale = self.config.buffer_scale;
-        let is_full = came >= limit * scale || self.engine_came >= self.engine_limit() * scale;
+        let is_full = appended_bytes >= limit * scale
+            || self.unflushed_engine_bytes >= self.engine_limit() * scale;
         if !is_wanted && !due && !is_full {
             return;
         }
-        self.log_came = 0;
-        self.engine_came = 0;
+        self.unflushed_log_bytes = 0;
+        self.unflushed_engine_bytes = 0;
         self.flushed_applied = self.counts.applied;
         self.want_flush = false;
         self.flush += 1;
@@ -89,7 +90,7 @@ impl Shard {
     /// A flush covers the writes of all reactors, so they take turns. The lower a reactor's index,
     /// the earlier its first flush.
     fn engine_limit(&self) -> usize {
-        let limit = FLUSH_ENGINE_BYTES - (self.config.node.0 % 3) as usize * FLUSH_APART;
+        let limit = FLUSH_ENGINE_BYTES - (self.config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES;
         match self.flush {
             0 => limit * (self.config.shard as usize + 1) / self.config.shards as usize,
             _ => limit,
@@ -108,7 +109,7 @@ impl Shard {
         for (group, index) in &applied {
             self.truncate(*group, *index);
         }
-        self.relieve_logs(&applied);
+        self.enforce_log_limit(&applied);
         self.splits_flushed(&applied);
     }
 
@@ -120,31 +121,32 @@ impl Shard {
             return;
         };
         if active(Mutant::TruncatesAboveFlushed) {
-            return self.cut(id, durable);
+            return self.truncate_to(id, durable);
         }
         let (log, base) = (group.log(), group.log().base().0);
         // A replica that is receiving a snapshot catches up from the engine. A replica that lacks
         // truncated entries needs a snapshot anyway.
         let needs_none = |other| {
             let progress = group.progress(other);
-            self.tails.serve(id, other) || progress.is_some_and(|p| p.next_idx <= base)
+            self.catch_up_logs.has_receiver(id, other)
+                || progress.is_some_and(|p| p.next_idx <= base)
         };
         let needed = group
             .matched_by_all(needs_none)
-            .unwrap_or_else(|| log.before_last(LOG_KEPT, limit / LOG_KEPT_PART));
+            .unwrap_or_else(|| log.before_last(RETAINED_ENTRIES, limit / RETAINED_BYTES_DIVISOR));
         let target = durable.min(needed);
-        if target > base + LOG_KEPT as u64 || log.bytes() > limit / LOG_SMALL_PART {
-            self.cut(id, target);
+        if target > base + RETAINED_ENTRIES as u64 || log.bytes() > limit / SMALL_LOG_DIVISOR {
+            self.truncate_to(id, target);
         }
     }
 
     /// Bounds the memory of all logs, even if other replicas still need the entries. Followers'
     /// logs are truncated first, because they are rarely needed. The largest logs follow, so that
     /// few replicas need a snapshot.
-    fn relieve_logs(&mut self, durable: &[(GroupId, u64)]) {
-        let most = LOGS_MAX * self.flush_limit();
+    fn enforce_log_limit(&mut self, durable: &[(GroupId, u64)]) {
+        let limit_bytes = LOGS_MAX * self.flush_limit();
         let mut bytes = self.log_bytes();
-        if bytes <= most {
+        if bytes <= limit_bytes {
             return;
         }
         let logs = durable.iter().filter_map(|(id, index)| {
@@ -154,24 +156,24 @@ impl Shard {
         let mut logs: Vec<_> = logs.collect();
         logs.sort_unstable();
         for (_, Reverse(before), id, index) in logs {
-            if bytes <= most {
+            if bytes <= limit_bytes {
                 break;
             }
-            self.cut(id, index);
+            self.truncate_to(id, index);
             let after = self.replicas.get(&id).map_or(0, |r| r.group.log().bytes());
             bytes -= before - after;
         }
     }
 
-    fn cut(&mut self, id: GroupId, index: u64) {
+    fn truncate_to(&mut self, id: GroupId, index: u64) {
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
         };
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         if let Some(truncated) = replica.group.log_mut().truncate(index) {
             self.counts.truncations += 1;
             self.writes.push(LogWrite {
-                replica: name,
+                replica: replica_id,
                 truncate: Some(truncated),
                 ..Default::default()
             });
@@ -192,7 +194,7 @@ mod tests {
     use crate::ids::{NodeId, ReplicaId};
     use crate::partition::Partition;
     use crate::partition::command::{Remembered, ReplicaState};
-    use crate::shard::groups::Machine;
+    use crate::shard::groups::StateMachine;
     use crate::shard::{Config, Input, example};
     use crate::store::memory::MemoryStore;
     use crate::time::{Now, TICK_US};
@@ -242,7 +244,7 @@ mod tests {
             applied_term: 1,
             ..Default::default()
         };
-        let machine = Machine::Partition(Box::new(Partition::new(state)));
+        let machine = StateMachine::Partition(Box::new(Partition::new(state)));
         let id = GroupId(group);
         assert!(shard.add_replica(id, ReplicaId(1), log, BTreeMap::new(), false, machine));
         let group = &mut shard.replicas.get_mut(&id).unwrap().group;
@@ -263,34 +265,37 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_frees_nothing_is_not_followed_by_another() {
+    fn does_not_repeat_flush_that_frees_nothing() {
         let mut shard = start();
         add(&mut shard, 1, 200, true);
         assert!(shard.log_bytes() > LIMIT && flushes(&mut shard));
         shard.on_flushed(1);
-        assert!(shard.log_bytes() > LIMIT, "kept for who is away");
+        assert!(
+            shard.log_bytes() > LIMIT,
+            "retained for the unreachable learner"
+        );
         assert!(!flushes(&mut shard));
         shard.want_flush = true;
         assert!(!flushes(&mut shard));
-        shard.log_came = LIMIT / WANTED_PART;
+        shard.unflushed_log_bytes = LIMIT / REQUESTED_FLUSH_DIVISOR;
         assert!(flushes(&mut shard));
         shard.on_flushed(2);
-        shard.log_came = LIMIT;
+        shard.unflushed_log_bytes = LIMIT;
         assert!(flushes(&mut shard));
     }
 
     #[test]
-    fn more_log_gathers_before_a_flush_where_buffers_are_larger() {
+    fn flush_limit_scales_with_buffers() {
         let mut shard = start();
         (shard.config.buffer_scale, shard.flush) = (3, 1);
-        shard.log_came = 3 * LIMIT - 1;
+        shard.unflushed_log_bytes = 3 * LIMIT - 1;
         assert!(!flushes(&mut shard));
-        shard.log_came += 1;
+        shard.unflushed_log_bytes += 1;
         assert!(flushes(&mut shard));
     }
 
     #[test]
-    fn shards_and_nodes_take_turns_to_flush_the_engine() {
+    fn staggers_flushes_across_reactors_and_nodes() {
         let flushes_at = |node, shard, buffer_scale| {
             let config = Config {
                 node: NodeId(node),
@@ -303,7 +308,7 @@ mod tests {
             [1, 2].map(|flush| {
                 let mut mib = 0;
                 while !flushes(&mut shard) {
-                    shard.engine_came += 1 << 20;
+                    shard.unflushed_engine_bytes += 1 << 20;
                     mib += 1;
                 }
                 shard.on_flushed(flush);
@@ -318,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_keeps_little_of_large_entries() {
+    fn follower_retains_few_large_entries() {
         let mut shard = start();
         add(&mut shard, 1, 60, false);
         assert!(shard.log_bytes() < LIMIT / 2);
@@ -327,19 +332,19 @@ mod tests {
     }
 
     #[test]
-    fn all_logs_together_have_a_bound_and_few_replicas_pay_for_it() {
+    fn log_limit_truncates_followers_and_largest_logs() {
         let mut shard = start();
         for group in 1..=9 {
             add(&mut shard, group, if group == 4 { 62 } else { 60 }, true);
         }
         add(&mut shard, 10, 40, false);
-        let most = 4 * LIMIT;
-        assert!(shard.log_bytes() > most);
+        let limit_bytes = 4 * LIMIT;
+        assert!(shard.log_bytes() > limit_bytes);
         let durable: Vec<(GroupId, u64)> = (1..=10).map(|group| (GroupId(group), 40)).collect();
-        shard.relieve_logs(&durable);
-        assert!(shard.log_bytes() <= most);
+        shard.enforce_log_limit(&durable);
+        assert!(shard.log_bytes() <= limit_bytes);
         let cut: Vec<u64> = (1..=10).filter(|group| base(&shard, *group) > 1).collect();
-        assert_eq!(cut, [4, 10], "the largest, and the follower's");
+        assert_eq!(cut, [4, 10], "the largest log and the follower's log");
     }
 
     /// Makes a leader write one more entry, and returns its index.
@@ -354,13 +359,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_for_who_lacks_what_is_gone() {
+    fn retains_no_entries_for_replica_that_needs_snapshot() {
         let mut shard = start();
         add(&mut shard, 1, 600, true);
         let last = write(&mut shard, 1);
         shard.truncate(GroupId(1), last);
-        assert_eq!(base(&shard, 1), 1, "the learner may want it");
-        shard.relieve_logs(&[(GroupId(1), last)]);
+        assert_eq!(base(&shard, 1), 1, "the learner may need the entries");
+        shard.enforce_log_limit(&[(GroupId(1), last)]);
         assert_eq!(base(&shard, 1), last);
         let last = write(&mut shard, 1);
         shard.truncate(GroupId(1), last);
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_nobody_writes_to_any_more_forgets_its_last_requests() {
+    fn idle_partition_expires_dedup_entries() {
         let mut shard = start();
         shard.registered = true;
         add(&mut shard, 1, 2, true);
@@ -401,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_keeps_nothing_of_the_frame_that_it_came_in() {
+    fn entry_does_not_pin_its_frame() {
         let mut shard = start();
         add(&mut shard, 1, 2, false);
         let mut message = Message {

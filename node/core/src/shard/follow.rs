@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::groups::{Machine, Replica};
+use super::groups::{Replica, StateMachine};
 use super::io::{Fatal, Lane, MetaError, Output};
 use super::metadata::Metadata;
-use super::{MetaPending, Shard};
+use super::{PendingMetaRequest, Shard};
 use crate::consensus::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::{NodeState, TableState};
@@ -28,13 +28,13 @@ const META_PENDING_MAX: usize = 1024;
 /// µs.
 const META_SILENT_US: u64 = 2_000_000;
 const META_RETRY_US: u64 = 200_000;
-const META_ANSWER_US: u64 = 1_000_000;
+const META_TIMEOUT_US: u64 = 1_000_000;
 /// The largest change of the metadata, in bytes. It must fit into one frame and one log entry.
 const CHANGE_BYTES_MAX: usize = 8 << 20;
 /// Partitions in one report about tables that are being created or updated.
-const LEADS_PER_REPORT: usize = 1024;
+const PARTITIONS_PER_REPORT: usize = 1024;
 /// How long the tombstone of a cancelled learner is kept, in µs.
-const DISMISSED_US: u64 = 600_000_000;
+const REPLICA_TOMBSTONE_US: u64 = 600_000_000;
 /// For this long after startup, log replay may still re-create split children, in µs. This is far
 /// longer than applying the committed entries takes.
 const REPLAY_US: u64 = 5_000_000;
@@ -89,7 +89,7 @@ impl Shard {
             self.counts.next_records += u64::from(view.state.cluster.changed_by > 0);
         }
         self.view = view.clone();
-        self.rounds.is_stale = true;
+        self.tick_sets.is_stale = true;
         let me = self.config.node;
         if let Some(node) = view.node(me) {
             let now_registered =
@@ -100,54 +100,54 @@ impl Shard {
             }
             if node.state() == NodeState::Removed {
                 self.out.push(Output::Fatal(Fatal::Removed(format!(
-                    "node {me} was removed from the cluster; its disk is of no more use to it"
+                    "node {me} was removed from the cluster; its disk cannot be used again"
                 ))));
             }
         }
-        self.leave_groups();
+        self.destroy_removed_replicas();
         if self.registered {
-            self.drop_orphans();
+            self.drop_unclaimed_logs();
         }
         for group in view.state.groups.values() {
             let id = group.group();
             if id == GroupId::META
                 || shard_of(id, self.config.shards) != self.config.shard
                 || self.replicas.contains_key(&id)
-                || self.leaving.contains_key(&id)
+                || self.destroying.contains_key(&id)
             {
                 continue;
             }
             let Some(replica) = group.replica_on(me).or_else(|| group.newcomer_on(me)) else {
                 continue;
             };
-            if self.dismissed.contains_key(&replica) {
+            if self.replica_tombstones.contains_key(&replica) {
                 continue;
             }
             // Until this start is registered, the view may be older than one that an earlier start
             // has seen. A replica that was destroyed with its group would then be created again,
             // under an id that has already voted.
             if self.registered {
-                self.settle(group, replica);
+                self.create_assigned_replica(group, replica);
             }
         }
         let gone: Vec<GroupId> = self
             .replicas
             .keys()
-            .chain(self.remains.keys())
+            .chain(self.leftover_states.keys())
             .copied()
             .filter(|id| {
                 *id != GroupId::META
                     && id.0 < view.state.cluster.next_group
                     && !view.state.groups.contains_key(&id.0)
-                    && !self.is_intended(*id)
+                    && !self.is_pending_child(*id)
                     // A snapshot in progress would write its rows after they were deleted.
                     // `on_installed` checks again.
                     && { self.replicas.get(id) }.is_none_or(|r| !r.group.is_installing())
             })
             .collect();
         for id in gone {
-            self.clear_remains(id);
-            if !self.is_needed(id) {
+            self.delete_leftover_state(id);
+            if !self.is_needed_for_split_replay(id) {
                 self.destroy_replica(id);
             }
         }
@@ -158,9 +158,9 @@ impl Shard {
     /// Drops the logs without state that this reactor does not need. Every reactor starts with all
     /// such logs. A log whose replica is in no group is left over from an interrupted removal. A
     /// log whose group maps to another reactor belongs to that reactor alone.
-    fn drop_orphans(&mut self) {
+    fn drop_unclaimed_logs(&mut self) {
         let (state, config) = (&self.view.state, &self.config);
-        let foreign = self.orphans.iter().filter_map(|(replica, log)| {
+        let foreign = self.unclaimed_logs.iter().filter_map(|(replica, log)| {
             let group = state.group_with(*replica);
             let is_own = group.is_some_and(|id| shard_of(id, config.shards) == config.shard);
             // If a split child is in no group, replaying its parent still re-creates it, in this
@@ -172,35 +172,35 @@ impl Shard {
             (!is_own && !comes_back).then_some((*replica, group.is_none() && !was_split_off))
         });
         for (replica, is_left) in foreign.collect::<Vec<_>>() {
-            self.orphans.remove(&replica);
+            self.unclaimed_logs.remove(&replica);
             if is_left {
                 // Every reactor does this, which is harmless.
-                self.dismiss(replica);
+                self.tombstone_replica(replica);
             }
         }
     }
 
     /// Whether the replay of parents' logs may still re-create split children.
     fn is_replaying(&self) -> bool {
-        self.now.mono_us < self.began_us + REPLAY_US
+        self.now.mono_us < self.started_us + REPLAY_US
     }
 
-    fn awaits_births(&self) -> bool {
-        self.is_replaying() && self.orphans.values().any(|log| log.base.0 > 0)
+    fn awaits_split_replay(&self) -> bool {
+        self.is_replaying() && self.unclaimed_logs.values().any(|log| log.base.0 > 0)
     }
 
     /// Creates the replicas that had to wait for the replay of splits.
-    pub(super) fn settle_late(&mut self) {
-        if self.settles_late && !self.awaits_births() {
-            self.settles_late = false;
+    pub(super) fn create_deferred_replicas(&mut self) {
+        if self.has_deferred_replicas && !self.awaits_split_replay() {
+            self.has_deferred_replicas = false;
             self.on_view(self.view.clone());
         }
     }
 
     /// Writes a tombstone for a replica that is no longer wanted, so that it is never created
     /// again.
-    pub(super) fn dismiss(&mut self, replica: ReplicaId) {
-        self.dismissed.insert(replica, self.now.mono_us);
+    pub(super) fn tombstone_replica(&mut self, replica: ReplicaId) {
+        self.replica_tombstones.insert(replica, self.now.mono_us);
         self.writes.push(LogWrite {
             replica,
             reset: Some(DISMISSED),
@@ -209,10 +209,12 @@ impl Shard {
     }
 
     /// Removes the tombstones that are old enough for every leader to know of the cancellation.
-    fn forget_dismissed(&mut self) {
+    fn expire_replica_tombstones(&mut self) {
         let now = self.now.mono_us;
-        let is_old = |since: &u64| now > since.saturating_add(DISMISSED_US);
-        let old = self.dismissed.extract_if(.., |_, since| is_old(since));
+        let is_old = |since: &u64| now > since.saturating_add(REPLICA_TOMBSTONE_US);
+        let old = self
+            .replica_tombstones
+            .extract_if(.., |_, since| is_old(since));
         self.writes.extend(old.map(|(replica, _)| LogWrite {
             replica,
             remove: true,
@@ -221,31 +223,35 @@ impl Shard {
     }
 
     /// Creates a replica that the metadata places on this node and that does not exist yet.
-    fn settle(&mut self, group: &crate::meta::records::Group, replica: ReplicaId) {
-        if self.remains.contains_key(&group.group()) {
+    fn create_assigned_replica(&mut self, group: &crate::meta::records::Group, replica: ReplicaId) {
+        if self.leftover_states.contains_key(&group.group()) {
             let why = format!(
-                "the log of replica {replica} of partition {} is gone, but its data is here",
+                "the log of replica {replica} of partition {} is missing, but its data exists",
                 group.id
             );
             self.out.push(Output::Fatal(Fatal::Inconsistent(why)));
             return;
         }
-        if self.orphans.get(&replica).is_some_and(|log| log.base.0 > 0) {
+        if self
+            .unclaimed_logs
+            .get(&replica)
+            .is_some_and(|log| log.base.0 > 0)
+        {
             // This is a split child. Replaying its parent initializes it.
             return;
         }
         // Replay may re-create an older replica of the group. That replica must replay its own
         // splits before it is replaced.
-        if self.awaits_births() {
-            self.settles_late = true;
+        if self.awaits_split_replay() {
+            self.has_deferred_replicas = true;
             return;
         }
         // An initial member bootstraps itself, but only if the range has not changed since.
-        let founder = group.member_version == 1
+        let is_initial_member = group.member_version == 1
             && group.range_version == 1
             && group.replica_on(self.config.node).is_some();
-        if !founder || self.orphans.contains_key(&replica) {
-            self.await_group(group.group(), replica);
+        if !is_initial_member || self.unclaimed_logs.contains_key(&replica) {
+            self.create_uninitialized_replica(group.group(), replica);
         } else {
             let consumers = self
                 .view
@@ -269,12 +275,12 @@ impl Shard {
         let Some(group) = state.groups.get(&GroupId::META.0) else {
             return;
         };
-        let Some(name) = group.replica_on(self.config.node) else {
+        let Some(replica_id) = group.replica_on(self.config.node) else {
             return;
         };
         let replica = ReplicaState {
             group: GroupId::META.0,
-            replica: name.0,
+            replica: replica_id.0,
             range_version: 1,
             member_version: 1,
             places: group.members.iter().map(Place::from).collect(),
@@ -291,7 +297,7 @@ impl Shard {
         }
         batch.put(
             Keyspace::State,
-            replica_key(GroupId::META, name),
+            replica_key(GroupId::META, replica_id),
             replica.encode_to_vec(),
         );
         self.out.push(Output::Install {
@@ -300,7 +306,7 @@ impl Shard {
             clear: content(&replica),
             batch,
         });
-        self.begin_metadata(replica, state, false);
+        self.start_metadata_replica(replica, state, false);
         let hard_state = raft::eraftpb::HardState {
             term: 1,
             commit: 1,
@@ -310,7 +316,7 @@ impl Shard {
             // Create the log only after the state is durable. A log without its state would mean
             // that the metadata group is lost.
             replica.installing = Some(LogWrite {
-                replica: name,
+                replica: replica_id,
                 reset: Some((1, 1)),
                 hard_state: Some(hard_state),
                 ..Default::default()
@@ -324,7 +330,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn begin_metadata(
+    pub(super) fn start_metadata_replica(
         &mut self,
         replica: ReplicaState,
         state: MetaState,
@@ -342,10 +348,10 @@ impl Shard {
         };
         let at = (replica.applied_index, replica.applied_term);
         let log = GroupLog::new(at, Vec::new(), hard_state, replica.conf_state(), at);
-        let name = ReplicaId(replica.replica);
+        let replica_id = ReplicaId(replica.replica);
         self.add_replica(
             GroupId::META,
-            name,
+            replica_id,
             log,
             places,
             restarted,
@@ -353,15 +359,20 @@ impl Shard {
         );
     }
 
-    pub(super) fn metadata_machine(&self, replica: ReplicaState, state: MetaState) -> Machine {
+    pub(super) fn metadata_machine(&self, replica: ReplicaState, state: MetaState) -> StateMachine {
         let metadata = Metadata::new(replica, state).with_page_bytes(self.config.meta_page_bytes);
-        Machine::Metadata(Box::new(metadata))
+        StateMachine::Metadata(Box::new(metadata))
     }
 
     // ---- Requests ----
 
     /// Requests a metadata change. If `token` is set, an [`Output::MetaReply`] reports the outcome.
-    pub(super) fn ask_meta(&mut self, token: Option<u64>, change: Change, deadline_us: u64) {
+    pub(super) fn request_meta_change(
+        &mut self,
+        token: Option<u64>,
+        change: Change,
+        deadline_us: u64,
+    ) {
         if self.meta_pending.len() >= META_PENDING_MAX {
             if let Some(token) = token {
                 self.out.push(Output::MetaReply {
@@ -395,7 +406,7 @@ impl Shard {
         };
         self.meta_pending.insert(
             id,
-            MetaPending {
+            PendingMetaRequest {
                 token,
                 request,
                 deadline_us,
@@ -403,17 +414,17 @@ impl Shard {
                 tries: 0,
             },
         );
-        self.ask(id);
+        self.send_meta_request(id);
     }
 
-    fn ask(&mut self, id: crate::wire::RequestId) {
+    fn send_meta_request(&mut self, id: crate::wire::RequestId) {
         let target = self.meta_target(self.meta_pending.get(&id).map_or(0, |p| p.tries));
         let now = self.now.mono_us;
         let Some(pending) = self.meta_pending.get_mut(&id) else {
             return;
         };
         pending.tries += 1;
-        pending.next_at = now + META_ANSWER_US;
+        pending.next_at = now + META_TIMEOUT_US;
         let request = pending.request.clone();
         if let Some(to) = target {
             self.send(
@@ -431,8 +442,8 @@ impl Shard {
         let me = self.config.node;
         // Reactor 0 hosts the node's metadata replica, if there is one. While that replica is
         // stale, asking this node is pointless, even if it was the leader once.
-        let is_blind = self.config.shard == 0 && !self.keeps_metadata();
-        let hint = self.meta_hint.filter(|leader| *leader != me || !is_blind);
+        let is_stale = self.config.shard == 0 && !self.has_live_metadata_replica();
+        let hint = self.meta_hint.filter(|leader| *leader != me || !is_stale);
         let turn = match hint {
             Some(leader) if tries % 3 != 2 => return Some(leader),
             Some(_) => tries / 3,
@@ -442,7 +453,7 @@ impl Shard {
         if known.is_empty() {
             known = self.config.seeds.clone();
         }
-        if is_blind && known.iter().any(|node| *node != me) {
+        if is_stale && known.iter().any(|node| *node != me) {
             known.retain(|node| *node != me);
         }
         // Different nodes start with different candidates.
@@ -480,22 +491,22 @@ impl Shard {
         });
     }
 
-    pub(super) fn follow_meta_reply(&mut self, reply: MetaReply) {
+    pub(super) fn handle_meta_reply(&mut self, reply: MetaReply) {
         let Some(pending) = self.meta_pending.get_mut(&reply.id) else {
             return;
         };
         let refusal = reply.outcome.refusal();
         if refusal == MetaRefusal::NotLeader {
             let leader = Some(NodeId(reply.leader)).filter(|n| n.0 > 0);
-            let news = leader.is_some() && leader != self.meta_hint;
-            pending.next_at = if news {
+            let is_new_leader = leader.is_some() && leader != self.meta_hint;
+            pending.next_at = if is_new_leader {
                 0
             } else {
                 self.now.mono_us + META_RETRY_US
             };
             self.meta_hint = leader;
-            if news {
-                self.ask(reply.id);
+            if is_new_leader {
+                self.send_meta_request(reply.id);
             }
             return;
         }
@@ -529,13 +540,13 @@ impl Shard {
 
     pub(super) fn tick_meta(&mut self) {
         let now = self.now.mono_us;
-        let late: Vec<_> = self
+        let expired: Vec<_> = self
             .meta_pending
             .iter()
             .filter(|(_, p)| p.deadline_us <= now)
             .map(|(id, _)| *id)
             .collect();
-        for id in late {
+        for id in expired {
             let Some(pending) = self.meta_pending.remove(&id) else {
                 continue;
             };
@@ -556,21 +567,21 @@ impl Shard {
             .map(|(id, _)| *id)
             .collect();
         for id in due {
-            self.ask(id);
+            self.send_meta_request(id);
         }
         if self.config.shard == 0 {
-            self.tick_first_shard();
+            self.tick_first_reactor();
         }
-        self.report_making();
+        self.report_pending_tables();
         if self.ticks % REPORT_TICKS == 1 {
-            self.forget_dismissed();
+            self.expire_replica_tombstones();
             self.report();
         }
     }
 
     /// Whether views come from a local metadata replica. A replica that hears from no leader may
     /// have been removed from the group, and would never be notified.
-    pub(super) fn keeps_metadata(&self) -> bool {
+    pub(super) fn has_live_metadata_replica(&self) -> bool {
         self.replicas.get(&GroupId::META).is_some_and(|r| {
             self.now.mono_us < r.group.heard_at(self.now).saturating_add(META_SILENT_US)
                 && r.group.leader().is_some()
@@ -578,28 +589,28 @@ impl Shard {
         })
     }
 
-    fn tick_first_shard(&mut self) {
+    fn tick_first_reactor(&mut self) {
         if let Some(Replica {
-            machine: Machine::Metadata(metadata),
+            machine: StateMachine::Metadata(metadata),
             ..
         }) = self.replicas.get_mut(&GroupId::META)
         {
             metadata.expire(self.now);
         }
-        if self.keeps_metadata() {
+        if self.has_live_metadata_replica() {
             self.watch = Default::default();
             let now = self.now;
-            let (hot, pace) = (self.hot_requests(), self.pace());
+            let (hot, timing) = (self.hot_requests(), self.timing());
             let calm_us = match self.config.calm_us {
                 0 => CALM_US,
                 set => set,
             };
             let (mut leads, mut repositioned) = (Vec::new(), 0);
             self.with_metadata(|metadata, group, _| {
-                metadata.housekeeping(group, true, &pace);
-                repositioned = metadata.even_out(group, calm_us, now);
-                metadata.govern(group, now);
-                leads = metadata.relieve(group, hot, now);
+                metadata.housekeeping(group, true, &timing);
+                repositioned = metadata.rebalance_tokens(group, calm_us, now);
+                metadata.schedule(group, now);
+                leads = metadata.balance_load(group, hot, now);
             });
             self.counts.repositioned += repositioned;
             for (to, lead) in leads {
@@ -619,8 +630,8 @@ impl Shard {
                 self.config.incarnation,
                 self.config.nonce,
             );
-            let deadline = self.now.mono_us + 5 * META_ANSWER_US;
-            self.ask_meta(
+            let deadline = self.now.mono_us + 5 * META_TIMEOUT_US;
+            self.request_meta_change(
                 None,
                 Change::Register(Register {
                     node,
@@ -636,7 +647,7 @@ impl Shard {
 
     /// Reports to the metadata leader which partitions of new tables are led here, and which new
     /// change log consumers are ready.
-    fn report_making(&mut self) {
+    fn report_pending_tables(&mut self) {
         let making = self.view.making.iter();
         let leads: Vec<u64> = making
             .filter_map(|table| self.view.state.tables.get(table))
@@ -654,34 +665,34 @@ impl Shard {
                     .is_some_and(|p| p.is_serving())
             })
             .collect();
-        let feeds = self.ready_feeds();
-        self.send_leads(leads, feeds);
+        let feeds = self.ready_consumers();
+        self.send_readiness(leads, feeds);
     }
 
-    pub(super) fn report_lead(&mut self, id: GroupId) {
+    pub(super) fn report_new_leader(&mut self, id: GroupId) {
         let making = self
             .view
             .group(id)
             .and_then(|g| self.view.state.table_of_keyspace(g.table))
             .is_some_and(|t| t.state() == TableState::Creating);
         if making {
-            self.send_leads(vec![id.0], Vec::new());
+            self.send_readiness(vec![id.0], Vec::new());
         }
     }
 
     /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
     /// not known here.
-    fn send_leads(&mut self, leads: Vec<u64>, feeds: Vec<FeedReport>) {
-        let leads = leads.chunks(LEADS_PER_REPORT).map(|leads| NodeReport {
+    fn send_readiness(&mut self, leads: Vec<u64>, feeds: Vec<FeedReport>) {
+        let leads = leads.chunks(PARTITIONS_PER_REPORT).map(|leads| NodeReport {
             leads: leads.to_vec(),
             ..Default::default()
         });
-        let feeds = feeds.chunks(LEADS_PER_REPORT).map(|feeds| NodeReport {
+        let feeds = feeds.chunks(PARTITIONS_PER_REPORT).map(|feeds| NodeReport {
             feeds: feeds.to_vec(),
             ..Default::default()
         });
         for report in leads.chain(feeds) {
-            for to in self.meta_listeners() {
+            for to in self.meta_leader_candidates() {
                 let report = Kind::NodeReport(report.clone());
                 self.send(to, Target::Group(GroupId::META), Lane::Small, report);
             }

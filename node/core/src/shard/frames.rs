@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::io::{Lane, Output};
 use super::metadata::Sends;
-use super::snapshots::Sent;
-use super::{Clock, Shard};
+use super::snapshots::SenderAction;
+use super::{PeerClock, Shard};
 use crate::ids::{GroupId, NodeId};
 use crate::partition::ReplyTo;
 use crate::time::CLOCK_AHEAD_MS;
@@ -37,11 +37,11 @@ impl Shard {
             }
             Ok(Frame::Beats { wall_ms, beats }) => {
                 self.note_clock(from, wall_ms, beats.echo);
-                self.on_beats(from, beats);
+                self.on_heartbeats(from, beats);
             }
             Ok(Frame::One { wall_ms, kind }) => {
                 self.note_clock(from, wall_ms, 0);
-                self.on_kind(from, kind);
+                self.on_peer_message(from, kind);
             }
             Err(_) => self.counts.bad_frames += 1,
         }
@@ -58,22 +58,22 @@ impl Shard {
             return;
         }
         let at_us = self.now.mono_us;
-        let is_proven = echo > 0;
-        let passed_ms = if is_proven {
+        let is_upper_bound = echo > 0;
+        let passed_ms = if is_upper_bound {
             at_us.saturating_sub(echo) / 1000
         } else {
             0
         };
         let ahead_ms = (wall_ms + passed_ms) as i64 - (at_us / 1000) as i64;
-        let is_better = |known: &Clock| match (known.is_proven, is_proven) {
+        let is_better = |known: &PeerClock| match (known.is_upper_bound, is_upper_bound) {
             (true, true) => ahead_ms <= known.ahead_ms || at_us > known.at_us + CLOCK_OLD_US,
             (false, false) => ahead_ms > known.ahead_ms,
-            (_, is_proven) => is_proven,
+            (_, is_upper_bound) => is_upper_bound,
         };
         if self.clocks.get(&from).is_none_or(is_better) {
-            let clock = Clock {
+            let clock = PeerClock {
                 ahead_ms,
-                is_proven,
+                is_upper_bound,
                 at_us,
             };
             self.clocks.insert(from, clock);
@@ -91,7 +91,7 @@ impl Shard {
         let others = self.clocks().map(|(_, ahead_ms)| ahead_ms);
         let mut offsets: Vec<i64> = others.chain([0]).collect();
         offsets.sort_unstable();
-        self.mood.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
+        self.admission.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
     }
 
     /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
@@ -101,19 +101,19 @@ impl Shard {
         clocks.map(move |(node, clock)| (*node, clock.ahead_ms - own_ms))
     }
 
-    pub(super) fn on_kind(&mut self, from: NodeId, kind: Kind) {
+    pub(super) fn on_peer_message(&mut self, from: NodeId, kind: Kind) {
         match kind {
             Kind::Forward(forward) => self.on_forward(from, forward),
             Kind::ForwardReply(reply) => {
-                let mut acts = Vec::new();
+                let mut actions = Vec::new();
                 self.gateway
-                    .on_reply(from, reply, &self.view, self.now, &mut acts);
-                self.perform(acts);
+                    .on_reply(from, reply, &self.view, self.now, &mut actions);
+                self.execute_gateway_actions(actions);
             }
             Kind::SnapshotChunk(chunk) => self.on_chunk(from, chunk),
             Kind::SnapshotAck(ack) => {
                 let sent = self.senders.on_ack(&ack, self.now, &mut self.out);
-                self.on_sent(sent);
+                self.execute_sender_actions(sent);
             }
             Kind::MetaRequest(request) => {
                 let to = ReplyTo {
@@ -131,22 +131,22 @@ impl Shard {
                 });
             }
             Kind::MetaEvents(events) => self.on_meta_events(from, events),
-            Kind::Lead(lead) => self.on_lead(&lead),
-            Kind::Borrow(borrow) => self.on_borrow(from, &borrow),
-            Kind::Loan(loan) => self.on_loan(&loan),
+            Kind::Lead(lead) => self.on_transfer_request(&lead),
+            Kind::Borrow(borrow) => self.on_lease_request(from, &borrow),
+            Kind::Loan(loan) => self.on_lease_grant(&loan),
             Kind::NodeReport(report) => {
                 let now = self.now;
-                let pace = self.pace();
+                let timing = self.timing();
                 #[cfg(feature = "next")]
                 {
                     self.counts.next_reports += u64::from(report.version > 0);
                 }
                 self.with_metadata(|metadata, group, _| {
                     let making = !report.leads.is_empty() || !report.feeds.is_empty();
-                    metadata.on_feeds(&report.feeds);
+                    metadata.on_consumers_ready(&report.feeds);
                     metadata.on_report(group, report, now);
                     if making {
-                        metadata.housekeeping(group, false, &pace);
+                        metadata.housekeeping(group, false, &timing);
                     }
                 });
             }
@@ -182,11 +182,11 @@ impl Shard {
             };
             return self.send_reply(to, reply);
         }
-        let mood = self.mood;
+        let admission = self.admission;
         self.meter(group, &forward);
-        self.define(group);
+        self.refresh_definition(group);
         self.with_partition(group, |partition, group, now, fx| {
-            partition.on_request(group, forward, to, mood, now, fx)
+            partition.on_request(group, forward, to, admission, now, fx)
         });
     }
 
@@ -225,22 +225,22 @@ impl Shard {
     }
 
     /// Executes the actions of the snapshot senders.
-    pub(super) fn on_sent(&mut self, sent: impl IntoIterator<Item = Sent>) {
+    pub(super) fn execute_sender_actions(&mut self, sent: impl IntoIterator<Item = SenderAction>) {
         for sent in sent {
             match sent {
-                Sent::Chunk(to, chunk) => self.send(
+                SenderAction::Chunk(to, chunk) => self.send(
                     to,
                     Target::Group(GroupId(chunk.group)),
                     Lane::Bulk,
                     Kind::SnapshotChunk(chunk),
                 ),
-                Sent::Failed(group, to) => {
+                SenderAction::Failed(group, to) => {
                     if let Some(replica) = self.replicas.get_mut(&group) {
                         replica.group.snapshot_failed(to);
                         self.dirty.insert(group);
                     }
                 }
-                Sent::Done(group, to) => {
+                SenderAction::Done(group, to) => {
                     if let Some(replica) = self.replicas.get_mut(&group) {
                         replica.group.snapshot_done(to);
                         self.dirty.insert(group);

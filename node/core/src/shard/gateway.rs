@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::io::Request;
-use super::learned::{Learned, Way, is_to_come};
-use super::times::Times;
+use super::learned::{CachedRoute, RouteCache, is_future_group};
+use super::times::PartitionClocks;
 use crate::api::{Answer, Error, Operation};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
@@ -32,7 +32,7 @@ use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
 /// The maximum number of requests in flight in one gateway.
 const REQUESTS_MAX: usize = 20_000;
 /// The timeout of one attempt, in µs.
-const ATTEMPT_US: u64 = 1_000_000;
+const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
@@ -50,23 +50,23 @@ struct Pending {
     /// The number of attempts that were sent.
     sent: u32,
     /// The node to which the current attempt was sent.
-    asked: Option<NodeId>,
+    target: Option<NodeId>,
     /// When the current attempt times out or the back-off ends, in monotonic µs.
     until: u64,
     /// The leader that the last response named.
-    named: Option<NodeId>,
+    leader_hint: Option<NodeId>,
     /// Whether an attempt that may have been proposed got no definite response.
     uncertain: bool,
     /// The error message to return if the deadline passes.
-    last: &'static str,
+    last_error: &'static str,
     /// By attempt: the partition boundary at which the requested page was truncated, if it was. The
     /// response may be to any attempt.
-    cuts: BTreeMap<u32, Bytes>,
+    page_limits: BTreeMap<u32, Bytes>,
 }
 
 /// An action that the reactor must execute for the gateway.
 #[derive(Debug)]
-pub enum Act {
+pub enum GatewayAction {
     Forward(NodeId, Forward),
     Reply {
         token: u64,
@@ -84,8 +84,8 @@ pub struct Gateway {
     /// it.
     pub suspects: BTreeSet<NodeId>,
     /// Routes that partitions have reported and that the view does not have yet.
-    learned: Learned,
-    times: Times,
+    routes: RouteCache,
+    clocks: PartitionClocks,
 }
 
 impl Gateway {
@@ -95,14 +95,14 @@ impl Gateway {
 
     /// The partition that serves a row, as far as this gateway knows.
     pub fn group_of(&self, view: &View, table: u64, row: &[u8]) -> Option<GroupId> {
-        let way = self.learned.way(view, table, row, false)?;
-        Some(way.group.group())
+        let route = self.routes.lookup(view, table, row, false)?;
+        Some(route.group.group())
     }
 
     /// The HLC timestamp of the partition that serves a row, as far as this gateway knows.
     pub fn time_of(&self, view: &View, table: u64, row: &[u8], now: Now) -> Hybrid {
         match self.group_of(view, table, row) {
-            Some(group) => self.times.of(group, now),
+            Some(group) => self.clocks.of(group, now),
             None => Hybrid::from_wall(now.wall_ms),
         }
     }
@@ -117,7 +117,7 @@ impl Gateway {
         reply_shard: u32,
         view: &View,
         now: Now,
-        acts: &mut Vec<Act>,
+        actions: &mut Vec<GatewayAction>,
     ) {
         let Request {
             token,
@@ -126,10 +126,10 @@ impl Gateway {
             deadline_us,
         } = request;
         if self.pending.len() >= REQUESTS_MAX {
-            return acts.push(Act::Reply {
+            return actions.push(GatewayAction::Reply {
                 token,
                 result: Err(Error::Throttled(
-                    "too many requests are under way on this node".into(),
+                    "too many requests are in progress on this node".into(),
                 )),
             });
         }
@@ -140,7 +140,7 @@ impl Gateway {
             operation: Some(operation),
             ..Default::default()
         };
-        let last = "no leader of the partition answered";
+        let last_error = "no leader of the partition responded";
         self.pending.insert(
             id,
             Pending {
@@ -151,23 +151,23 @@ impl Gateway {
                 attempts: 0,
                 pauses: 0,
                 sent: 0,
-                asked: None,
+                target: None,
                 until: 0,
-                named: None,
+                leader_hint: None,
                 uncertain: false,
-                last,
-                cuts: BTreeMap::new(),
+                last_error,
+                page_limits: BTreeMap::new(),
             },
         );
-        self.attempt(id, view, now, acts);
+        self.attempt(id, view, now, actions);
     }
 
-    fn attempt(&mut self, id: RequestId, view: &View, now: Now, acts: &mut Vec<Act>) {
+    fn attempt(&mut self, id: RequestId, view: &View, now: Now, actions: &mut Vec<GatewayAction>) {
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
         if now.mono_us >= pending.deadline_us {
-            return self.give_up(id, acts);
+            return self.expire(id, actions);
         }
         let (row, table, back) = match &pending.forward.operation {
             Some(Operation::Write(w)) => (&w.row, w.table, false),
@@ -183,33 +183,35 @@ impl Gateway {
             Some(Operation::Rows(r)) => match view.group(GroupId(r.group)) {
                 Some(group) => (&group.start, group.table, false),
                 // The client has learned of the partition from another node.
-                None if is_to_come(r.group, view) => {
-                    pending.last = "the partition is not known here yet";
-                    return self.later(id, now);
+                None if is_future_group(r.group, view) => {
+                    pending.last_error = "the partition is not known to this node yet";
+                    return self.back_off(id, now);
                 }
-                None => return self.end(id, Err(Error::TableNotFound(String::new())), acts),
+                None => {
+                    return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
+                }
             },
             None => return,
         };
         // Only the change logs of a deleted table remain readable.
         let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
         let is_deleted = is_of_items && view.state.is_deleted(table);
-        let way = self.learned.way(view, table, row, back);
-        let Some(Way { group, leader }) = way.filter(|_| !is_deleted) else {
+        let route = self.routes.lookup(view, table, row, back);
+        let Some(CachedRoute { group, leader }) = route.filter(|_| !is_deleted) else {
             let is_gone = is_deleted || view.state.table_of_keyspace(table).is_none();
             if view.state.is_known() && is_gone && !pending.uncertain {
-                return self.end(id, Err(Error::TableNotFound(String::new())), acts);
+                return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
             }
-            pending.last = "the partition is not known here yet";
-            return self.later(id, now);
+            pending.last_error = "the partition is not known to this node yet";
+            return self.back_off(id, now);
         };
         let members = &group.members;
         if members.is_empty() {
-            return self.later(id, now);
+            return self.back_off(id, now);
         }
         let turn = NodeId(members[pending.attempts as usize % members.len()].node);
         let known = leader.filter(|_| pending.attempts % 3 != 2);
-        let mut target = pending.named.take().or(known).unwrap_or(turn);
+        let mut target = pending.leader_hint.take().or(known).unwrap_or(turn);
         if pending.attempts == 0 && self.suspects.contains(&target) {
             let mut others = members.iter().map(|member| NodeId(member.node));
             if let Some(other) = others.find(|node| !self.suspects.contains(node)) {
@@ -218,7 +220,7 @@ impl Gateway {
         }
         if !pending.uncertain {
             let left_ms = (pending.deadline_us - now.mono_us) / 1000;
-            let time = self.times.of(group.group(), now);
+            let time = self.clocks.of(group.group(), now);
             let deadline = Hybrid(time.0 + (left_ms << 16));
             let expires = pending.expires.unwrap_or(deadline);
             pending.forward.deadline = deadline.min(expires).0;
@@ -228,22 +230,22 @@ impl Gateway {
         pending.forward.range_version = group.range_version;
         pending.forward.attempt = pending.sent;
         pending.sent += 1;
-        pending.asked = Some(target);
+        pending.target = Some(target);
         self.timer(
             id,
-            (now.mono_us + ATTEMPT_US).min(self.pending[&id].deadline_us),
+            (now.mono_us + ATTEMPT_TIMEOUT_US).min(self.pending[&id].deadline_us),
         );
         let mut forward = self.pending[&id].forward.clone();
-        if let Some(cut) = cut_page(&mut forward, &group)
+        if let Some(cut) = truncate_page(&mut forward, &group)
             && let Some(pending) = self.pending.get_mut(&id)
         {
-            pending.cuts.insert(forward.attempt, cut);
+            pending.page_limits.insert(forward.attempt, cut);
         }
-        acts.push(Act::Forward(target, forward));
+        actions.push(GatewayAction::Forward(target, forward));
     }
 
-    /// Forgets the requests with these tokens. They get no reply and no further attempts. An attempt
-    /// that has been sent may still be applied.
+    /// Forgets the requests with these tokens. They get no response and no further attempts. An
+    /// attempt that has been sent may still be applied.
     pub fn cancel(&mut self, tokens: &BTreeSet<u64>) {
         self.pending.retain(|id, pending| {
             let is_cancelled = tokens.contains(&pending.token);
@@ -256,7 +258,7 @@ impl Gateway {
 
     /// Called when the metadata view has changed.
     pub fn on_view(&mut self, view: &View) {
-        self.learned.on_view(view);
+        self.routes.on_view(view);
     }
 
     fn timer(&mut self, id: RequestId, at: u64) {
@@ -267,11 +269,11 @@ impl Gateway {
         }
     }
 
-    fn later(&mut self, id: RequestId, now: Now) {
+    fn back_off(&mut self, id: RequestId, now: Now) {
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
-        pending.asked = None;
+        pending.target = None;
         let wait = (BACK_OFF_US << pending.pauses.min(5)).min(BACK_OFF_MAX_US);
         pending.pauses += 1;
         let at = (now.mono_us + wait).min(pending.deadline_us);
@@ -284,7 +286,7 @@ impl Gateway {
         reply: ForwardReply,
         view: &View,
         now: Now,
-        acts: &mut Vec<Act>,
+        actions: &mut Vec<GatewayAction>,
     ) {
         let id = reply.id;
         let Some(pending) = self.pending.get_mut(&id) else {
@@ -292,15 +294,15 @@ impl Gateway {
         };
         if let Some(mut answer) = reply.answer {
             if matches!(answer, Answer::Written(_)) {
-                self.learned
+                self.routes
                     .set_leader(view, GroupId(reply.group), Some(from));
             }
             if let Answer::Paged(paged) = &mut answer
                 && paged.last.is_none()
             {
-                paged.reached = pending.cuts.remove(&reply.attempt);
+                paged.reached = pending.page_limits.remove(&reply.attempt);
             }
-            return self.end(id, Ok(answer), acts);
+            return self.complete(id, Ok(answer), actions);
         }
         let refusal = reply.refusal.and_then(|r| Refusal::try_from(r).ok());
         // A later attempt is in flight and may still succeed. Only a rejection that the partition
@@ -321,49 +323,53 @@ impl Gateway {
         }
         if reply.time > 0 {
             let (group, time) = (GroupId(reply.group), Hybrid(reply.time));
-            return self.date_anew(id, group, time, view, now, acts);
+            return self.on_clock_skew(id, group, time, view, now, actions);
         }
         match refusal {
-            Some(Refusal::ConditionFailed) => {
-                self.end(id, Err(Error::ConditionFailed { item: reply.item }), acts)
+            Some(Refusal::ConditionFailed) => self.complete(
+                id,
+                Err(Error::ConditionFailed { item: reply.item }),
+                actions,
+            ),
+            Some(Refusal::Validation) => {
+                self.complete(id, Err(Error::Validation(reply.message)), actions)
             }
-            Some(Refusal::Validation) => self.end(id, Err(Error::Validation(reply.message)), acts),
             Some(why @ (Refusal::Conflict | Refusal::InProgress)) => {
                 let same_token = why == Refusal::InProgress;
-                self.end(id, Err(Error::Conflict { same_token }), acts)
+                self.complete(id, Err(Error::Conflict { same_token }), actions)
             }
             Some(Refusal::Throttled | Refusal::CollectionFull) if !pending.uncertain => {
-                self.end(id, Err(reply.throttled()), acts)
+                self.complete(id, Err(reply.throttled()), actions)
             }
             Some(Refusal::Expired) => {
-                pending.asked = None;
-                self.give_up(id, acts);
+                pending.target = None;
+                self.expire(id, actions);
             }
-            _ if pending.asked != Some(from) => {}
-            Some(Refusal::StaleRoute) if self.learned.learn(view, reply.records, from) => {
+            _ if pending.target != Some(from) => {}
+            Some(Refusal::StaleRoute) if self.routes.learn(view, reply.records, from) => {
                 // The partition was split, and the response carried the new route.
                 if pending.attempts < 8 {
-                    self.attempt(id, view, now, acts);
+                    self.attempt(id, view, now, actions);
                 } else {
-                    self.later(id, now);
+                    self.back_off(id, now);
                 }
             }
             Some(Refusal::NotLeader | Refusal::StaleRoute) => {
                 let leader = Some(NodeId(reply.leader)).filter(|n| n.0 > 0);
                 let group = GroupId(reply.group);
-                self.learned.set_leader(view, group, leader);
-                pending.last = "the partition has no leader yet";
+                self.routes.set_leader(view, group, leader);
+                pending.last_error = "the partition has no leader yet";
                 // Try a newly named leader immediately, but only a limited number of times.
                 if leader.is_some_and(|leader| leader != from) && pending.attempts < 8 {
-                    pending.named = leader;
-                    self.attempt(id, view, now, acts);
+                    pending.leader_hint = leader;
+                    self.attempt(id, view, now, actions);
                 } else {
-                    self.later(id, now);
+                    self.back_off(id, now);
                 }
             }
             Some(Refusal::Uncertain) => {
                 pending.uncertain = true;
-                self.later(id, now);
+                self.back_off(id, now);
             }
             Some(
                 Refusal::NotApplied
@@ -372,42 +378,42 @@ impl Gateway {
                 | Refusal::CollectionFull,
             )
             | None => {
-                pending.last = "the partition's leader could not serve";
-                self.later(id, now);
+                pending.last_error = "the partition's leader could not serve the request";
+                self.back_off(id, now);
             }
         }
     }
 
     /// Handles an attempt that had no effect because its deadline did not fit the partition's HLC.
-    fn date_anew(
+    fn on_clock_skew(
         &mut self,
         id: RequestId,
         group: GroupId,
         time: Hybrid,
         view: &View,
         now: Now,
-        acts: &mut Vec<Act>,
+        actions: &mut Vec<GatewayAction>,
     ) {
-        self.times.learn(group, time, now);
+        self.clocks.learn(group, time, now);
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
-        pending.asked = None;
-        pending.last = "the partition's time is past the request's";
+        pending.target = None;
+        pending.last_error = "the partition's clock is past the request's deadline";
         let has_expired = pending.expires.is_some_and(|expires| expires < time);
         let has_passed = time > Hybrid(pending.forward.deadline);
         // The partition remembers an attempt of unknown outcome only until the old deadline.
         if has_expired || has_passed && pending.uncertain {
-            self.give_up(id, acts);
+            self.expire(id, actions);
         } else if !pending.uncertain && pending.attempts < 8 {
-            self.attempt(id, view, now, acts);
+            self.attempt(id, view, now, actions);
         } else {
-            self.later(id, now);
+            self.back_off(id, now);
         }
     }
 
     /// Retries the requests whose timers have expired. In most ticks there are none.
-    pub fn on_time(&mut self, view: &View, now: Now, acts: &mut Vec<Act>) {
+    pub fn on_time(&mut self, view: &View, now: Now, actions: &mut Vec<GatewayAction>) {
         while let Some(&(at, id)) = self
             .timers
             .keys()
@@ -416,14 +422,14 @@ impl Gateway {
         {
             self.timers.remove(&(at, id));
             if let Some(pending) = self.pending.get_mut(&id) {
-                if pending.asked.take().is_some() {
+                if pending.target.take().is_some() {
                     // The attempt timed out. It may have been proposed, and its leader may be down.
                     let operation = pending.forward.operation.as_ref();
                     pending.uncertain |= operation.is_some_and(Operation::changes);
                     let group = GroupId(pending.forward.group);
-                    self.learned.set_leader(view, group, None);
+                    self.routes.set_leader(view, group, None);
                 }
-                self.attempt(id, view, now, acts);
+                self.attempt(id, view, now, actions);
             }
         }
     }
@@ -433,24 +439,29 @@ impl Gateway {
         self.timers.keys().next().map(|(at, _)| *at)
     }
 
-    fn give_up(&mut self, id: RequestId, acts: &mut Vec<Act>) {
+    fn expire(&mut self, id: RequestId, actions: &mut Vec<GatewayAction>) {
         let Some(pending) = self.pending.get(&id) else {
             return;
         };
         let operation = pending.forward.operation.as_ref();
         let write = operation.is_some_and(Operation::changes);
-        let error = if write && (pending.uncertain || pending.asked.is_some()) {
-            Error::OutcomeUnknown("the deadline passed while the write was under way".into())
+        let error = if write && (pending.uncertain || pending.target.is_some()) {
+            Error::OutcomeUnknown("the deadline passed while the write was in progress".into())
         } else {
-            Error::Unavailable(pending.last.into())
+            Error::Unavailable(pending.last_error.into())
         };
-        self.end(id, Err(error), acts);
+        self.complete(id, Err(error), actions);
     }
 
-    fn end(&mut self, id: RequestId, result: Result<Answer, Error>, acts: &mut Vec<Act>) {
+    fn complete(
+        &mut self,
+        id: RequestId,
+        result: Result<Answer, Error>,
+        actions: &mut Vec<GatewayAction>,
+    ) {
         if let Some(pending) = self.pending.remove(&id) {
             self.timers.remove(&(pending.until, id));
-            acts.push(Act::Reply {
+            actions.push(GatewayAction::Reply {
                 token: pending.token,
                 result,
             });
@@ -460,7 +471,7 @@ impl Gateway {
 
 /// Truncates a page request at the boundary of its target partition. Returns the boundary if the
 /// request crossed it.
-fn cut_page(forward: &mut Forward, group: &Group) -> Option<Bytes> {
+fn truncate_page(forward: &mut Forward, group: &Group) -> Option<Bytes> {
     let Some(Operation::Page(page)) = &mut forward.operation else {
         return None;
     };
@@ -503,38 +514,38 @@ mod tests {
             attempts: sent,
             pauses: 0,
             sent,
-            asked: Some(NodeId(2)),
+            target: Some(NodeId(2)),
             until: 0,
-            named: None,
+            leader_hint: None,
             uncertain: sent > 1,
-            last: "",
-            cuts: BTreeMap::new(),
+            last_error: "",
+            page_limits: BTreeMap::new(),
         };
         let mut gateway = Gateway::default();
         gateway.pending.insert(ID, pending);
         gateway
     }
 
-    fn answers(gateway: &mut Gateway, attempt: u32, refusal: Refusal) -> usize {
+    fn responses_after(gateway: &mut Gateway, attempt: u32, refusal: Refusal) -> usize {
         let reply = ForwardReply {
             id: ID,
             attempt,
             refusal: Some(refusal as i32),
             ..Default::default()
         };
-        let mut acts = Vec::new();
+        let mut actions = Vec::new();
         gateway.on_reply(
             NodeId(2),
             reply,
             &View::default(),
             Now::default(),
-            &mut acts,
+            &mut actions,
         );
-        acts.len()
+        actions.len()
     }
 
     #[test]
-    fn a_late_refusal_of_the_first_attempt_ends_nothing() {
+    fn ignores_late_rejection_of_first_attempt() {
         for refusal in [
             Refusal::ConditionFailed,
             Refusal::Validation,
@@ -543,29 +554,35 @@ mod tests {
             Refusal::NotLeader,
         ] {
             let mut gateway = gateway(2);
-            assert_eq!(answers(&mut gateway, 0, refusal), 0, "{refusal:?}");
+            assert_eq!(responses_after(&mut gateway, 0, refusal), 0, "{refusal:?}");
             assert_eq!(
-                gateway.pending[&ID].asked,
+                gateway.pending[&ID].target,
                 Some(NodeId(2)),
-                "the second attempt is still waited for"
+                "the second attempt is still in flight"
             );
         }
-        assert_eq!(answers(&mut gateway(1), 0, Refusal::ConditionFailed), 1);
+        assert_eq!(
+            responses_after(&mut gateway(1), 0, Refusal::ConditionFailed),
+            1
+        );
     }
 
     #[test]
-    fn what_was_refused_for_good_ends_it_whatever_else_was_sent() {
-        assert_eq!(answers(&mut gateway(3), 1, Refusal::ConditionFailed), 1);
-        assert_eq!(answers(&mut gateway(3), 1, Refusal::Throttled), 0);
+    fn permanent_rejection_completes_request() {
+        assert_eq!(
+            responses_after(&mut gateway(3), 1, Refusal::ConditionFailed),
+            1
+        );
+        assert_eq!(responses_after(&mut gateway(3), 1, Refusal::Throttled), 0);
     }
 
     #[test]
-    fn a_pause_is_short_at_first_and_as_long_as_it_gets_after_some() {
+    fn back_off_doubles_up_to_maximum() {
         let mut gateway = gateway(1);
         let mut at = Now::default();
         let mut pauses = Vec::new();
         for _ in 0..7 {
-            gateway.later(ID, at);
+            gateway.back_off(ID, at);
             let until = gateway.pending[&ID].until;
             pauses.push((until - at.mono_us) / 1000);
             at.mono_us = until;
@@ -594,7 +611,7 @@ mod tests {
     }
 
     /// Starts a write with 4 s left, and returns its deadline in ms of the partition's HLC.
-    fn begun(gateway: &mut Gateway, expires: Option<Hybrid>, now: Now) -> u64 {
+    fn start_write(gateway: &mut Gateway, expires: Option<Hybrid>, now: Now) -> u64 {
         let write = Write {
             table: 1,
             row: Bytes::from_static(b"c"),
@@ -606,20 +623,25 @@ mod tests {
             operation: Operation::Write(write),
             deadline_us: now.mono_us + 4_000_000,
         };
-        let mut acts = Vec::new();
-        gateway.start(ID, request, expires, 0, &view(), now, &mut acts);
-        deadline(&acts)
+        let mut actions = Vec::new();
+        gateway.start(ID, request, expires, 0, &view(), now, &mut actions);
+        deadline(&actions)
     }
 
-    fn deadline(acts: &[Act]) -> u64 {
-        match acts {
-            [Act::Forward(NodeId(3), forward)] => Hybrid(forward.deadline).wall_ms(),
+    fn deadline(actions: &[GatewayAction]) -> u64 {
+        match actions {
+            [GatewayAction::Forward(NodeId(3), forward)] => Hybrid(forward.deadline).wall_ms(),
             other => panic!("{other:?}"),
         }
     }
 
     /// Makes the partition reject the last attempt and report its time, unless `time_ms` is 0.
-    fn refused(gateway: &mut Gateway, refusal: Refusal, time_ms: u64, now: Now) -> Vec<Act> {
+    fn reject(
+        gateway: &mut Gateway,
+        refusal: Refusal,
+        time_ms: u64,
+        now: Now,
+    ) -> Vec<GatewayAction> {
         let reply = ForwardReply {
             id: ID,
             group: 5,
@@ -628,9 +650,9 @@ mod tests {
             time: Hybrid::from_wall(time_ms).0,
             ..Default::default()
         };
-        let mut acts = Vec::new();
-        gateway.on_reply(NodeId(3), reply, &view(), now, &mut acts);
-        acts
+        let mut actions = Vec::new();
+        gateway.on_reply(NodeId(3), reply, &view(), now, &mut actions);
+        actions
     }
 
     fn now(mono_us: u64, wall_ms: u64) -> Now {
@@ -638,44 +660,44 @@ mod tests {
     }
 
     #[test]
-    fn a_write_gets_a_deadline_of_the_partitions_time_as_soon_as_that_is_known() {
+    fn deadline_uses_partition_time_once_known() {
         let mut gateway = Gateway::default();
-        assert_eq!(begun(&mut gateway, None, now(0, 7_000)), 11_000);
+        assert_eq!(start_write(&mut gateway, None, now(0, 7_000)), 11_000);
         // The partition's HLC is an hour ahead, because the wall clock was set back.
         let ahead = 7_000 + HOUR_MS;
-        let again = refused(&mut gateway, Refusal::Expired, ahead, now(1_000_000, 8_000));
+        let again = reject(&mut gateway, Refusal::Expired, ahead, now(1_000_000, 8_000));
         assert_eq!(deadline(&again), ahead + 3_000);
         // The next request uses the partition's time from the start.
         gateway.pending.clear();
         assert_eq!(
-            begun(&mut gateway, None, now(1_000_000, 8_000)),
+            start_write(&mut gateway, None, now(1_000_000, 8_000)),
             ahead + 4_000
         );
     }
 
     #[test]
-    fn a_wall_clock_that_is_far_ahead_is_no_help_either() {
+    fn deadline_ignores_wall_clock_far_ahead() {
         let mut gateway = Gateway::default();
-        begun(&mut gateway, None, now(0, HOUR_MS));
-        let again = refused(&mut gateway, Refusal::Throttled, 7_000, now(0, HOUR_MS));
+        start_write(&mut gateway, None, now(0, HOUR_MS));
+        let again = reject(&mut gateway, Refusal::Throttled, 7_000, now(0, HOUR_MS));
         assert_eq!(deadline(&again), 11_000);
     }
 
     #[test]
-    fn what_may_have_been_applied_keeps_its_deadline() {
+    fn uncertain_write_keeps_its_deadline() {
         let mut gateway = Gateway::default();
-        begun(&mut gateway, None, now(0, 7_000));
-        let mut acts = Vec::new();
-        let late = now(ATTEMPT_US, 8_000);
+        start_write(&mut gateway, None, now(0, 7_000));
+        let mut actions = Vec::new();
+        let late = now(ATTEMPT_TIMEOUT_US, 8_000);
         gateway
-            .times
+            .clocks
             .learn(GroupId(5), Hybrid::from_wall(HOUR_MS), late);
-        gateway.on_time(&view(), late, &mut acts);
-        assert_eq!(deadline(&acts), 11_000);
-        let ended = refused(&mut gateway, Refusal::Expired, HOUR_MS, late);
+        gateway.on_time(&view(), late, &mut actions);
+        assert_eq!(deadline(&actions), 11_000);
+        let ended = reject(&mut gateway, Refusal::Expired, HOUR_MS, late);
         assert!(matches!(
             ended[..],
-            [Act::Reply {
+            [GatewayAction::Reply {
                 result: Err(Error::OutcomeUnknown(_)),
                 ..
             }]
@@ -683,11 +705,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_as_too_late_did_surely_not_happen() {
-        let is_unavailable = |acts: Vec<Act>| {
+    fn expired_write_returns_unavailable() {
+        let is_unavailable = |actions: Vec<GatewayAction>| {
             matches!(
-                acts[..],
-                [Act::Reply {
+                actions[..],
+                [GatewayAction::Reply {
                     result: Err(Error::Unavailable(_)),
                     ..
                 }]
@@ -695,24 +717,28 @@ mod tests {
         };
         // A leader of an older version does not report its time.
         let mut gateway = Gateway::default();
-        begun(&mut gateway, None, now(0, 7_000));
-        let ended = refused(&mut gateway, Refusal::Expired, 0, now(0, 7_000));
+        start_write(&mut gateway, None, now(0, 7_000));
+        let ended = reject(&mut gateway, Refusal::Expired, 0, now(0, 7_000));
         assert!(is_unavailable(ended));
         // The request has passed `expires`, so no new deadline can help.
         let expires = Some(Hybrid::from_wall(9_000));
-        assert_eq!(begun(&mut gateway, expires, now(0, 7_000)), 9_000);
-        let ended = refused(&mut gateway, Refusal::Expired, HOUR_MS, now(0, 7_000));
+        assert_eq!(start_write(&mut gateway, expires, now(0, 7_000)), 9_000);
+        let ended = reject(&mut gateway, Refusal::Expired, HOUR_MS, now(0, 7_000));
         assert!(is_unavailable(ended));
     }
 
     #[test]
-    fn all_that_waited_for_a_hand_over_go_to_the_new_leader_at_once() {
+    fn retries_at_new_leader_immediately() {
         let (mut gateway, view) = (Gateway::default(), view());
         // The first response tells the gateway who leads, so the later ones bring no news. Every
         // third attempt would normally try the replicas in turn.
         for attempts in 1..=3 {
-            begun(&mut gateway, None, now(0, 7_000));
-            gateway.pending.get_mut(&ID).expect("begun").attempts = attempts;
+            start_write(&mut gateway, None, now(0, 7_000));
+            gateway
+                .pending
+                .get_mut(&ID)
+                .expect("the request is pending")
+                .attempts = attempts;
             let reply = ForwardReply {
                 id: ID,
                 group: 5,
@@ -720,34 +746,34 @@ mod tests {
                 leader: 4,
                 ..Default::default()
             };
-            let mut acts = Vec::new();
-            gateway.on_reply(NodeId(3), reply, &view, now(0, 7_000), &mut acts);
+            let mut actions = Vec::new();
+            gateway.on_reply(NodeId(3), reply, &view, now(0, 7_000), &mut actions);
             assert!(
-                matches!(acts[..], [Act::Forward(NodeId(4), _)]),
-                "{attempts}: {acts:?}"
+                matches!(actions[..], [GatewayAction::Forward(NodeId(4), _)]),
+                "{attempts}: {actions:?}"
             );
         }
     }
 
     #[test]
-    fn a_late_success_is_one() {
+    fn accepts_late_success() {
         let mut gateway = gateway(2);
         let reply = ForwardReply {
             id: ID,
             answer: Some(Answer::Written(Written::default())),
             ..Default::default()
         };
-        let mut acts = Vec::new();
+        let mut actions = Vec::new();
         gateway.on_reply(
             NodeId(1),
             reply,
             &View::default(),
             Now::default(),
-            &mut acts,
+            &mut actions,
         );
         assert!(matches!(
-            acts[..],
-            [Act::Reply {
+            actions[..],
+            [GatewayAction::Reply {
                 token: 9,
                 result: Ok(_)
             }]
@@ -755,23 +781,26 @@ mod tests {
     }
 
     #[test]
-    fn a_late_page_ends_where_its_own_attempt_was_cut() {
+    fn late_page_uses_boundary_of_its_attempt() {
         // The partition was split between the two attempts.
         let reached = |attempt| {
             let mut gateway = gateway(2);
-            let pending = gateway.pending.get_mut(&ID).expect("the request");
-            pending.cuts.insert(1, Bytes::from_static(b"m"));
+            let pending = gateway
+                .pending
+                .get_mut(&ID)
+                .expect("the request is pending");
+            pending.page_limits.insert(1, Bytes::from_static(b"m"));
             let reply = ForwardReply {
                 id: ID,
                 attempt,
                 answer: Some(Answer::Paged(Paged::default())),
                 ..Default::default()
             };
-            let mut acts = Vec::new();
+            let mut actions = Vec::new();
             let (view, now) = (View::default(), Now::default());
-            gateway.on_reply(NodeId(1), reply, &view, now, &mut acts);
-            match acts.pop() {
-                Some(Act::Reply {
+            gateway.on_reply(NodeId(1), reply, &view, now, &mut actions);
+            match actions.pop() {
+                Some(GatewayAction::Reply {
                     result: Ok(Answer::Paged(paged)),
                     ..
                 }) => paged.reached,
@@ -783,7 +812,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_not_known_yet_is_waited_for() {
+    fn waits_for_unknown_future_partition() {
         let mut state = MetaState::default();
         state.cluster.next_group = 6;
         let view = View::default().next(state, None);
@@ -797,9 +826,9 @@ mod tests {
                 }),
                 deadline_us: 4_000_000,
             };
-            let (mut gateway, mut acts) = (Gateway::default(), Vec::new());
-            gateway.start(ID, request, None, 0, &view, now(0, 0), &mut acts);
-            acts.len()
+            let (mut gateway, mut actions) = (Gateway::default(), Vec::new());
+            gateway.start(ID, request, None, 0, &view, now(0, 0), &mut actions);
+            actions.len()
         };
         assert_eq!((ends(5), ends(6)), (1, 0));
     }

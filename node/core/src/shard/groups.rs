@@ -5,7 +5,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::io::{Lane, Output};
 use super::metadata::{Metadata, Sends};
-use super::piggyback::Answered;
+use super::piggyback::AcknowledgedIndex;
 use super::{RAFT_FRAME_BYTES, Shard};
 use crate::consensus::{Group, GroupLog, Tick, Work, is_hand_over, is_vote};
 use crate::ids::{GroupId, NodeId};
@@ -19,27 +19,27 @@ use crate::version;
 use crate::wire::{RaftFrame, RaftMessage};
 
 /// Ticks between checks for expired entries in the partitions' dedup tables.
-const FORGET_TICKS: u64 = 100;
+const DEDUP_EXPIRY_TICKS: u64 = 100;
 /// A dedup table is cleaned up once it exceeds the flush limit divided by this number.
-const REMEMBERED_PART: usize = 2048;
+const DEDUP_LIMIT_DIVISOR: usize = 2048;
 
 /// How often a replica publishes that it has all committed entries, in µs. Readers rely on that for
 /// [`EVENTUAL_US`].
-const FRESH_AGAIN_US: u64 = EVENTUAL_US / 5;
+const FRESHNESS_INTERVAL_US: u64 = EVENTUAL_US / 5;
 
 /// The state machine to which a group's log is applied.
 #[derive(Debug)]
-pub(super) enum Machine {
+pub(super) enum StateMachine {
     Partition(Box<Partition>),
     Metadata(Box<Metadata>),
 }
 
-impl Machine {
+impl StateMachine {
     /// Whether no request is waiting.
     fn is_idle(&self) -> bool {
         match self {
-            Machine::Partition(partition) => partition.is_idle(),
-            Machine::Metadata(metadata) => metadata.is_idle(),
+            StateMachine::Partition(partition) => partition.is_idle(),
+            StateMachine::Metadata(metadata) => metadata.is_idle(),
         }
     }
 }
@@ -48,9 +48,9 @@ impl Machine {
 #[derive(Debug)]
 pub(super) struct Replica {
     pub group: Group,
-    pub machine: Machine,
+    pub machine: StateMachine,
     /// The remaining ticks in which the replica campaigns if it knows no leader.
-    pub(super) eager: u32,
+    pub(super) campaign_ticks: u32,
     /// The log write that must follow once the snapshot in progress is installed.
     pub(super) installing: Option<LogWrite>,
     was_leader: bool,
@@ -60,27 +60,27 @@ pub(super) struct Replica {
     /// The step in which the replica began to serve, or last applied entries while it had intents.
     /// The read delegate allows no strong reads in that step.
     guarded_at: Option<u64>,
-    answered: Answered,
+    acknowledged: AcknowledgedIndex,
 }
 
 impl Replica {
-    pub fn new(group: Group, machine: Machine) -> Replica {
+    pub fn new(group: Group, machine: StateMachine) -> Replica {
         Replica {
             group,
             machine,
-            eager: 0,
+            campaign_ticks: 0,
             installing: None,
             was_leader: false,
             had_lease: false,
             published: (0, 0),
             guarded_at: None,
-            answered: Answered::default(),
+            acknowledged: AcknowledgedIndex::default(),
         }
     }
 
     /// Whether the replica has no work until its leader or a request gives it some.
     pub(super) fn is_idle(&self) -> bool {
-        self.eager == 0
+        self.campaign_ticks == 0
             && self.installing.is_none()
             && self.guarded_at.is_none()
             && self.machine.is_idle()
@@ -96,58 +96,58 @@ impl Replica {
         if self.group.tick_or_rest(tick, is_idle) {
             return false;
         }
-        if self.eager > 0 {
-            self.eager -= 1;
+        if self.campaign_ticks > 0 {
+            self.campaign_ticks -= 1;
             if self.group.leader().is_none() {
                 self.group.campaign(now);
             } else {
-                self.eager = 0;
+                self.campaign_ticks = 0;
             }
         }
         // Most groups have nothing to do in most ticks.
         self.group.has_work()
             || self.partition().is_some_and(|p| p.load() > 0)
-            || self.lease_ran_out(now)
+            || self.lease_expired(now)
             || self.guarded_at.is_some()
     }
 
     pub fn state(&self) -> &ReplicaState {
         match &self.machine {
-            Machine::Partition(partition) => &partition.state,
-            Machine::Metadata(metadata) => &metadata.replica,
+            StateMachine::Partition(partition) => &partition.state,
+            StateMachine::Metadata(metadata) => &metadata.replica,
         }
     }
 
     /// Whether the read delegate must be republished after a heartbeat or heartbeat response that
     /// changed nothing else.
-    pub(super) fn is_to_publish(&self, now: Now) -> bool {
+    pub(super) fn needs_publish(&self, now: Now) -> bool {
         let (at_us, until_us) = self.published;
-        now.mono_us >= at_us + FRESH_AGAIN_US || self.group.lease_until() > until_us
+        now.mono_us >= at_us + FRESHNESS_INTERVAL_US || self.group.lease_until() > until_us
     }
 
     /// Whether the published lease has expired.
-    fn lease_ran_out(&self, now: Now) -> bool {
+    fn lease_expired(&self, now: Now) -> bool {
         self.had_lease && self.group.lease_until() <= now.mono_us
     }
 
     pub fn partition(&self) -> Option<&Partition> {
         match &self.machine {
-            Machine::Partition(partition) => Some(partition),
-            Machine::Metadata(_) => None,
+            StateMachine::Partition(partition) => Some(partition),
+            StateMachine::Metadata(_) => None,
         }
     }
 
     pub fn partition_mut(&mut self) -> Option<&mut Partition> {
         match &mut self.machine {
-            Machine::Partition(partition) => Some(partition),
-            Machine::Metadata(_) => None,
+            StateMachine::Partition(partition) => Some(partition),
+            StateMachine::Metadata(_) => None,
         }
     }
 
     pub fn metadata(&self) -> Option<&Metadata> {
         match &self.machine {
-            Machine::Metadata(metadata) => Some(metadata),
-            Machine::Partition(_) => None,
+            StateMachine::Metadata(metadata) => Some(metadata),
+            StateMachine::Partition(_) => None,
         }
     }
 }
@@ -166,7 +166,7 @@ impl Shard {
         };
         let Some(Replica {
             group,
-            machine: Machine::Partition(partition),
+            machine: StateMachine::Partition(partition),
             ..
         }) = self.replicas.get_mut(&id)
         else {
@@ -174,7 +174,7 @@ impl Shard {
         };
         act(partition, group, self.now, &mut fx);
         self.dirty.insert(id);
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
     }
 
     /// Like [`Self::with_partition`], for the metadata replica.
@@ -185,7 +185,7 @@ impl Shard {
         let mut sends = Vec::new();
         let Some(Replica {
             group,
-            machine: Machine::Metadata(metadata),
+            machine: StateMachine::Metadata(metadata),
             ..
         }) = self.replicas.get_mut(&GroupId::META)
         else {
@@ -198,12 +198,12 @@ impl Shard {
 
     pub(super) fn on_raft(&mut self, from: NodeId, mut message: RaftMessage) {
         let id = message.group;
-        if !self.takes_part(id) {
+        if !self.is_active(id) {
             self.counts.votes_held += u64::from(is_vote(message.message.get_msg_type()));
             return;
         }
-        if !self.replicas.contains_key(&id) && !self.meet_metadata(&message) {
-            return self.keep_early(from, message);
+        if !self.replicas.contains_key(&id) && !self.create_metadata_replica(&message) {
+            return self.buffer_early_vote(from, message);
         }
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
@@ -215,12 +215,12 @@ impl Shard {
             // Snapshots arrive only as chunks.
             return;
         }
-        if self.mood.refuse_entries && id != GroupId::META && brings_entries(&message) {
+        if self.admission.refuse_entries && id != GroupId::META && carries_entries(&message) {
             return;
         }
         if replica.group.has_forgotten(&message.message) {
             let why = format!(
-                "the log of replica {} of group {id} has lost entries that its leader counts on",
+                "the log of replica {} of group {id} has lost entries that it had acknowledged",
                 replica.group.replica
             );
             // Registration rejects an old copy of a disk, but a message from the metadata leader
@@ -236,11 +236,11 @@ impl Shard {
             u64::from(is_vote(message.message.get_msg_type()) && replica.group.is_silent(self.now));
         replica.group.rouse(self.ticks);
         detach(message.message.mut_entries());
-        let is_handed_over = is_hand_over(&message.message);
+        let is_leader_transfer = is_hand_over(&message.message);
         replica.group.step(from, message, self.now);
         // A leader transfer takes only a few syncs. Hold requests meanwhile, because a retry would
         // take longer.
-        if is_handed_over
+        if is_leader_transfer
             && replica.group.leader().is_none()
             && let Some(partition) = replica.partition_mut()
         {
@@ -259,27 +259,27 @@ impl Shard {
             && id != GroupId::META
         {
             replica.group.rouse(self.ticks);
-            self.rounds.is_stale = true;
+            self.tick_sets.is_stale = true;
         }
-        self.rounds.awake.insert(id);
+        self.tick_sets.awake.insert(id);
         while let Some(replica) = self.replicas.get_mut(&id) {
             let Some(work) = replica.group.ready(self.append + 1) else {
                 break;
             };
-            self.work(id, work);
+            self.handle_ready(id, work);
         }
-        self.work_tail(id);
-        self.with_partition_if(id);
-        self.work_feeds(id);
-        self.publish_ticket(id);
+        self.advance_catch_up(id);
+        self.process_queued_requests(id);
+        self.start_changefeed_jobs(id);
+        self.publish_read_delegate(id);
     }
 
     /// Lets a partition start a ReadIndex and retry its queued requests. This may make the group
     /// dirty again.
-    fn with_partition_if(&mut self, id: GroupId) {
+    fn process_queued_requests(&mut self, id: GroupId) {
         let Some(Replica {
             group,
-            machine: Machine::Partition(partition),
+            machine: StateMachine::Partition(partition),
             ..
         }) = self.replicas.get_mut(&id)
         else {
@@ -293,20 +293,20 @@ impl Shard {
         partition.confirm(group, self.now, &mut fx);
         partition.end_hope(group, self.now, &mut fx);
         self.counts.read_indexes += fx.next_read - before;
-        let asked = fx.next_read != before;
+        let started_read_index = fx.next_read != before;
         let waiting = partition.take_waiting(group);
-        let mood = self.mood;
-        let again = asked || !waiting.is_empty();
+        let admission = self.admission;
+        let again = started_read_index || !waiting.is_empty();
         for (forward, to) in waiting {
-            partition.on_request(group, forward, to, mood, self.now, &mut fx);
+            partition.on_request(group, forward, to, admission, self.now, &mut fx);
         }
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
         if again {
             self.dirty.insert(id);
         }
     }
 
-    fn work(&mut self, id: GroupId, work: Work) {
+    fn handle_ready(&mut self, id: GroupId, work: Work) {
         let Work {
             messages,
             entries,
@@ -318,24 +318,24 @@ impl Shard {
             turned,
         } = work;
         if turned {
-            self.on_turn(id);
+            self.on_role_change(id);
         }
         self.send_raft(id, messages);
         let Some(replica) = self.replicas.get(&id) else {
             return;
         };
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         if snapshot.is_some() {
             self.install(id, hard_state);
         } else if !entries.is_empty() || hard_state.is_some() {
-            self.log_came += entries.iter().map(GroupLog::size).sum::<usize>();
+            self.unflushed_log_bytes += entries.iter().map(GroupLog::size).sum::<usize>();
             self.writes.push(LogWrite {
-                replica: name,
+                replica: replica_id,
                 entries,
                 hard_state,
                 ..Default::default()
             });
-            self.wrote.insert(id);
+            self.groups_written.insert(id);
             self.sync |= sync;
         }
         self.apply(id, &committed);
@@ -346,7 +346,7 @@ impl Shard {
         }
     }
 
-    fn on_turn(&mut self, id: GroupId) {
+    fn on_role_change(&mut self, id: GroupId) {
         let mut fx = Effects {
             next_read: self.next_read,
             ..Effects::default()
@@ -361,19 +361,19 @@ impl Shard {
         }
         replica.was_leader = leads;
         match &mut replica.machine {
-            Machine::Partition(partition) => partition.on_turn(&replica.group, &mut fx),
-            Machine::Metadata(metadata) => metadata.on_turn(&replica.group, &mut sends),
+            StateMachine::Partition(partition) => partition.on_turn(&replica.group, &mut fx),
+            StateMachine::Metadata(metadata) => metadata.on_role_change(&replica.group, &mut sends),
         }
         let leader = replica.group.leader().map(|(_, node)| node);
-        if let Some(ticket) = self.view.ticket(id) {
-            ticket.turn();
-            ticket.set_leader(leader);
+        if let Some(delegate) = self.view.ticket(id) {
+            delegate.turn();
+            delegate.set_leader(leader);
         }
         if id == GroupId::META && leader.is_some() {
             self.meta_hint = leader;
             self.publish_meta_leader(leader);
         }
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
         self.send_all(sends);
     }
 
@@ -388,7 +388,7 @@ impl Shard {
         };
         let mut sends = Vec::new();
         let mut changed = false;
-        let mut began = false;
+        let mut began_serving = false;
         let mut raised = version::FIRST;
         let steps = self.steps;
         let Some(Replica {
@@ -401,7 +401,7 @@ impl Shard {
             return;
         };
         match machine {
-            Machine::Partition(partition) => {
+            StateMachine::Partition(partition) => {
                 let served = partition.is_serving();
                 let had_intents = partition.has_intents();
                 partition.apply(group, committed, &mut fx);
@@ -417,9 +417,9 @@ impl Shard {
                 self.counts.duplicate_requests += std::mem::take(&mut partition.duplicates);
                 self.counts.misdated += std::mem::take(&mut partition.misdated);
                 self.counts.ids_full += std::mem::take(&mut partition.ids_full);
-                began = partition.is_serving() && !served;
+                began_serving = partition.is_serving() && !served;
             }
-            Machine::Metadata(metadata) => {
+            StateMachine::Metadata(metadata) => {
                 changed = metadata.apply(group, committed, &mut fx.batch, self.now, &mut sends);
                 raised = metadata.state.cluster.cluster_version;
                 #[cfg(feature = "next")]
@@ -428,20 +428,20 @@ impl Shard {
                 }
             }
         }
-        self.tails.keep(id, committed, &mut fx.batch);
+        self.catch_up_logs.keep(id, committed, &mut fx.batch);
         // This must precede the batch, which may already use the new version.
         self.learn_version(raised);
-        let born = std::mem::take(&mut fx.born);
-        self.realise(id, fx);
+        let split_children = std::mem::take(&mut fx.born);
+        self.apply_effects(id, fx);
         self.send_all(sends);
-        if !born.is_empty() {
-            self.on_births(id, born);
+        if !split_children.is_empty() {
+            self.on_splits_applied(id, split_children);
         }
         if changed {
             self.publish_own_metadata();
         }
-        if began {
-            self.report_lead(id);
+        if began_serving {
+            self.report_new_leader(id);
         }
         if active(Mutant::TruncatesAboveFlushed) {
             let index = committed.last().map_or(0, |e| e.index);
@@ -450,8 +450,8 @@ impl Shard {
     }
 
     pub(super) fn on_appended(&mut self, number: u64) {
-        let later = self.awaiting.split_off(&(number + 1));
-        let done = std::mem::replace(&mut self.awaiting, later);
+        let later = self.awaiting_append.split_off(&(number + 1));
+        let done = std::mem::replace(&mut self.awaiting_append, later);
         for id in done
             .into_values()
             .flatten()
@@ -464,8 +464,8 @@ impl Shard {
             self.send_raft(id, messages);
             self.dirty.insert(id);
         }
-        self.release_births(number);
-        self.finish_leaving(number);
+        self.release_split_children(number);
+        self.finish_destroying(number);
     }
 
     pub(super) fn send_raft(&mut self, id: GroupId, messages: Vec<Message>) {
@@ -487,13 +487,13 @@ impl Shard {
             let (sent_at, echo) = replica.group.stamps(&message, now);
             // Messages of the metadata group are never delayed, because all nodes act on its
             // commits.
-            if !replica.answered.is_news(&message) && id != GroupId::META {
-                let stamps = (sent_at, echo);
-                self.piggyback.wait(to, id, message, stamps, now);
+            if !replica.acknowledged.is_urgent(&message) && id != GroupId::META {
+                let lease_times = (sent_at, echo);
+                self.piggyback.delay(to, id, message, lease_times, now);
                 continue;
             }
             if message.get_msg_type() == MessageType::MsgAppend {
-                self.piggyback.forget(to, id);
+                self.piggyback.cancel(to, id);
             }
             let frame = self
                 .frames
@@ -513,15 +513,15 @@ impl Shard {
     }
 
     /// Publishes the read delegate: the state that readers outside the reactor may rely on.
-    pub(super) fn publish_ticket(&mut self, id: GroupId) {
-        let unfed = self.is_unfed(id);
+    pub(super) fn publish_read_delegate(&mut self, id: GroupId) {
+        let has_index_lag = self.has_index_lag(id);
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
         };
         let Some(partition) = replica.partition() else {
             return;
         };
-        let Some(ticket) = self.view.ticket(id) else {
+        let Some(delegate) = self.view.ticket(id) else {
             return;
         };
         let until = if partition.is_serving() || active(Mutant::EvaluatesBeforeOwnTerm) {
@@ -530,16 +530,16 @@ impl Shard {
             0
         };
         let guarded = partition.has_intents() || replica.guarded_at == Some(self.steps);
-        ticket.set_guarded(guarded);
-        ticket.set_unfed(unfed);
+        delegate.set_guarded(guarded);
+        delegate.set_unfed(has_index_lag);
         // A reader that does not know yet that the table was deleted must not find it empty,
         // because another table of the same name may exist.
-        ticket.set_range(match partition.is_emptied() {
+        delegate.set_range(match partition.is_emptied() {
             true => 0,
             false => partition.state.range_version,
         });
-        ticket.set_lease(until.max(replica.group.borrowed_until()));
-        ticket.set_fresh(replica.group.fresh_at(self.now));
+        delegate.set_lease(until.max(replica.group.borrowed_until()));
+        delegate.set_fresh(replica.group.fresh_at(self.now));
         if !guarded {
             replica.guarded_at = None;
         }
@@ -552,14 +552,14 @@ impl Shard {
     }
 
     /// Cleans up the dedup tables of partitions that no longer receive writes.
-    pub(super) fn forget_requests(&mut self) {
-        if !self.ticks.is_multiple_of(FORGET_TICKS) {
+    pub(super) fn expire_dedup_entries(&mut self) {
+        if !self.ticks.is_multiple_of(DEDUP_EXPIRY_TICKS) {
             return;
         }
-        let bytes = self.flush_limit() / REMEMBERED_PART;
+        let bytes = self.flush_limit() / DEDUP_LIMIT_DIVISOR;
         for (id, replica) in &mut self.replicas {
             let Replica { group, machine, .. } = replica;
-            if let Machine::Partition(partition) = machine
+            if let StateMachine::Partition(partition) = machine
                 && partition.is_serving()
                 && partition.forget_requests(group, bytes, self.now)
             {
@@ -571,7 +571,7 @@ impl Shard {
     // ---- Leader transfer ----
 
     /// Transfers the leadership of every group to another replica.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn transfer_all_leaders(&mut self) {
         let ids: Vec<GroupId> = self.replicas.keys().copied().collect();
         for id in ids {
             let Some(replica) = self.replicas.get_mut(&id) else {
@@ -586,7 +586,7 @@ impl Shard {
 }
 
 /// Builds a dedup table from its numbered rows.
-pub(super) fn requests_of_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
+pub(super) fn dedup_table_from_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
     let mut table = RequestTable::default();
     for (number, remembered) in rows {
         table.load(number, remembered);
@@ -606,7 +606,7 @@ fn detach(entries: &mut [Entry]) {
 }
 
 /// Whether the message is an append that carries entries.
-fn brings_entries(message: &RaftMessage) -> bool {
+fn carries_entries(message: &RaftMessage) -> bool {
     message.message.get_msg_type() == MessageType::MsgAppend
         && !message.message.get_entries().is_empty()
 }

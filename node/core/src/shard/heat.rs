@@ -22,7 +22,7 @@ const DECAY_TICKS: u64 = 10;
 const HOT_REQUESTS: u32 = 500;
 /// Load is reported immediately once it exceeds the last reported load times this factor, plus the
 /// sampling threshold.
-const GROWN: f64 = 1.5;
+const GROWTH_FACTOR: f64 = 1.5;
 /// A split key is reported once it has divided the load for this long, in µs. Sequential writes and
 /// scans have moved past the key by then.
 const STEADY_US: u64 = 1_500_000;
@@ -30,14 +30,14 @@ const STEADY_US: u64 = 1_500_000;
 const IDLE_REQUESTS: f64 = 1.0;
 const IDLE_TICKS: u64 = 2;
 /// The maximum number of immediate reports per tick.
-const TOLD_MAX: usize = 16;
+const REPORTS_PER_TICK_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-struct Led {
+struct LedPartition {
     term: u64,
-    ticket: Arc<Ticket>,
+    delegate: Arc<Ticket>,
     rates: Rates,
-    told: f64,
+    reported: f64,
     /// The candidate split key, and when it was chosen, in µs.
     cut: Option<(Bytes, u64)>,
     /// Whether the previous candidate still divided the load at that time.
@@ -46,18 +46,18 @@ struct Led {
 
 /// The load of the partitions that this reactor leads.
 #[derive(Debug, Default)]
-pub(super) struct Heats {
-    led: BTreeMap<GroupId, Led>,
+pub(super) struct HeatTracker {
+    led: BTreeMap<GroupId, LedPartition>,
 }
 
 impl Shard {
     /// Records a request to a local leader.
     pub(super) fn meter(&self, group: GroupId, forward: &Forward) {
         let leads = |id| self.replicas.get(&id).is_some_and(|r| r.group.is_leader());
-        let Some(ticket) = self.view.ticket(group).filter(|_| leads(group)) else {
+        let Some(delegate) = self.view.ticket(group).filter(|_| leads(group)) else {
             return;
         };
-        let meter = &ticket.meter;
+        let meter = &delegate.meter;
         match &forward.operation {
             Some(operation @ (Operation::Write(_) | Operation::Prepare(_))) => {
                 if let Some(write) = operation.write() {
@@ -76,14 +76,14 @@ impl Shard {
     }
 
     /// Records the bytes returned by a read, which was counted when it arrived.
-    pub(super) fn meter_found(&self, group: GroupId, result: &ReadResult) {
+    pub(super) fn meter_read_result(&self, group: GroupId, result: &ReadResult) {
         let bytes = match result {
             ReadResult::Answer(Answer::Got(got)) => got.item.as_ref().map_or(0, |item| item.len()),
             ReadResult::Answer(Answer::Paged(paged)) => paged.bytes as usize,
             _ => return,
         };
-        if let Some(ticket) = self.view.ticket(group) {
-            ticket.meter.found(bytes);
+        if let Some(delegate) = self.view.ticket(group) {
+            delegate.meter.found(bytes);
         }
     }
 
@@ -96,25 +96,25 @@ impl Shard {
     }
 
     /// The rate of requests per second at which a partition's load is analyzed row by row.
-    fn look_at(&self) -> f64 {
+    fn sampling_threshold(&self) -> f64 {
         self.hot_requests() / 5.0
     }
 
     /// Updates the set of tracked partitions after leaders or terms may have changed.
-    pub(super) fn follow_led(&mut self) {
+    pub(super) fn refresh_led_partitions(&mut self) {
         let mut known = std::mem::take(&mut self.heats.led);
         for (id, replica) in &self.replicas {
             let leads = replica.group.is_leader() && replica.partition().is_some();
-            let Some(ticket) = self.view.ticket(*id).filter(|_| leads) else {
+            let Some(delegate) = self.view.ticket(*id).filter(|_| leads) else {
                 continue;
             };
             let term = replica.group.term();
             let led = known.remove(id).filter(|led| led.term == term);
-            let led = led.unwrap_or_else(|| Led {
+            let led = led.unwrap_or_else(|| LedPartition {
                 term,
-                ticket: ticket.clone(),
-                rates: Rates::new(&ticket.meter, self.now.mono_us),
-                ..Led::default()
+                delegate: delegate.clone(),
+                rates: Rates::new(&delegate.meter, self.now.mono_us),
+                ..LedPartition::default()
             });
             self.heats.led.insert(*id, led);
         }
@@ -122,7 +122,7 @@ impl Shard {
 
     pub(super) fn tick_heat(&mut self) {
         let now = self.now.mono_us;
-        let look_at = self.look_at();
+        let sampling_threshold = self.sampling_threshold();
         let mut grown = Vec::new();
         let mut led = std::mem::take(&mut self.heats.led);
         let all = self.ticks.is_multiple_of(IDLE_TICKS);
@@ -130,29 +130,30 @@ impl Shard {
             if !all && known.rates.cost() < IDLE_REQUESTS {
                 continue;
             }
-            known.rates.update(&known.ticket.meter, now);
+            known.rates.update(&known.delegate.meter, now);
             if self.ticks.is_multiple_of(DECAY_TICKS) {
-                known.ticket.meter.decay();
+                known.delegate.meter.decay();
             }
-            let has_grown = known.rates.cost() > known.told * GROWN + look_at;
-            let is_looked_at = known.rates.cost() >= look_at;
-            let is_new = self.look_for_cut(*id, known, is_looked_at);
-            if (has_grown || is_new) && grown.len() < TOLD_MAX {
+            let has_grown =
+                known.rates.cost() > known.reported * GROWTH_FACTOR + sampling_threshold;
+            let is_sampled = known.rates.cost() >= sampling_threshold;
+            let is_new = self.update_split_key(*id, known, is_sampled);
+            if (has_grown || is_new) && grown.len() < REPORTS_PER_TICK_MAX {
                 grown.push(*id);
             }
         }
         self.heats.led = led;
         for id in grown {
             self.report_group(id);
-            self.told_heat(id);
+            self.note_heat_reported(id);
         }
     }
 
     /// Finds the key that halves the load, and checks whether the previous one still divides it.
     /// Returns whether the split key has just become stable.
-    fn look_for_cut(&self, id: GroupId, led: &mut Led, is_looked_at: bool) -> bool {
+    fn update_split_key(&self, id: GroupId, led: &mut LedPartition, is_sampled: bool) -> bool {
         let was_steady = led.is_steady;
-        if !is_looked_at {
+        if !is_sampled {
             (led.cut, led.is_steady) = (None, false);
             return false;
         }
@@ -169,9 +170,9 @@ impl Shard {
     }
 
     /// Notes that a group's load was reported to the metadata leader.
-    pub(super) fn told_heat(&mut self, id: GroupId) {
+    pub(super) fn note_heat_reported(&mut self, id: GroupId) {
         if let Some(led) = self.heats.led.get_mut(&id) {
-            led.told = led.rates.cost();
+            led.reported = led.rates.cost();
         }
     }
 
@@ -185,7 +186,7 @@ impl Shard {
             bytes_per_second: rates.bytes,
             ..Default::default()
         };
-        if rates.cost() >= self.look_at() {
+        if rates.cost() >= self.sampling_threshold() {
             let (_, shape) = self.shape_of(id).unwrap_or_default();
             heat.cut = shape.cut.filter(|_| led.is_steady).unwrap_or_default();
             heat.third = shape.third.filter(|_| led.is_steady).unwrap_or_default();
@@ -205,7 +206,7 @@ impl Shard {
     }
 
     /// Handles the metadata leader's request for a leader transfer.
-    pub(super) fn on_lead(&mut self, lead: &Lead) {
+    pub(super) fn on_transfer_request(&mut self, lead: &Lead) {
         let (id, to) = (GroupId(lead.group), ReplicaId(lead.replica));
         let now = self.now;
         let Some(replica) = self.replicas.get_mut(&id) else {
@@ -221,7 +222,7 @@ impl Shard {
             && !is_splitting
             // The catch-up log exists only on this leader, so a transfer would restart the
             // snapshot.
-            && !self.tails.hold(id);
+            && !self.catch_up_logs.exists(id);
         if may {
             self.counts.leads_moved += 1;
             replica.group.transfer(to);

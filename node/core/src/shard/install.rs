@@ -5,7 +5,7 @@ use prost::Message as _;
 use raft::eraftpb::Message;
 
 use super::Shard;
-use super::groups::Machine;
+use super::groups::StateMachine;
 use super::io::{Lane, Output};
 use super::snapshots::Received;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -23,7 +23,7 @@ fn index_of_request(key: &[u8]) -> Option<u64> {
 }
 
 /// Builds the dedup table from a group's state rows, which must be in key order.
-pub(super) fn requests_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> RequestTable {
+pub(super) fn dedup_table_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> RequestTable {
     let mut table = RequestTable::default();
     for (keyspace, key, value) in pairs {
         if let (Keyspace::State, Some(index)) = (keyspace, index_of_request(key)) {
@@ -56,7 +56,7 @@ impl Shard {
         };
         let target = ReplicaId(message.to);
         let state = replica.state().clone();
-        if self.page_tail(id, target) {
+        if self.catch_up_instead_of_snapshot(id, target) {
             return;
         }
         self.counts.snapshots_sent += 1;
@@ -65,7 +65,7 @@ impl Shard {
             .senders
             .begin(message, to, &state, origin, self.now, &mut self.out)
         {
-            self.begin_tail(id, target);
+            self.start_catch_up(id, target);
         } else if let Some(replica) = self.replicas.get_mut(&id) {
             replica.group.snapshot_failed(target);
         }
@@ -76,13 +76,13 @@ impl Shard {
         u64::from(self.config.shard) << 24 | self.config.incarnation & 0xff_ffff
     }
 
-    pub(super) fn on_piece(
+    pub(super) fn on_snapshot_piece(
         &mut self,
         transfer: u64,
         pairs: Vec<(Keyspace, bytes::Bytes, bytes::Bytes)>,
         done: bool,
     ) {
-        if self.send_page(transfer, &pairs) {
+        if self.send_catch_up_page(transfer, &pairs) {
             return;
         }
         let current = self
@@ -96,7 +96,7 @@ impl Shard {
         let sent = self
             .senders
             .on_piece(transfer, pairs, done, &current, shard, now, out);
-        self.on_sent(sent);
+        self.execute_sender_actions(sent);
     }
 
     pub(super) fn on_chunk(&mut self, from: NodeId, chunk: SnapshotChunk) {
@@ -106,10 +106,10 @@ impl Shard {
             .replicas
             .get(&id)
             .is_some_and(|r| r.group.replica == to && !r.group.is_installing());
-        if !mine || !self.takes_part(id) {
+        if !mine || !self.is_active(id) {
             return;
         }
-        if self.is_newcomer(id, to) && !self.has_room(id) {
+        if self.is_new_learner(id, to) && !self.has_space_for_learner(id) {
             let ack = SnapshotAck {
                 group: chunk.group,
                 transfer: chunk.transfer,
@@ -121,7 +121,7 @@ impl Shard {
         }
         // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
         // it immediately, instead of after a timeout.
-        if self.mood.refuse_entries && id != GroupId::META {
+        if self.admission.refuse_entries && id != GroupId::META {
             return;
         }
         let origin = self.origin();
@@ -131,14 +131,14 @@ impl Shard {
                 transfer: chunk.transfer,
                 ..Default::default()
             };
-            return self.refuse_snapshot(from, shard, ack);
+            return self.reject_snapshot(from, shard, ack);
         }
         match self
             .receivers
             .on_chunk(from, chunk, origin, self.now, &mut self.out)
         {
-            Received::Staged(ack, Some(_)) if !self.claim_received(id, to) => {
-                self.refuse_snapshot(from, shard, ack);
+            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(id, to) => {
+                self.reject_snapshot(from, shard, ack);
             }
             Received::Staged(ack, message) => {
                 self.send(
@@ -165,11 +165,11 @@ impl Shard {
                         .is_some_and(|r| r.group.is_installing())
                     {
                         self.receivers.forget(id, &mut self.out);
-                        self.keep_rows(id);
+                        self.restore_reservation(id);
                     }
                 }
             }
-            Received::Refused(ack) => {
+            Received::Rejected(ack) => {
                 self.send(
                     from,
                     Target::Shard(shard),
@@ -183,26 +183,27 @@ impl Shard {
 
     /// Whether the disk has space for a new learner. A repair may use the space that is reserved
     /// from client writes.
-    fn has_room(&self, id: GroupId) -> bool {
+    fn has_space_for_learner(&self, id: GroupId) -> bool {
         let (state, now_us) = (&self.view.state, self.now.mono_us);
         let is_missing = || { self.view.group(id) }.is_some_and(|g| plan::is_repaired(state, g));
-        !self.crowded.lasts(now_us) || !self.full.lasts(now_us) && is_missing()
+        !self.low_space_backoff.is_in_effect(now_us)
+            || !self.full_disk_backoff.is_in_effect(now_us) && is_missing()
     }
 
     /// Discards the staged snapshots of the learners for which there is no longer enough space.
-    pub(super) fn refuse_newcomers(&mut self) {
+    pub(super) fn reject_learners(&mut self) {
         let here = self.replicas.iter();
-        let refused = here.filter(|(id, replica)| {
-            self.is_newcomer(**id, replica.group.replica) && !self.has_room(**id)
+        let rejected = here.filter(|(id, replica)| {
+            self.is_new_learner(**id, replica.group.replica) && !self.has_space_for_learner(**id)
         });
-        for id in refused.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for id in rejected.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.receivers.forget(id, &mut self.out);
         }
     }
 
     /// Whether a replica is being added to a partition. A voter that has only fallen behind is not:
     /// the group relies on it, and its snapshot replaces existing data.
-    fn is_newcomer(&self, id: GroupId, replica: ReplicaId) -> bool {
+    fn is_new_learner(&self, id: GroupId, replica: ReplicaId) -> bool {
         let members = self.view.group(id).map_or(&[][..], |group| &group.members);
         let mut voters = members.iter().filter(|m| m.role() == Role::Voter);
         id != GroupId::META && !voters.any(|member| member.replica == replica.0)
@@ -219,8 +220,8 @@ impl Shard {
         let Some(mut state) = received.state else {
             return;
         };
-        let name = replica.group.replica;
-        state.replica = name.0;
+        let replica_id = replica.group.replica;
+        state.replica = replica_id.0;
         let mut clear = content(&state);
         if replica.state().applied_index > 0 {
             clear.extend(
@@ -233,12 +234,12 @@ impl Shard {
         let mut batch = Batch::default();
         batch.put(
             Keyspace::State,
-            replica_key(id, name),
+            replica_key(id, replica_id),
             state.encode_to_vec(),
         );
         let at = (state.applied_index, state.applied_term);
         replica.installing = Some(LogWrite {
-            replica: name,
+            replica: replica_id,
             reset: Some(at),
             hard_state,
             ..Default::default()
@@ -252,18 +253,18 @@ impl Shard {
         replica.group.applied_by_snapshot(at.0, at.1);
         let mut raised = version::FIRST;
         match &mut replica.machine {
-            Machine::Partition(partition) => {
+            StateMachine::Partition(partition) => {
                 let kept = &received.kept;
-                partition.restored(state, requests_of(kept), intents_of(kept));
+                partition.restored(state, dedup_table_of(kept), intents_of(kept));
             }
-            Machine::Metadata(metadata) => {
+            StateMachine::Metadata(metadata) => {
                 metadata.restored(state, received.metadata);
                 raised = metadata.state.cluster.cluster_version;
             }
         }
         self.learn_version(raised);
-        if let Some(ticket) = self.view.ticket(id) {
-            ticket.close();
+        if let Some(delegate) = self.view.ticket(id) {
+            delegate.close();
         }
         self.out.push(Output::Install {
             group: id,
@@ -282,13 +283,15 @@ impl Shard {
         };
         self.counts.snapshots_installed += 1;
         let state = replica.state();
-        let name = ReplicaId(state.replica);
+        let replica_id = ReplicaId(state.replica);
         if id != GroupId::META {
-            self.config.territory.shrink(name, &state.start, &state.end);
+            self.config
+                .territory
+                .shrink(replica_id, &state.start, &state.end);
         }
         replica.group.installed(self.append + 1);
         self.writes.push(write);
-        self.wrote.insert(id);
+        self.groups_written.insert(id);
         self.sync = true;
         self.dirty.insert(id);
         if id == GroupId::META {
@@ -299,7 +302,7 @@ impl Shard {
         // their deletion.
         let is_named = self.view.group(id).is_some_and(|group| {
             let mut named = group.members.iter().chain(&group.target);
-            named.any(|member| member.replica == name.0)
+            named.any(|member| member.replica == replica_id.0)
         });
         if !is_named {
             self.on_view(self.view.clone());
@@ -348,7 +351,7 @@ mod tests {
     }
 
     /// Publishes a view that lists the replica, with a replication factor of `wanted`.
-    fn name(shard: &mut Shard, role: Role, wanted: u32) {
+    fn set_view(shard: &mut Shard, role: Role, wanted: u32) {
         let member = Member {
             node: 1,
             replica: REPLICA.0,
@@ -367,7 +370,7 @@ mod tests {
     }
 
     /// Whether the replica accepts the first chunk of a snapshot.
-    fn takes(shard: &mut Shard, now: Now) -> bool {
+    fn accepts_chunk(shard: &mut Shard, now: Now) -> bool {
         let pair = Pair {
             key: "k".into(),
             ..Default::default()
@@ -387,7 +390,7 @@ mod tests {
     }
 
     /// Whether `input` causes the staged snapshot to be discarded.
-    fn drops(shard: &mut Shard, input: Input, now: Now) -> bool {
+    fn discards_snapshot(shard: &mut Shard, input: Input, now: Now) -> bool {
         shard.out.clear();
         let outputs = shard.step([input], now);
         let mut outputs = outputs.iter();
@@ -395,40 +398,58 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_nearly_full_takes_no_newcomers_for_a_while() {
+    fn rejects_learners_after_low_space() {
         let mut shard = start();
-        assert!(shard.await_group(GROUP, REPLICA));
-        name(&mut shard, Role::Learner, 0);
-        assert!(takes(&mut shard, at(1)));
-        assert!(drops(&mut shard, Input::RefuseWrites(true), at(2)));
-        let roomy = 2 * PAUSE_US;
-        assert!(!takes(&mut shard, at(roomy)));
-        shard.step([Input::RefuseWrites(false)], at(roomy));
-        let last = at(roomy + PAUSE_US - 1);
-        assert!(!takes(&mut shard, last), "it would fill the disk again");
-        name(&mut shard, Role::Voter, 0);
-        assert!(takes(&mut shard, last), "it only fell behind");
-        name(&mut shard, Role::Learner, 0);
-        assert!(takes(&mut shard, at(roomy + PAUSE_US)));
+        assert!(shard.create_uninitialized_replica(GROUP, REPLICA));
+        set_view(&mut shard, Role::Learner, 0);
+        assert!(accepts_chunk(&mut shard, at(1)));
+        assert!(discards_snapshot(
+            &mut shard,
+            Input::RefuseWrites(true),
+            at(2)
+        ));
+        let space_freed = 2 * PAUSE_US;
+        assert!(!accepts_chunk(&mut shard, at(space_freed)));
+        shard.step([Input::RefuseWrites(false)], at(space_freed));
+        let last = at(space_freed + PAUSE_US - 1);
+        assert!(
+            !accepts_chunk(&mut shard, last),
+            "the back-off is still in effect"
+        );
+        set_view(&mut shard, Role::Voter, 0);
+        assert!(
+            accepts_chunk(&mut shard, last),
+            "a lagging voter is admitted"
+        );
+        set_view(&mut shard, Role::Learner, 0);
+        assert!(accepts_chunk(&mut shard, at(space_freed + PAUSE_US)));
     }
 
     #[test]
-    fn a_copy_that_is_missing_uses_what_writes_may_not_until_that_runs_out() {
+    fn repair_uses_reserved_space_until_full() {
         let mut shard = start();
-        assert!(shard.await_group(GROUP, REPLICA));
-        name(&mut shard, Role::Learner, 3);
-        assert!(takes(&mut shard, at(1)));
-        assert!(!drops(&mut shard, Input::RefuseWrites(true), at(2)));
-        assert!(takes(&mut shard, at(3)));
-        assert!(drops(&mut shard, Input::RefuseEntries(true), at(4)));
-        assert!(!takes(&mut shard, at(5)));
+        assert!(shard.create_uninitialized_replica(GROUP, REPLICA));
+        set_view(&mut shard, Role::Learner, 3);
+        assert!(accepts_chunk(&mut shard, at(1)));
+        assert!(!discards_snapshot(
+            &mut shard,
+            Input::RefuseWrites(true),
+            at(2)
+        ));
+        assert!(accepts_chunk(&mut shard, at(3)));
+        assert!(discards_snapshot(
+            &mut shard,
+            Input::RefuseEntries(true),
+            at(4)
+        ));
+        assert!(!accepts_chunk(&mut shard, at(5)));
         shard.step([Input::RefuseEntries(false)], at(6));
-        assert!(!takes(&mut shard, at(5 + PAUSE_US)));
-        assert!(takes(&mut shard, at(6 + PAUSE_US)));
+        assert!(!accepts_chunk(&mut shard, at(5 + PAUSE_US)));
+        assert!(accepts_chunk(&mut shard, at(6 + PAUSE_US)));
     }
 
     #[test]
-    fn a_copy_of_a_table_that_is_deleted_meanwhile_goes_once_it_is_installed() {
+    fn destroys_replica_of_deleted_table_after_install() {
         let mut shard = start();
         let state = ReplicaState {
             group: GROUP.0,
@@ -450,7 +471,7 @@ mod tests {
             ..Default::default()
         };
         let log = GroupLog::new((5, 1), Vec::new(), hard_state, conf, (5, 1));
-        let machine = Machine::Partition(Box::new(Partition::new(state)));
+        let machine = StateMachine::Partition(Box::new(Partition::new(state)));
         assert!(shard.add_replica(GROUP, REPLICA, log, BTreeMap::new(), false, machine));
         let replica = shard.replicas.get_mut(&GROUP).unwrap();
         replica.installing = Some(LogWrite {
@@ -463,10 +484,13 @@ mod tests {
         known.cluster.next_group = GROUP.0 + 1;
         let view = Arc::new(shard.view.next(known, None));
         shard.on_view(view);
-        assert!(shard.replicas.contains_key(&GROUP), "its rows are to come");
+        assert!(
+            shard.replicas.contains_key(&GROUP),
+            "the snapshot is still being installed"
+        );
         shard.on_installed(GROUP);
         assert!(!shard.replicas.contains_key(&GROUP));
-        let (_, _, deletes) = &shard.leaving[&GROUP];
+        let (_, _, deletes) = &shard.destroying[&GROUP];
         assert!(deletes.ops.len() > 1, "{deletes:?}");
     }
 }

@@ -74,10 +74,10 @@ pub enum TransactError {
     #[error("the transaction was cancelled")]
     Cancelled(Vec<Option<api::Error>>),
     /// The client token was used for a different request.
-    #[error("the token was used with other parameters")]
+    #[error("the client token was used with different parameters")]
     Mismatch,
     /// A transaction with the same client token is in progress.
-    #[error("a transaction under the same token is under way")]
+    #[error("a transaction with the same client token is in progress")]
     InProgress,
     #[error(transparent)]
     Failed(#[from] api::Error),
@@ -87,9 +87,7 @@ pub enum TransactError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
     /// No leader responded before the deadline. If the change was sent, it may still be applied.
-    #[error(
-        "the cluster's metadata can't be changed now: no majority of its voters answered in time"
-    )]
+    #[error("cannot change the cluster's metadata: no quorum of its voters responded in time")]
     Unavailable,
 }
 
@@ -182,7 +180,7 @@ pub enum Fatal {
     #[error("{0}")]
     OldBuild(String),
     /// The data on the disk is inconsistent.
-    #[error("the disk lost what it had promised: {0}")]
+    #[error("the disk has lost acknowledged data: {0}")]
     Inconsistent(String),
 }
 

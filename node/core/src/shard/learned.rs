@@ -15,13 +15,13 @@ const RECORDS_MAX: usize = 256;
 
 /// The partition that serves a row, and its presumed leader.
 #[derive(Debug)]
-pub(super) struct Way {
+pub(super) struct CachedRoute {
     pub group: Group,
     pub leader: Option<NodeId>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Learned {
+pub(super) struct RouteCache {
     /// The records, each with its presumed leader.
     records: BTreeMap<GroupId, (Group, Option<NodeId>)>,
 }
@@ -29,24 +29,24 @@ pub(super) struct Learned {
 fn is_newer(record: &Group, view: &View) -> bool {
     match view.group(record.group()) {
         Some(known) => record.range_version > known.range_version,
-        None => is_to_come(record.id, view),
+        None => is_future_group(record.id, view),
     }
 }
 
 /// Whether a group that is missing from the view is newer than the view, rather than deleted.
-pub(super) fn is_to_come(group: u64, view: &View) -> bool {
-    group >= view.state.cluster.next_group || is_wanted(group, view)
+pub(super) fn is_future_group(group: u64, view: &View) -> bool {
+    group >= view.state.cluster.next_group || is_pending_child(group, view)
 }
 
 /// Whether a pending split will create this group.
-fn is_wanted(child: u64, view: &View) -> bool {
+fn is_pending_child(child: u64, view: &View) -> bool {
     let mut groups = view.state.groups.values();
     groups.any(|g| g.split.as_ref().is_some_and(|split| split.child == child))
 }
 
-impl Learned {
+impl RouteCache {
     /// The route to a row of a table, or to the last row before it if `back` is set.
-    pub fn way(&self, view: &View, table: u64, row: &[u8], back: bool) -> Option<Way> {
+    pub fn lookup(&self, view: &View, table: u64, row: &[u8], back: bool) -> Option<CachedRoute> {
         let holds = |group: &Group| {
             let (start, end) = (&group.start[..], &group.end[..]);
             match back {
@@ -59,7 +59,7 @@ impl Learned {
             false => view.route(row),
         };
         let route = route.filter(|route| route.group.table == table);
-        let learned = self
+        let cached = self
             .records
             .values()
             .filter(|(group, _)| group.table == table && holds(group))
@@ -67,12 +67,12 @@ impl Learned {
             .filter(|(group, _)| {
                 route.is_none_or(|route| route.group.range_version < group.range_version)
             });
-        match (learned, route) {
-            (Some((group, leader)), _) => Some(Way {
+        match (cached, route) {
+            (Some((group, leader)), _) => Some(CachedRoute {
                 group: group.clone(),
                 leader: *leader,
             }),
-            (None, Some(route)) => Some(Way {
+            (None, Some(route)) => Some(CachedRoute {
                 group: Group::clone(&route.group),
                 leader: route.ticket.leader(),
             }),
@@ -109,8 +109,8 @@ impl Learned {
         if let Some((_, known)) = self.records.get_mut(&group) {
             *known = leader;
         }
-        if let Some(ticket) = view.ticket(group) {
-            ticket.set_leader(leader);
+        if let Some(delegate) = view.ticket(group) {
+            delegate.set_leader(leader);
         }
     }
 
@@ -146,25 +146,27 @@ mod tests {
     }
 
     #[test]
-    fn what_partitions_say_counts_until_the_view_is_as_new() {
+    fn uses_cached_routes_until_view_catches_up() {
         let old = view(vec![group(5, "a", "z", 1)], 6);
-        let mut learned = Learned::default();
-        let way = |learned: &Learned, view: &View, row: &[u8], back| {
-            learned.way(view, 1, row, back).map(|way| way.group.id)
+        let mut cache = RouteCache::default();
+        let lookup = |cache: &RouteCache, view: &View, row: &[u8], back| {
+            cache.lookup(view, 1, row, back).map(|route| route.group.id)
         };
-        assert_eq!(way(&learned, &old, b"p", false), Some(5));
+        assert_eq!(lookup(&cache, &old, b"p", false), Some(5));
         let records = vec![group(5, "a", "m", 2), group(6, "m", "z", 2)];
-        assert!(learned.learn(&old, records.clone(), NodeId(3)));
-        assert_eq!(way(&learned, &old, b"p", false), Some(6));
-        assert_eq!(way(&learned, &old, b"m", false), Some(6));
-        assert_eq!(way(&learned, &old, b"m", true), Some(5));
-        assert_eq!(way(&learned, &old, b"c", false), Some(5));
-        let child = learned.way(&old, 1, b"p", false).expect("a way");
+        assert!(cache.learn(&old, records.clone(), NodeId(3)));
+        assert_eq!(lookup(&cache, &old, b"p", false), Some(6));
+        assert_eq!(lookup(&cache, &old, b"m", false), Some(6));
+        assert_eq!(lookup(&cache, &old, b"m", true), Some(5));
+        assert_eq!(lookup(&cache, &old, b"c", false), Some(5));
+        let child = cache
+            .lookup(&old, 1, b"p", false)
+            .expect("the row has a route");
         assert_eq!(child.leader, Some(NodeId(3)));
-        assert!(!learned.learn(&old, vec![group(5, "a", "z", 1)], NodeId(3)));
+        assert!(!cache.learn(&old, vec![group(5, "a", "z", 1)], NodeId(3)));
         let new = view(records, 7);
-        learned.on_view(&new);
-        assert!(learned.records.is_empty());
-        assert_eq!(way(&learned, &new, b"p", false), Some(6));
+        cache.on_view(&new);
+        assert!(cache.records.is_empty());
+        assert_eq!(lookup(&cache, &new, b"p", false), Some(6));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use raft::eraftpb::Entry;
 
 use super::Shard;
-use super::groups::{Machine, Replica};
+use super::groups::{Replica, StateMachine};
 use super::io::Output;
 use super::metadata::Metadata;
 use crate::consensus::{Group, GroupLog};
@@ -19,18 +19,18 @@ use crate::wire::RaftMessage;
 
 /// For this many ticks, the first replica of a new group campaigns until the others exist and a
 /// leader is elected.
-pub(super) const EAGER_TICKS: u32 = 10;
+pub(super) const CAMPAIGN_TICKS: u32 = 10;
 
 impl Shard {
     /// Whether a group may run. Partitions stay inactive until this start of the node is
     /// registered.
-    pub(super) fn takes_part(&self, group: GroupId) -> bool {
+    pub(super) fn is_active(&self, group: GroupId) -> bool {
         group == GroupId::META || self.registered
     }
 
     /// Creates an uninitialized metadata replica for a message to one that does not exist yet.
     /// Returns whether it was created.
-    pub(super) fn meet_metadata(&mut self, message: &RaftMessage) -> bool {
+    pub(super) fn create_metadata_replica(&mut self, message: &RaftMessage) -> bool {
         if message.group != GroupId::META || self.config.shard != 0 || message.message.to == 0 {
             return false;
         }
@@ -42,23 +42,27 @@ impl Shard {
                 && group.replica_on(me).or_else(|| group.newcomer_on(me)) != Some(replica)
         });
         !past
-            && self.buried < Some(replica)
-            && !self.leaving.contains_key(&GroupId::META)
-            && self.await_group(GroupId::META, replica)
+            && self.metadata_tombstone < Some(replica)
+            && !self.destroying.contains_key(&GroupId::META)
+            && self.create_uninitialized_replica(GroupId::META, replica)
     }
 
     /// Creates a replica that knows nothing except possibly its vote. Its leader initializes it.
-    pub(super) fn await_group(&mut self, group: GroupId, replica: ReplicaId) -> bool {
+    pub(super) fn create_uninitialized_replica(
+        &mut self,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> bool {
         let state = ReplicaState {
             group: group.0,
             replica: replica.0,
             ..Default::default()
         };
         // Delete the data of an earlier replica before this one receives any.
-        self.clear_remains(group);
-        let orphan = self.orphans.remove(&replica);
-        let restarted = orphan.is_some();
-        let log = match orphan {
+        self.delete_leftover_state(group);
+        let unclaimed = self.unclaimed_logs.remove(&replica);
+        let restarted = unclaimed.is_some();
+        let log = match unclaimed {
             Some(log) => GroupLog::new(
                 log.base,
                 log.entries,
@@ -69,12 +73,12 @@ impl Shard {
             None => GroupLog::default(),
         };
         let machine = if group == GroupId::META {
-            Machine::Metadata(Box::new(Metadata::new(state, MetaState::default())))
+            StateMachine::Metadata(Box::new(Metadata::new(state, MetaState::default())))
         } else {
-            Machine::Partition(Box::new(Partition::new(state)))
+            StateMachine::Partition(Box::new(Partition::new(state)))
         };
         let added = self.add_replica(group, replica, log, BTreeMap::new(), restarted, machine);
-        self.hear_early(group);
+        self.deliver_early_votes(group);
         added
     }
 
@@ -85,7 +89,7 @@ impl Shard {
         log: GroupLog,
         places: BTreeMap<ReplicaId, NodeId>,
         restarted: bool,
-        machine: Machine,
+        machine: StateMachine,
     ) -> bool {
         match Group::new(
             id,
@@ -103,7 +107,7 @@ impl Shard {
             }
             Err(error) => {
                 let why =
-                    format!("the log of replica {replica} of group {id} can't be used: {error}");
+                    format!("the log of replica {replica} of group {id} is unusable: {error}");
                 self.out
                     .push(Output::Fatal(super::Fatal::Inconsistent(why)));
                 false
@@ -121,12 +125,12 @@ impl Shard {
     ) {
         // If a split child already holds part of the range, this replica must start from a snapshot
         // of the smaller range.
-        let territory = &self.config.territory;
-        if !territory.claim(replica, &record.start, &record.end) {
-            self.await_group(record.group(), replica);
+        let reservations = &self.config.territory;
+        if !reservations.reserve(replica, &record.start, &record.end) {
+            self.create_uninitialized_replica(record.group(), replica);
             return;
         }
-        let genesis = ReplicaState {
+        let initial = ReplicaState {
             group: record.id,
             table: record.table,
             start: record.start.clone(),
@@ -141,7 +145,7 @@ impl Shard {
         let command = Command {
             term: 1,
             range_version: record.range_version,
-            what: Some(Do::Genesis(genesis)),
+            what: Some(Do::Genesis(initial)),
             ..Default::default()
         };
         let entry = Entry {
@@ -162,7 +166,7 @@ impl Shard {
             ..Default::default()
         });
         self.sync = true;
-        if self.begin_from_genesis(replica, vec![entry], hard_state, false) {
+        if self.start_from_bootstrap_entry(replica, vec![entry], hard_state, false) {
             // A different member campaigns first in each partition of a table, which spreads the
             // leaders.
             let turn = (record.id % record.members.len().max(1) as u64) as usize;
@@ -171,14 +175,14 @@ impl Shard {
                 .get(turn)
                 .is_some_and(|m| m.replica == replica.0);
             if let Some(created) = self.replicas.get_mut(&record.group()).filter(|_| first) {
-                created.eager = EAGER_TICKS;
+                created.campaign_ticks = CAMPAIGN_TICKS;
                 created.group.campaign(self.now);
             }
         }
     }
 
     /// Starts a replica from a log whose first entry holds its initial state.
-    pub(super) fn begin_from_genesis(
+    pub(super) fn start_from_bootstrap_entry(
         &mut self,
         replica: ReplicaId,
         entries: Vec<Entry>,
@@ -208,7 +212,7 @@ impl Shard {
             log,
             places,
             restarted,
-            Machine::Partition(Box::new(Partition::new(state))),
+            StateMachine::Partition(Box::new(Partition::new(state))),
         )
     }
 
@@ -218,7 +222,7 @@ impl Shard {
         let Some(replica) = self.replicas.remove(&id) else {
             return;
         };
-        self.rounds.is_stale = true;
+        self.tick_sets.is_stale = true;
         let mut batch = Batch::default();
         // An uninitialized replica has no range.
         if replica.state().applied_index > 0 {
@@ -227,10 +231,10 @@ impl Shard {
             }
         }
         batch.delete(Keyspace::State, replica_key(id, replica.group.replica));
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         let is_metadata = id == GroupId::META;
         // Replica ids only grow, so one tombstone covers all earlier ones.
-        if is_metadata && let Some(replica) = self.buried.replace(name) {
+        if is_metadata && let Some(replica) = self.metadata_tombstone.replace(replica_id) {
             self.writes.push(LogWrite {
                 replica,
                 remove: true,
@@ -238,19 +242,20 @@ impl Shard {
             });
         }
         if !is_metadata && replica.state().member_version == 0 {
-            self.dismiss(name);
+            self.tombstone_replica(replica_id);
         } else {
             self.writes.push(LogWrite {
-                replica: name,
+                replica: replica_id,
                 reset: is_metadata.then_some(crate::store::LEFT),
                 remove: !is_metadata,
                 ..Default::default()
             });
         }
         self.sync = true;
-        self.leaving.insert(id, (self.append + 1, name, batch));
-        if let Some(ticket) = self.view.ticket(id) {
-            ticket.close();
+        self.destroying
+            .insert(id, (self.append + 1, replica_id, batch));
+        if let Some(delegate) = self.view.ticket(id) {
+            delegate.close();
         }
         self.receivers.forget(id, &mut self.out);
         self.dirty.remove(&id);
@@ -258,17 +263,17 @@ impl Shard {
 
     /// Deletes the data of the replicas whose logs were durably removed by the appends up to this
     /// number.
-    pub(super) fn finish_leaving(&mut self, append: u64) {
+    pub(super) fn finish_destroying(&mut self, append: u64) {
         let done: Vec<GroupId> = self
-            .leaving
+            .destroying
             .iter()
             .filter(|(_, (number, ..))| *number <= append)
             .map(|(id, _)| *id)
             .collect();
         for id in &done {
-            if let Some((_, replica, batch)) = self.leaving.remove(id) {
+            if let Some((_, replica, batch)) = self.destroying.remove(id) {
                 self.out.push(Output::Write(batch));
-                self.give_up(replica);
+                self.queue_range_release(replica);
             }
         }
         if !done.is_empty() {

@@ -19,62 +19,63 @@ use crate::time::TICK_US;
 use crate::wire::{Borrow, Kind, Loan, Target};
 
 /// Ticks between samples of the followers' strong reads.
-const LOOK_TICKS: u64 = 10;
+const SAMPLE_TICKS: u64 = 10;
 /// The number of consecutive busy samples before a follower requests a lease. Writes must then wait
 /// for the follower, which a short burst does not justify.
-const LOOKS_MIN: u32 = 3;
+const BUSY_SAMPLES_MIN: u32 = 3;
 /// A sample is busy if it reaches the hot partition threshold divided by this number. A lease costs
 /// as much as forwarding ten reads per second.
-const HOT_PART: f64 = 10.0;
+const HOT_DIVISOR: f64 = 10.0;
 
 /// The local followers that receive many strong reads.
 #[derive(Debug, Default)]
-pub(super) struct Borrowers(BTreeMap<GroupId, Borrower>);
+pub(super) struct LeaseCandidates(BTreeMap<GroupId, LeaseCandidate>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Borrower {
-    looks: u32,
+struct LeaseCandidate {
+    busy_samples: u32,
     /// The follower's last log index at the previous tick.
     index: u64,
 }
 
 impl Shard {
-    pub(super) fn tick_loans(&mut self) {
-        if self.ticks.is_multiple_of(LOOK_TICKS) {
-            self.look_for_borrowers();
+    pub(super) fn tick_follower_leases(&mut self) {
+        if self.ticks.is_multiple_of(SAMPLE_TICKS) {
+            self.sample_strong_reads();
         }
-        let ids: Vec<GroupId> = self.borrowers.0.keys().copied().collect();
+        let ids: Vec<GroupId> = self.lease_candidates.0.keys().copied().collect();
         for id in ids {
-            if let Some((leader, borrow)) = self.question(id) {
+            if let Some((leader, borrow)) = self.lease_request(id) {
                 self.send(leader, Target::Group(id), Lane::Small, Kind::Borrow(borrow));
             }
         }
     }
 
-    fn look_for_borrowers(&mut self) {
-        let many = self.hot_requests() / HOT_PART * (LOOK_TICKS * TICK_US) as f64 / 1e6;
-        let known = std::mem::take(&mut self.borrowers.0);
+    fn sample_strong_reads(&mut self) {
+        let threshold = self.hot_requests() / HOT_DIVISOR * (SAMPLE_TICKS * TICK_US) as f64 / 1e6;
+        let known = std::mem::take(&mut self.lease_candidates.0);
         for (id, replica) in &self.replicas {
-            let ticket = self.view.ticket(*id);
-            let asked = ticket.map_or(0, |ticket| ticket.take_strong_reads());
-            if asked as f64 >= many && !replica.group.is_leader() {
-                let mut borrower = known.get(id).copied().unwrap_or_default();
-                borrower.looks = LOOKS_MIN.min(borrower.looks + 1);
-                self.borrowers.0.insert(*id, borrower);
+            let delegate = self.view.ticket(*id);
+            let asked = delegate.map_or(0, |delegate| delegate.take_strong_reads());
+            if asked as f64 >= threshold && !replica.group.is_leader() {
+                let mut candidate = known.get(id).copied().unwrap_or_default();
+                candidate.busy_samples = BUSY_SAMPLES_MIN.min(candidate.busy_samples + 1);
+                self.lease_candidates.0.insert(*id, candidate);
             }
         }
     }
 
     /// The lease request that a follower should send now, if any. It includes the reads served
     /// since the last tick, because they still count as load of the partition.
-    fn question(&mut self, id: GroupId) -> Option<(NodeId, Borrow)> {
+    fn lease_request(&mut self, id: GroupId) -> Option<(NodeId, Borrow)> {
         let replica = self.replicas.get_mut(&id);
         let replica = replica.filter(|replica| !replica.group.is_leader())?;
-        let borrower = self.borrowers.0.get_mut(&id)?;
+        let candidate = self.lease_candidates.0.get_mut(&id)?;
         let served = self.view.ticket(id)?.meter.take_reads();
         let index = replica.group.last_index();
-        let is_still = std::mem::replace(&mut borrower.index, index) == index;
-        let is_wanted = borrower.looks == LOOKS_MIN && is_still && !self.handing_over;
+        let is_still = std::mem::replace(&mut candidate.index, index) == index;
+        let is_wanted =
+            candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !self.is_shutting_down;
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {
             return None;
@@ -84,7 +85,7 @@ impl Shard {
         Some((leader, Borrow { served, ..borrow }))
     }
 
-    pub(super) fn on_borrow(&mut self, from: NodeId, borrow: &Borrow) {
+    pub(super) fn on_lease_request(&mut self, from: NodeId, borrow: &Borrow) {
         let id = GroupId(borrow.group);
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
@@ -92,8 +93,8 @@ impl Shard {
         let Some(partition) = replica.partition().filter(|p| p.is_serving()) else {
             return;
         };
-        if let Some((ticket, served)) = self.view.ticket(id).zip(borrow.served.as_ref()) {
-            ticket.meter.add_reads(served);
+        if let Some((delegate, served)) = self.view.ticket(id).zip(borrow.served.as_ref()) {
+            delegate.meter.add_reads(served);
         }
         let lease_until = partition.lease_until(&replica.group);
         if let Some(loan) = replica.group.lend(borrow, lease_until, self.now) {
@@ -102,11 +103,11 @@ impl Shard {
         }
     }
 
-    pub(super) fn on_loan(&mut self, loan: &Loan) {
+    pub(super) fn on_lease_grant(&mut self, loan: &Loan) {
         let id = GroupId(loan.group);
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.group.take_loan(loan);
-            self.publish_ticket(id);
+            self.publish_read_delegate(id);
         }
     }
 }
@@ -122,7 +123,7 @@ mod tests {
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;
     use crate::shard::example;
-    use crate::shard::groups::Machine;
+    use crate::shard::groups::StateMachine;
     use crate::store::memory::MemoryStore;
     use crate::time::Now;
     use crate::wire::RaftMessage;
@@ -138,7 +139,7 @@ mod tests {
         };
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
         let places = (1..=2).map(|n| (ReplicaId(n), NodeId(n))).collect();
-        let machine = Machine::Partition(Box::new(Partition::new(ReplicaState::default())));
+        let machine = StateMachine::Partition(Box::new(Partition::new(ReplicaState::default())));
         assert!(shard.add_replica(GROUP, ReplicaId(1), log, places, false, machine));
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgHeartbeat);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_relied_on_until_what_it_may_have_borrowed_has_run_out() {
+    fn node_is_relied_on_until_follower_lease_expires() {
         let now = Now::default();
         let mut shard = follower(now);
         assert_eq!(shard.relied_on(), 0);

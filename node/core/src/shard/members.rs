@@ -61,10 +61,10 @@ impl Shard {
         if replica.partition().is_some_and(splits) {
             return;
         }
-        let newcomers = record.target.iter();
-        let welcome: Vec<u64> = newcomers
-            .filter(|newcomer| can_come(replica.state(), newcomer))
-            .map(|newcomer| newcomer.replica)
+        let targets = record.target.iter();
+        let addable: Vec<u64> = targets
+            .filter(|member| can_come(replica.state(), member))
+            .map(|member| member.replica)
             .collect();
         let group = &mut replica.group;
         if record.member_version > member_version || group.is_changing() || !group.may_propose() {
@@ -72,7 +72,7 @@ impl Shard {
         }
         let conf = group.log().conf_state().clone();
         let close = |replica: ReplicaId| group.is_close(replica, now);
-        let can_come = |newcomer: &Member| welcome.contains(&newcomer.replica);
+        let can_come = |member: &Member| addable.contains(&member.replica);
         match next_step(&conf, &record.target, group.replica, can_come, close) {
             Step::Rest => return,
             Step::HandOver(among) => match group.best_of(&among, now) {
@@ -93,32 +93,32 @@ impl Shard {
     }
 
     /// Destroys the replicas that were removed from their groups.
-    pub(super) fn leave_groups(&mut self) {
+    pub(super) fn destroy_removed_replicas(&mut self) {
         if !self.registered {
             return;
         }
         let view = self.view.clone();
-        let left: Vec<GroupId> = self
+        let removed: Vec<GroupId> = self
             .replicas
             .iter()
             .filter(|(id, replica)| {
                 let Some(record) = view.group(**id) else {
                     return false;
                 };
-                let name = replica.group.replica.0;
+                let replica_id = replica.group.replica.0;
                 let named = record.members.iter().chain(&record.target);
                 // A leader may contact its learner before the view lists it. A view that predates
                 // the replica id says nothing about that replica.
-                name < view.state.cluster.next_replica
+                replica_id < view.state.cluster.next_replica
                     && record.member_version >= replica.state().member_version
                     && !replica.group.is_installing()
                     && named.clone().count() > 0
-                    && !named.clone().any(|m| m.replica == name)
+                    && !named.clone().any(|m| m.replica == replica_id)
             })
             .map(|(id, _)| *id)
             .collect();
-        let remains: Vec<GroupId> = self
-            .remains
+        let leftover_states: Vec<GroupId> = self
+            .leftover_states
             .iter()
             .filter(|(id, state)| {
                 view.group(**id).is_some_and(|record| {
@@ -129,11 +129,11 @@ impl Shard {
             })
             .map(|(id, _)| *id)
             .collect();
-        for id in remains {
-            self.clear_remains(id);
+        for id in leftover_states {
+            self.delete_leftover_state(id);
         }
-        for id in left {
-            if self.is_needed(id) {
+        for id in removed {
+            if self.is_needed_for_split_replay(id) {
                 continue;
             }
             self.counts.replicas_left += 1;
@@ -142,8 +142,8 @@ impl Shard {
     }
 
     /// Deletes what an interrupted removal left in the engine.
-    pub(super) fn clear_remains(&mut self, id: GroupId) {
-        let Some(state) = self.remains.remove(&id) else {
+    pub(super) fn delete_leftover_state(&mut self, id: GroupId) {
+        let Some(state) = self.leftover_states.remove(&id) else {
             return;
         };
         let mut batch = Batch::default();
@@ -154,7 +154,7 @@ impl Shard {
         }
         batch.delete(Keyspace::State, replica_key(id, ReplicaId(state.replica)));
         self.out.push(Output::Write(batch));
-        self.give_up(ReplicaId(state.replica));
+        self.queue_range_release(ReplicaId(state.replica));
     }
 
     /// Reports to the metadata leader that this node is alive, with the state of the groups that
@@ -166,7 +166,7 @@ impl Shard {
         let led = self.replicas.values().filter(|r| r.group.is_leader());
         let groups: Vec<GroupReport> = led.map(|r| self.report_of(r)).collect();
         for group in &groups {
-            self.told_heat(GroupId(group.group));
+            self.note_heat_reported(GroupId(group.group));
         }
         for page in report_pages(&groups) {
             self.send_report(page);
@@ -184,7 +184,7 @@ impl Shard {
 
     /// The nodes that may lead the metadata. The hint is included because a leader that is not yet
     /// in the metadata group's record learns of that membership change only from its own report.
-    pub(super) fn meta_listeners(&self) -> BTreeSet<NodeId> {
+    pub(super) fn meta_leader_candidates(&self) -> BTreeSet<NodeId> {
         let mut listeners = self.view.meta_replicas();
         listeners.extend(self.meta_hint);
         listeners
@@ -222,8 +222,8 @@ impl Shard {
     /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
     /// not known here.
     fn send_report(&mut self, groups: &[GroupReport]) {
-        let crowded = self.crowded.lasts(self.now.mono_us);
-        for to in self.meta_listeners() {
+        let crowded = self.low_space_backoff.is_in_effect(self.now.mono_us);
+        for to in self.meta_leader_candidates() {
             let report = NodeReport {
                 node: self.config.node.0,
                 incarnation: self.config.incarnation,
@@ -231,9 +231,11 @@ impl Shard {
                 shards: self.config.shards,
                 groups: groups.to_vec(),
                 cpu_us: self.cpu_us,
-                shuns: self.handing_over || self.mood.refuse_writes || self.mood.clock_ahead,
+                shuns: self.is_shutting_down
+                    || self.admission.refuse_writes
+                    || self.admission.clock_ahead,
                 crowded,
-                full: crowded && self.full.lasts(self.now.mono_us),
+                full: crowded && self.full_disk_backoff.is_in_effect(self.now.mono_us),
                 #[cfg(feature = "next")]
                 version: self.written(crate::version::Feature::ReportedVersion),
                 ..Default::default()

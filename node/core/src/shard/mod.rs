@@ -76,17 +76,17 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use self::feeder::Feeder;
+use self::feeder::ChangefeedWorker;
 pub use self::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
 pub use self::gateway::GATEWAY_STEP_US;
-use self::gateway::{Act, Gateway};
+use self::gateway::{Gateway, GatewayAction};
 use self::groups::Replica;
 pub use self::io::{Fatal, Input, Lane, MetaError, Output, Request};
-use self::metadata::Pace;
+use self::metadata::Timing;
 pub use self::metadata::{BlockedSplits, Governed, IndexBuild, IndexPhases};
 pub use self::recover::Error as RecoverError;
-use self::replay::Replays;
-use self::shortage::Shortage;
+use self::replay::ReplayFilter;
+use self::shortage::SpaceBackoff;
 pub use self::snapshots::Allowance;
 use self::snapshots::{Receivers, Senders};
 pub use self::territory::Territory;
@@ -103,7 +103,7 @@ use crate::version::{self, NEWEST};
 use crate::wire::{Kind, RaftFrame, Refusal, RequestId, Target};
 
 /// Ticks between attempts to transfer leadership away from a node that is low on disk space.
-const FULL_HAND_OVER_TICKS: u64 = 300;
+const LOW_SPACE_TRANSFER_TICKS: u64 = 300;
 /// A Raft frame is sent as soon as it reaches this size, in bytes.
 const RAFT_FRAME_BYTES: usize = 256 << 10;
 
@@ -242,7 +242,7 @@ pub struct Counts {
 
 /// A metadata change that this reactor has requested and that has no outcome yet.
 #[derive(Debug)]
-struct MetaPending {
+struct PendingMetaRequest {
     token: Option<u64>,
     request: MetaRequest,
     deadline_us: u64,
@@ -252,11 +252,11 @@ struct MetaPending {
 
 /// An estimate of a peer's wall clock.
 #[derive(Clone, Copy, Debug)]
-struct Clock {
+struct PeerClock {
     /// How far the peer's wall clock is ahead of this node's monotonic clock. This is an upper
     /// bound if `is_upper_bound` is set, and a lower bound otherwise.
     ahead_ms: i64,
-    is_proven: bool,
+    is_upper_bound: bool,
     /// When the estimate was made, in monotonic µs.
     at_us: u64,
 }
@@ -271,19 +271,19 @@ pub struct Shard {
     steps: u64,
     replicas: BTreeMap<GroupId, Replica>,
     /// Logs found at startup whose group is not known yet.
-    orphans: BTreeMap<ReplicaId, RecoveredLog>,
+    unclaimed_logs: BTreeMap<ReplicaId, RecoveredLog>,
     /// The last metadata replica that was removed from this node. No replica with this or a lower
     /// id is created again. Partitions need no such tombstone, because their replicas are created
     /// only from a view that is at least as new as this start of the node. A metadata replica must
     /// be able to start before there is a view.
-    buried: Option<ReplicaId>,
+    metadata_tombstone: Option<ReplicaId>,
     /// Partition learners that the metadata has cancelled, with the time of cancellation in µs.
     /// They are never created again. The leader may have added one just before the cancellation,
     /// and relies on the entries that it sent. The metadata then lists the learner again until the
     /// leader has removed it.
-    dismissed: BTreeMap<ReplicaId, u64>,
+    replica_tombstones: BTreeMap<ReplicaId, u64>,
     /// Replica state found at startup without a log: either an interrupted removal or a lost log.
-    remains: BTreeMap<GroupId, ReplicaState>,
+    leftover_states: BTreeMap<GroupId, ReplicaState>,
     view: Arc<View>,
     /// The cluster version that this reactor writes. It is recorded on the disk before any output
     /// uses it.
@@ -291,18 +291,18 @@ pub struct Shard {
     registered: bool,
     gateway: Gateway,
     /// The metadata changes that this reactor has requested.
-    meta_pending: BTreeMap<RequestId, MetaPending>,
+    meta_pending: BTreeMap<RequestId, PendingMetaRequest>,
     meta_hint: Option<NodeId>,
     registering: bool,
     /// The metadata watch. It is used if the node has no up-to-date metadata replica.
     watch: watch::Watch,
     senders: Senders,
-    tails: tails::Tails,
+    catch_up_logs: tails::CatchUpLogs,
     receivers: Receivers,
     /// Back-off for learners after the disk was low on space.
-    crowded: Shortage,
+    low_space_backoff: SpaceBackoff,
     /// Back-off for repairs, which may use the space that is reserved from client writes.
-    full: Shortage,
+    full_disk_backoff: SpaceBackoff,
     next_request: u64,
     next_read: u64,
     append: u64,
@@ -314,17 +314,17 @@ pub struct Shard {
     /// The number of applied entries when the last flush began.
     flushed_applied: u64,
     /// Bytes appended to the logs since the last flush began.
-    log_came: usize,
+    unflushed_log_bytes: usize,
     /// Bytes written to the engine since the last flush began.
-    engine_came: usize,
+    unflushed_engine_bytes: usize,
     /// Replicas that are being destroyed, with the number of the append that removes the log and
     /// the batch that then deletes the data.
-    leaving: BTreeMap<GroupId, (u64, ReplicaId, crate::store::Batch)>,
-    splitting: splits::Splitting,
+    destroying: BTreeMap<GroupId, (u64, ReplicaId, crate::store::Batch)>,
+    splitting: splits::SplitState,
     sizes: sizes::Sizes,
-    heats: heat::Heats,
-    borrowers: loans::Borrowers,
-    rounds: rounds::Rounds,
+    heats: heat::HeatTracker,
+    lease_candidates: loans::LeaseCandidates,
+    tick_sets: rounds::TickSets,
     background: Scheduler,
     /// Whether this reactor sends snapshots for moves while a partition is being repaired. Moves
     /// are not paused then.
@@ -332,21 +332,21 @@ pub struct Shard {
     /// The node's CPU time per second, in µs.
     cpu_us: u64,
     /// Whether the committed entries found at startup have been replayed.
-    begun: bool,
+    has_replayed: bool,
     /// When the reactor started, in monotonic µs.
-    began_us: u64,
+    started_us: u64,
     /// Whether the creation of new replicas is waiting for the replay of splits.
-    settles_late: bool,
+    has_deferred_replicas: bool,
     /// By append number: the groups that wait for that append to become durable.
-    awaiting: BTreeMap<u64, BTreeSet<GroupId>>,
-    mood: Mood,
+    awaiting_append: BTreeMap<u64, BTreeSet<GroupId>>,
+    admission: Mood,
     /// The last sequence number of the requests forwarded to each node.
     forwarded: BTreeMap<NodeId, u64>,
-    replays: Replays,
+    replays: ReplayFilter,
     /// The clocks of the nodes that were heard from recently.
-    clocks: BTreeMap<NodeId, Clock>,
-    handing_over: bool,
-    feeder: Feeder,
+    clocks: BTreeMap<NodeId, PeerClock>,
+    is_shutting_down: bool,
+    changefeed: ChangefeedWorker,
     coordinator: Coordinator,
     piggyback: piggyback::Piggyback,
     pub counts: Counts,
@@ -355,7 +355,7 @@ pub struct Shard {
     dirty: BTreeSet<GroupId>,
     local: VecDeque<Kind>,
     writes: Vec<LogWrite>,
-    wrote: BTreeSet<GroupId>,
+    groups_written: BTreeSet<GroupId>,
     sync: bool,
     frames: BTreeMap<NodeId, RaftFrame>,
     out: Vec<Output>,
@@ -368,8 +368,8 @@ impl Shard {
         self.now = now;
         self.steps += 1;
         self.charge_background();
-        self.release_rows();
-        if !std::mem::replace(&mut self.begun, true) {
+        self.release_queued_ranges();
+        if !std::mem::replace(&mut self.has_replayed, true) {
             // Apply the entries that are known to be committed before handling any input.
             while let Some(group) = self.dirty.pop_first() {
                 self.drive(group);
@@ -378,12 +378,12 @@ impl Shard {
         for input in inputs {
             self.on_input(input);
         }
-        let mut acts = Vec::new();
-        self.gateway.on_time(&self.view, now, &mut acts);
-        self.perform(acts);
+        let mut actions = Vec::new();
+        self.gateway.on_time(&self.view, now, &mut actions);
+        self.execute_gateway_actions(actions);
         loop {
             if let Some(kind) = self.local.pop_front() {
-                self.on_kind(self.config.node, kind);
+                self.on_peer_message(self.config.node, kind);
             } else if let Some(group) = self.dirty.pop_first() {
                 self.drive(group);
             } else {
@@ -400,8 +400,8 @@ impl Shard {
         }
         if !self.writes.is_empty() {
             self.append += 1;
-            self.awaiting
-                .insert(self.append, std::mem::take(&mut self.wrote));
+            self.awaiting_append
+                .insert(self.append, std::mem::take(&mut self.groups_written));
             let writes = std::mem::take(&mut self.writes);
             self.out.push(Output::Append {
                 number: self.append,
@@ -529,7 +529,7 @@ impl Shard {
             Input::Frame(from, frame) => self.on_frame(from, &frame),
             Input::Request(request) => {
                 let id = self.request_id();
-                let mut acts = Vec::new();
+                let mut actions = Vec::new();
                 self.gateway.start(
                     id,
                     request,
@@ -537,9 +537,9 @@ impl Shard {
                     self.config.shard,
                     &self.view,
                     self.now,
-                    &mut acts,
+                    &mut actions,
                 );
-                self.perform(acts);
+                self.execute_gateway_actions(actions);
             }
             Input::Transact(transact) => self.on_transact(transact),
             Input::TransactRead(read) => self.on_transact_read(read),
@@ -547,13 +547,13 @@ impl Shard {
                 token,
                 change,
                 deadline_us,
-            } => self.ask_meta(Some(token), change, deadline_us),
+            } => self.request_meta_change(Some(token), change, deadline_us),
             Input::Appended(number) => self.on_appended(number),
-            Input::Read { id, group, result } if self.feeder.is_read(id) => {
-                self.on_feed_read(id, group, result);
+            Input::Read { id, group, result } if self.changefeed.is_read(id) => {
+                self.on_changefeed_read(id, group, result);
             }
             Input::Read { id, group, result } => {
-                self.meter_found(group, &result);
+                self.meter_read_result(group, &result);
                 self.with_partition(group, |partition, group, now, fx| {
                     partition.on_read(group, id, result, now, fx)
                 });
@@ -564,39 +564,39 @@ impl Shard {
                 transfer,
                 pairs,
                 done,
-            } => self.on_piece(transfer, pairs, done),
+            } => self.on_snapshot_piece(transfer, pairs, done),
             Input::Installed(group) => self.on_installed(group),
             Input::View(view) => self.on_view(view),
             Input::Cancel(tokens) => self.gateway.cancel(&tokens),
             Input::Suspects(suspects) => self.gateway.suspects = suspects,
-            Input::RefuseWrites(refuse) => {
-                self.mood.refuse_writes = refuse;
+            Input::RefuseWrites(reject) => {
+                self.admission.refuse_writes = reject;
                 let (first_us, now_us) = (self.config.crowded_us, self.now.mono_us);
-                self.crowded.note(refuse, first_us, now_us);
-                if refuse {
-                    self.refuse_newcomers();
-                    self.hand_over();
+                self.low_space_backoff.note(reject, first_us, now_us);
+                if reject {
+                    self.reject_learners();
+                    self.transfer_all_leaders();
                 }
             }
             Input::DiskGrew => {
-                self.crowded.forget();
-                self.full.forget();
+                self.low_space_backoff.forget();
+                self.full_disk_backoff.forget();
             }
-            Input::RefuseEntries(refuse) => {
-                self.mood.refuse_entries = refuse;
+            Input::RefuseEntries(reject) => {
+                self.admission.refuse_entries = reject;
                 let (first_us, now_us) = (self.config.crowded_us, self.now.mono_us);
-                self.full.note(refuse, first_us, now_us);
-                if refuse {
-                    self.refuse_newcomers();
+                self.full_disk_backoff.note(reject, first_us, now_us);
+                if reject {
+                    self.reject_learners();
                 }
             }
             Input::HandOver => {
-                self.handing_over = true;
-                self.hand_over();
+                self.is_shutting_down = true;
+                self.transfer_all_leaders();
             }
             Input::Processor(us) => self.cpu_us = us,
             Input::Bootstrap(state) => self.bootstrap(*state),
-            Input::Birth(birth) => self.adopt(*birth),
+            Input::Birth(split_init) => self.init_split_child(*split_init),
             Input::Measured {
                 group,
                 bytes,
@@ -617,27 +617,28 @@ impl Shard {
         self.tick_groups();
         // Transfer leadership only occasionally for low disk space. If all disks are full, it would
         // otherwise circulate forever.
-        let is_full = self.mood.refuse_writes && self.ticks.is_multiple_of(FULL_HAND_OVER_TICKS);
+        let is_full =
+            self.admission.refuse_writes && self.ticks.is_multiple_of(LOW_SPACE_TRANSFER_TICKS);
         self.compare_clocks();
-        if self.mood.clock_ahead || self.handing_over || is_full {
-            self.hand_over();
+        if self.admission.clock_ahead || self.is_shutting_down || is_full {
+            self.transfer_all_leaders();
         }
-        self.settle_late();
+        self.create_deferred_replicas();
         self.tick_meta();
-        self.look_over();
-        self.tick_feeds();
+        self.refresh_tick_sets();
+        self.tick_changefeeds();
         self.tick_transactions();
-        self.forget_requests();
+        self.expire_dedup_entries();
         self.drive_members();
         self.drive_splits();
         self.tick_sizes();
         self.tick_heat();
-        self.tick_loans();
+        self.tick_follower_leases();
         let replicas = &self.replicas;
         let leads = |group: GroupId| replicas.get(&group).is_some_and(|r| r.group.is_leader());
         let sent = self.senders.tick(leads, self.now, &mut self.out);
-        self.on_sent(sent);
-        self.tick_tails();
+        self.execute_sender_actions(sent);
+        self.tick_catch_up();
         self.throttle_moves();
         self.receivers.tick(self.now, &mut self.out);
         self.maybe_flush();
@@ -659,8 +660,8 @@ impl Shard {
 
     // ---- Requests ----
 
-    fn pace(&self) -> Pace {
-        Pace {
+    fn timing(&self) -> Timing {
+        Timing {
             now: self.now,
             phases: self.config.index_phases,
             stream_ms: self.stream_ms(),
@@ -682,10 +683,10 @@ impl Shard {
     }
 
     /// Executes the gateway's actions.
-    fn perform(&mut self, acts: Vec<Act>) {
-        for act in acts {
-            match act {
-                Act::Forward(to, mut forward) => {
+    fn execute_gateway_actions(&mut self, actions: Vec<GatewayAction>) {
+        for action in actions {
+            match action {
+                GatewayAction::Forward(to, mut forward) => {
                     if to != self.config.node {
                         let sent = self.forwarded.entry(to).or_default();
                         *sent += 1;
@@ -694,26 +695,28 @@ impl Shard {
                     let target = Target::Group(GroupId(forward.group));
                     self.send(to, target, Lane::Small, Kind::Forward(forward));
                 }
-                Act::Reply { token, result } if Feeder::is_token(token) => {
-                    self.on_feed_reply(token, result);
+                GatewayAction::Reply { token, result } if ChangefeedWorker::is_token(token) => {
+                    self.on_changefeed_response(token, result);
                 }
-                Act::Reply { token, result } if Coordinator::is_token(token) => {
-                    self.on_transaction_reply(token, result);
+                GatewayAction::Reply { token, result } if Coordinator::is_token(token) => {
+                    self.on_transaction_response(token, result);
                 }
-                Act::Reply { token, result } => self.out.push(Output::Reply { token, result }),
+                GatewayAction::Reply { token, result } => {
+                    self.out.push(Output::Reply { token, result })
+                }
             }
         }
     }
 
     /// Turns a partition's effects into outputs.
-    fn realise(&mut self, group: GroupId, fx: Effects) {
+    fn apply_effects(&mut self, group: GroupId, fx: Effects) {
         for since in &fx.written {
             self.background
                 .record_write(self.now.mono_us.saturating_sub(*since));
         }
         self.next_read = fx.next_read;
         if !fx.batch.is_empty() {
-            self.engine_came += fx.batch.bytes();
+            self.unflushed_engine_bytes += fx.batch.bytes();
             self.out.push(Output::Write(fx.batch));
         }
         for effect in fx.list {
@@ -742,12 +745,12 @@ impl Shard {
                     number,
                     attempt,
                     abort,
-                } => self.ask_record(group, row, number, attempt, abort),
+                } => self.query_record(group, row, number, attempt, abort),
             }
         }
     }
 
     fn on_meta_reply(&mut self, reply: MetaReply) {
-        self.follow_meta_reply(reply);
+        self.handle_meta_reply(reply);
     }
 }

@@ -2,7 +2,7 @@
 //! node, or on their own after a few milliseconds.
 //!
 //! ```text
-//!   commit ──► response to the writer ──► frame ──┬─► the gateway's node, which then shows the write
+//!   commit ──► response to the writer ──► frame ──┬─► the gateway's node, which shows the write
 //!      └─────► commit notification ───── delayed ─┘
 //! ```
 //!
@@ -23,41 +23,41 @@ use crate::wire::RaftFrame;
 
 /// The maximum delay of a message, in µs. Eventually consistent reads on a follower are this much
 /// staler.
-const WAIT_US: u64 = 5_000;
+const DELAY_US: u64 = 5_000;
 
 /// The delayed messages, at most one per node and group.
 #[derive(Debug, Default)]
 pub(super) struct Piggyback {
-    waiting: BTreeMap<(NodeId, GroupId), Waiting>,
+    delayed: BTreeMap<(NodeId, GroupId), Delayed>,
     /// The time by which the oldest message must be sent, in monotonic µs.
     due_us: Option<u64>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Delayed {
     message: Message,
     /// The send time and the echo as of the message's creation. Leases depend on them.
-    stamps: (u64, u64),
+    lease_times: (u64, u64),
 }
 
 /// The highest index that a replica has acknowledged, and the term in which it did so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answered {
+pub(super) struct AcknowledgedIndex {
     term: u64,
     index: u64,
 }
 
-impl Answered {
+impl AcknowledgedIndex {
     /// Whether a request may be waiting for the message. Records the index that it acknowledges.
-    pub fn is_news(&mut self, message: &Message) -> bool {
+    pub fn is_urgent(&mut self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgAppend => !message.entries.is_empty(),
             MessageType::MsgAppendResponse if !message.reject => {
-                let is_news = (message.term, message.index) > (self.term, self.index);
-                if is_news {
+                let is_urgent = (message.term, message.index) > (self.term, self.index);
+                if is_urgent {
                     (self.term, self.index) = (message.term, message.index);
                 }
-                is_news
+                is_urgent
             }
             _ => true,
         }
@@ -66,22 +66,27 @@ impl Answered {
 
 impl Piggyback {
     /// Delays a message. It replaces an older one for the same node and group.
-    pub fn wait(
+    pub fn delay(
         &mut self,
         to: NodeId,
         group: GroupId,
         message: Message,
-        stamps: (u64, u64),
+        lease_times: (u64, u64),
         now: Now,
     ) {
-        self.due_us.get_or_insert(now.mono_us + WAIT_US);
-        self.waiting
-            .insert((to, group), Waiting { message, stamps });
+        self.due_us.get_or_insert(now.mono_us + DELAY_US);
+        self.delayed.insert(
+            (to, group),
+            Delayed {
+                message,
+                lease_times,
+            },
+        );
     }
 
     /// Drops a delayed message because an append, which carries the commit index, is being sent.
-    pub fn forget(&mut self, to: NodeId, group: GroupId) {
-        self.waiting.remove(&(to, group));
+    pub fn cancel(&mut self, to: NodeId, group: GroupId) {
+        self.delayed.remove(&(to, group));
     }
 
     pub fn next_time(&self) -> Option<u64> {
@@ -107,13 +112,20 @@ impl Shard {
         });
         let receivers: BTreeSet<NodeId> = sends.chain(self.frames.keys().copied()).collect();
         let goes = |to: &NodeId| is_due || receivers.contains(to);
-        let going = self.piggyback.waiting.extract_if(.., |(to, _), _| goes(to));
-        for ((to, group), Waiting { message, stamps }) in going {
+        let going = self.piggyback.delayed.extract_if(.., |(to, _), _| goes(to));
+        for (
+            (to, group),
+            Delayed {
+                message,
+                lease_times,
+            },
+        ) in going
+        {
             let frame = self.frames.entry(to);
             let frame = frame.or_insert_with(|| RaftFrame::new(self.now.wall_ms));
-            frame.push(group, stamps.0, stamps.1, &message);
+            frame.push(group, lease_times.0, lease_times.1, &message);
         }
-        if self.piggyback.waiting.is_empty() {
+        if self.piggyback.delayed.is_empty() {
             self.piggyback.due_us = None;
         }
     }
@@ -123,7 +135,7 @@ impl Shard {
 mod tests {
     use super::*;
 
-    fn answer(term: u64, index: u64) -> Message {
+    fn response(term: u64, index: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppendResponse);
         (message.term, message.index) = (term, index);
@@ -131,14 +143,19 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_news_once() {
-        let mut answered = Answered::default();
-        assert!(answered.is_news(&answer(1, 5)));
-        assert!(!answered.is_news(&answer(1, 5)) && !answered.is_news(&answer(1, 4)));
-        assert!(answered.is_news(&answer(1, 6)));
-        assert!(answered.is_news(&answer(2, 4)), "to another leader");
-        let mut refusal = answer(2, 4);
-        refusal.reject = true;
-        assert!(answered.is_news(&refusal));
+    fn repeated_acknowledgement_is_not_urgent() {
+        let mut acknowledged = AcknowledgedIndex::default();
+        assert!(acknowledged.is_urgent(&response(1, 5)));
+        assert!(
+            !acknowledged.is_urgent(&response(1, 5)) && !acknowledged.is_urgent(&response(1, 4))
+        );
+        assert!(acknowledged.is_urgent(&response(1, 6)));
+        assert!(
+            acknowledged.is_urgent(&response(2, 4)),
+            "a new term resets the index"
+        );
+        let mut rejection = response(2, 4);
+        rejection.reject = true;
+        assert!(acknowledged.is_urgent(&rejection));
     }
 }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use super::feeder::Feeder;
+use super::feeder::ChangefeedWorker;
 use super::gateway::Gateway;
-use super::groups::Machine;
-use super::install::{intents_of, requests_of};
+use super::groups::StateMachine;
+use super::install::{dedup_table_of, intents_of};
 use super::snapshots::{Receivers, Senders};
 use super::transactions::Coordinator;
 use super::{Config, Counts, Shard};
@@ -29,16 +29,16 @@ use crate::wire::shard_of;
 /// Why a reactor cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the engine can't be read")]
+    #[error("cannot read the storage engine")]
     Store(#[from] store::Error),
-    #[error("a replica's state can't be decoded")]
+    #[error("cannot decode a replica's state")]
     State(#[from] prost::DecodeError),
 }
 
 impl Shard {
     /// Creates a reactor without replicas.
     fn empty(config: Config, now: Now) -> Shard {
-        let mood = Mood {
+        let admission = Mood {
             requests_max: config.requests_max,
             ..Mood::default()
         };
@@ -50,10 +50,10 @@ impl Shard {
             ticks: 0,
             steps: 0,
             replicas: BTreeMap::new(),
-            orphans: BTreeMap::new(),
-            buried: None,
-            dismissed: BTreeMap::new(),
-            remains: BTreeMap::new(),
+            unclaimed_logs: BTreeMap::new(),
+            metadata_tombstone: None,
+            replica_tombstones: BTreeMap::new(),
+            leftover_states: BTreeMap::new(),
             view: Arc::new(View::default()),
             registered: false,
             gateway: Gateway::default(),
@@ -62,10 +62,10 @@ impl Shard {
             registering: false,
             watch: Default::default(),
             senders: Senders::default(),
-            tails: Default::default(),
+            catch_up_logs: Default::default(),
             receivers: Receivers::default(),
-            crowded: Default::default(),
-            full: Default::default(),
+            low_space_backoff: Default::default(),
+            full_disk_backoff: Default::default(),
             next_request: 0,
             next_read: 0,
             append: 0,
@@ -74,34 +74,34 @@ impl Shard {
             flushed_at: now.mono_us,
             want_flush: false,
             flushed_applied: 0,
-            log_came: 0,
-            engine_came: 0,
-            leaving: BTreeMap::new(),
+            unflushed_log_bytes: 0,
+            unflushed_engine_bytes: 0,
+            destroying: BTreeMap::new(),
             splitting: Default::default(),
             sizes: Default::default(),
             heats: Default::default(),
-            borrowers: Default::default(),
-            rounds: Default::default(),
+            lease_candidates: Default::default(),
+            tick_sets: Default::default(),
             background: Scheduler::new(now.mono_us),
             repairs: false,
             cpu_us: 0,
-            begun: false,
-            began_us: now.mono_us,
-            settles_late: false,
-            awaiting: BTreeMap::new(),
-            mood,
+            has_replayed: false,
+            started_us: now.mono_us,
+            has_deferred_replicas: false,
+            awaiting_append: BTreeMap::new(),
+            admission,
             forwarded: BTreeMap::new(),
             replays: Default::default(),
             clocks: BTreeMap::new(),
-            handing_over: false,
-            feeder: Feeder::default(),
+            is_shutting_down: false,
+            changefeed: ChangefeedWorker::default(),
             coordinator: Coordinator::default(),
             piggyback: Default::default(),
             counts: Counts::default(),
             dirty: Default::default(),
             local: Default::default(),
             writes: Vec::new(),
-            wrote: Default::default(),
+            groups_written: Default::default(),
             sync: false,
             frames: BTreeMap::new(),
             out: Vec::new(),
@@ -120,55 +120,55 @@ impl Shard {
         now: Now,
     ) -> Result<Shard, Error> {
         let mut shard = Shard::empty(config, now);
-        shard.clear_tails(store)?;
+        shard.delete_catch_up_logs(store)?;
         let mut states = read_states(store)?;
         for log in logs {
             if log.base == store::LEFT {
-                shard.buried = shard.buried.max(Some(log.replica));
+                shard.metadata_tombstone = shard.metadata_tombstone.max(Some(log.replica));
                 continue;
             }
             if log.base == store::DISMISSED {
-                shard.dismissed.insert(log.replica, now.mono_us);
+                shard.replica_tombstones.insert(log.replica, now.mono_us);
                 continue;
             }
             let state = states.remove(&log.replica);
-            let genesis = || {
+            let initial = || {
                 log.entries
                     .first()
                     .filter(|e| e.index == 1)
                     .and_then(|e| Command::decode_entry(&e.data))
             };
-            let group = match (&state, genesis()) {
+            let group = match (&state, initial()) {
                 (Some(state), _) => Some(state.group()),
                 (
                     None,
                     Some(Command {
-                        what: Some(Do::Genesis(genesis)),
+                        what: Some(Do::Genesis(initial)),
                         ..
                     }),
-                ) => Some(genesis.group()),
+                ) => Some(initial.group()),
                 (None, _) => None,
             };
             match (group, state) {
                 (Some(group), _) if !shard.owns(group) => {}
                 (Some(_), Some(state)) => shard.resume(state, log, store)?,
                 (Some(_), None) => {
-                    shard.begin_from_genesis(
+                    shard.start_from_bootstrap_entry(
                         log.replica,
                         log.entries.clone(),
                         log.hard_state.clone(),
                         true,
                     );
                 }
-                (None, _) => drop(shard.orphans.insert(log.replica, log.clone())),
+                (None, _) => drop(shard.unclaimed_logs.insert(log.replica, log.clone())),
             }
         }
         for state in states.into_values() {
             if !shard.owns(state.group()) {
                 continue;
             }
-            let is_buried = shard.buried >= Some(ReplicaId(state.replica));
-            if state.group() == GroupId::META && state.applied_index == 1 && !is_buried {
+            let is_removed = shard.metadata_tombstone >= Some(ReplicaId(state.replica));
+            if state.group() == GroupId::META && state.applied_index == 1 && !is_removed {
                 // Bootstrap was interrupted between writing the state and the log. The log never
                 // existed, so the replica has not voted or acknowledged anything.
                 let write = LogWrite {
@@ -187,16 +187,18 @@ impl Shard {
                 });
                 shard.sync = true;
                 let metadata = read_metadata(store, &state)?;
-                shard.begin_metadata(state, metadata, false);
+                shard.start_metadata_replica(state, metadata, false);
             } else if state.born > 0
                 && state.born == state.applied_index
                 && !shard.replicas.contains_key(&state.group())
-                && !shard.dismissed.contains_key(&ReplicaId(state.replica))
+                && !shard
+                    .replica_tombstones
+                    .contains_key(&ReplicaId(state.replica))
             {
                 let kept = rows(store, &kept_ranges(&state))?;
-                shard.begin_child(state, requests_of(&kept), intents_of(&kept));
+                shard.recover_split_child(state, dedup_table_of(&kept), intents_of(&kept));
             } else {
-                shard.remains.insert(state.group(), state);
+                shard.leftover_states.insert(state.group(), state);
             }
         }
         shard.publish_own_metadata();
@@ -281,9 +283,9 @@ impl Shard {
         } else {
             let kept = rows(store, &kept_ranges(&state))?;
             let mut partition = Partition::new(state);
-            partition.requests = requests_of(&kept);
+            partition.requests = dedup_table_of(&kept);
             partition.intents = intents_of(&kept);
-            Machine::Partition(Box::new(partition))
+            StateMachine::Partition(Box::new(partition))
         };
         self.add_replica(id, replica, log, places, true, machine);
         Ok(())

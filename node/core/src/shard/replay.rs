@@ -14,7 +14,7 @@ use crate::ids::NodeId;
 const WINDOW: u64 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
 /// The maximum number of sending reactors that are tracked. Beyond that, a window is evicted.
-const SHARDS_MAX: usize = 256;
+const SENDERS_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Window {
@@ -58,15 +58,15 @@ impl Window {
 
 /// The sequence numbers received from each sending reactor.
 #[derive(Debug, Default)]
-pub struct Replays {
+pub struct ReplayFilter {
     windows: BTreeMap<(NodeId, u32), Window>,
 }
 
-impl Replays {
+impl ReplayFilter {
     /// Whether request `number` from this reactor and incarnation arrives for the first time.
     /// Requests from an earlier incarnation are rejected, because no client waits for them.
     pub fn admit(&mut self, from: NodeId, shard: u32, incarnation: u64, number: u64) -> bool {
-        if self.windows.len() >= SHARDS_MAX && !self.windows.contains_key(&(from, shard)) {
+        if self.windows.len() >= SENDERS_MAX && !self.windows.contains_key(&(from, shard)) {
             self.windows.pop_first();
         }
         let window = self
@@ -85,12 +85,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_each_number_once_in_any_order_within_the_window() {
-        let mut replays = Replays::default();
+    fn accepts_each_number_once_within_window() {
+        let mut replays = ReplayFilter::default();
         let mut admit = |number| replays.admit(NodeId(2), 1, 7, number);
         assert!(admit(1) && admit(3) && admit(2));
         assert!(!admit(1) && !admit(2) && !admit(3));
-        assert!(admit(WINDOW + 2), "a jump leaves what is in between open");
+        assert!(admit(WINDOW + 2), "skipped numbers remain acceptable");
         assert!(admit(4) && !admit(4));
         assert!(!admit(3) && !admit(2), "seen, and too old");
         assert!(admit(10 * WINDOW));
@@ -98,14 +98,17 @@ mod tests {
     }
 
     #[test]
-    fn senders_and_their_starts_are_apart() {
-        let mut replays = Replays::default();
+    fn separates_senders_and_incarnations() {
+        let mut replays = ReplayFilter::default();
         assert!(replays.admit(NodeId(2), 0, 7, 5));
         assert!(replays.admit(NodeId(2), 1, 7, 5) && replays.admit(NodeId(3), 0, 7, 5));
-        assert!(replays.admit(NodeId(2), 0, 8, 5), "a new start counts anew");
+        assert!(
+            replays.admit(NodeId(2), 0, 8, 5),
+            "a new incarnation resets the window"
+        );
         assert!(
             !replays.admit(NodeId(2), 0, 7, 6),
-            "an earlier start is over"
+            "an earlier incarnation is rejected"
         );
     }
 }

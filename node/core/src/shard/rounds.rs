@@ -9,26 +9,26 @@ use crate::ids::GroupId;
 
 /// The local groups, by the periodic work that they need.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct TickSets {
     /// The groups that are not quiesced. Raft is ticked for them in every tick.
     pub awake: BTreeSet<GroupId>,
     /// Whether the lists below must be rebuilt.
     pub is_stale: bool,
     /// The led partitions that have change log consumers or TTL, in ascending order.
-    pub readers: Vec<GroupId>,
+    pub with_consumers: Vec<GroupId>,
     /// The serving partitions that hold transaction intents.
     pub intents: Vec<GroupId>,
 }
 
 impl Shard {
     /// Rebuilds the lists if they are stale.
-    pub(super) fn look_over(&mut self) {
-        if !std::mem::take(&mut self.rounds.is_stale) {
+    pub(super) fn refresh_tick_sets(&mut self) {
+        if !std::mem::take(&mut self.tick_sets.is_stale) {
             return;
         }
-        let (state, rounds) = (&self.view.state, &mut self.rounds);
-        rounds.readers.clear();
-        rounds.intents.clear();
+        let (state, sets) = (&self.view.state, &mut self.tick_sets);
+        sets.with_consumers.clear();
+        sets.intents.clear();
         for (id, replica) in &mut self.replicas {
             let leads = replica.group.is_leader();
             let Some(partition) = replica.partition_mut() else {
@@ -42,13 +42,14 @@ impl Shard {
                 continue;
             }
             if leads && partition.has_readers() {
-                rounds.readers.push(*id);
+                sets.with_consumers.push(*id);
             }
             if partition.has_intents() {
-                rounds.intents.push(*id);
+                sets.intents.push(*id);
             }
         }
-        self.feeder.keep_groups(&self.rounds.readers);
-        self.follow_led();
+        self.changefeed
+            .retain_groups(&self.tick_sets.with_consumers);
+        self.refresh_led_partitions();
     }
 }

@@ -10,32 +10,32 @@ const PAUSE_US: u64 = 300_000_000;
 const PAUSES_MAX: u64 = 12;
 
 #[derive(Debug, Default)]
-pub struct Shortage {
-    is_there: bool,
+pub struct SpaceBackoff {
+    is_low: bool,
     /// Learners are rejected until this time, in monotonic µs.
     until: u64,
     pause_us: u64,
 }
 
-impl Shortage {
+impl SpaceBackoff {
     /// Records whether the disk is low on space. `first_us` is the first back-off, or 0 for the
     /// default.
-    pub fn note(&mut self, is_there: bool, first_us: u64, now_us: u64) {
+    pub fn note(&mut self, is_low: bool, first_us: u64, now_us: u64) {
         let first = match first_us {
             0 => PAUSE_US,
             set => set,
         };
         let longest = PAUSES_MAX * first;
-        if is_there && !self.is_there && now_us >= self.until {
+        if is_low && !self.is_low && now_us >= self.until {
             self.pause_us = match now_us < self.until + longest {
                 true => (2 * self.pause_us).clamp(first, longest),
                 false => first,
             };
         }
-        if self.is_there && !is_there {
+        if self.is_low && !is_low {
             self.until = now_us + self.pause_us;
         }
-        self.is_there = is_there;
+        self.is_low = is_low;
     }
 
     /// Clears the back-off, because earlier shortages say nothing about what fits from now on.
@@ -44,8 +44,8 @@ impl Shortage {
     }
 
     /// Whether learners must be rejected.
-    pub fn lasts(&self, now_us: u64) -> bool {
-        self.is_there || now_us < self.until
+    pub fn is_in_effect(&self, now_us: u64) -> bool {
+        self.is_low || now_us < self.until
     }
 }
 
@@ -54,55 +54,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newcomers_wait_longer_each_time_that_they_came_in_vain() {
-        let (mut shortage, mut now) = (Shortage::default(), 1_000);
+    fn back_off_doubles_on_repeated_shortage() {
+        let (mut backoff, mut now) = (SpaceBackoff::default(), 1_000);
         let mut pause = |after_us| {
             now += after_us;
-            shortage.note(true, 10, now);
+            backoff.note(true, 10, now);
             now += 500;
-            assert!(shortage.lasts(now));
+            assert!(backoff.is_in_effect(now));
             for _ in 0..2 {
                 // A repeated notification changes nothing.
-                shortage.note(false, 10, now);
+                backoff.note(false, 10, now);
                 now += 1;
             }
-            let end = (now..).find(|at| !shortage.lasts(*at)).unwrap();
+            let end = (now..).find(|at| !backoff.is_in_effect(*at)).unwrap();
             let pause = end + 2 - now;
             now = end;
             pause
         };
         assert_eq!([0; 6].map(&mut pause), [10, 20, 40, 80, 120, 120]);
         assert_eq!(pause(119), 120);
-        assert_eq!(pause(120), 10, "that was something else");
+        assert_eq!(pause(120), 10, "the back-off resets after a long gap");
     }
 
     #[test]
-    fn nobody_waits_for_a_volume_that_has_grown_whichever_is_told_first() {
+    fn volume_expansion_clears_back_off() {
         for grew_first in [true, false] {
-            let mut shortage = Shortage::default();
-            shortage.note(true, 10, 100);
+            let mut backoff = SpaceBackoff::default();
+            backoff.note(true, 10, 100);
             if grew_first {
-                shortage.forget();
-                assert!(shortage.lasts(100), "there is no room yet");
+                backoff.forget();
+                assert!(backoff.is_in_effect(100), "space is still low");
             }
-            shortage.note(false, 10, 101);
+            backoff.note(false, 10, 101);
             if !grew_first {
-                shortage.forget();
+                backoff.forget();
             }
-            assert!(!shortage.lasts(101));
-            shortage.note(true, 10, 102);
-            shortage.note(false, 10, 103);
-            assert!(shortage.lasts(112) && !shortage.lasts(113));
+            assert!(!backoff.is_in_effect(101));
+            backoff.note(true, 10, 102);
+            backoff.note(false, 10, 103);
+            assert!(backoff.is_in_effect(112) && !backoff.is_in_effect(113));
         }
     }
 
     #[test]
-    fn what_runs_out_while_they_wait_is_not_their_doing() {
-        let mut shortage = Shortage::default();
+    fn shortage_during_back_off_does_not_double_it() {
+        let mut backoff = SpaceBackoff::default();
         for now in [100, 102, 104] {
-            shortage.note(true, 10, now);
-            shortage.note(false, 10, now + 1);
+            backoff.note(true, 10, now);
+            backoff.note(false, 10, now + 1);
         }
-        assert!(shortage.lasts(114) && !shortage.lasts(115));
+        assert!(backoff.is_in_effect(114) && !backoff.is_in_effect(115));
     }
 }

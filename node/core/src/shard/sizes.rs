@@ -23,24 +23,24 @@ use crate::partition::feeds::{FeedKind, key_at, log_end};
 use crate::store::{KeyRange, Keyspace};
 
 /// The interval between measurements of a partition that has applied entries since, in µs.
-const LOOK_US: u64 = 10_000_000;
+const INTERVAL_US: u64 = 10_000_000;
 /// The interval for an unchanged partition, in µs. Compactions change the estimate too.
-const LOOK_AGAIN_US: u64 = 120_000_000;
+const IDLE_INTERVAL_US: u64 = 120_000_000;
 /// The pause after a tick in which no measurement was due, in µs. Finding that out takes a pass
 /// over all replicas.
-const REST_US: u64 = 1_000_000;
+const SCAN_PAUSE_US: u64 = 1_000_000;
 /// The timeout of a measurement, in µs.
-const ANSWER_US: u64 = 60_000_000;
+const MEASURE_TIMEOUT_US: u64 = 60_000_000;
 /// The timeout of a split request to the metadata, in µs.
-const SPLIT_US: u64 = 3_000_000;
+const SPLIT_TIMEOUT_US: u64 = 3_000_000;
 
 /// The measured sizes of the partitions that this reactor leads.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     /// The partition that is being measured, and since when, in monotonic µs.
-    looking: Option<(GroupId, u64)>,
+    measuring: Option<(GroupId, u64)>,
     /// No measurement is due before this time, in monotonic µs.
-    rests_until: u64,
+    paused_until: u64,
     /// The last measurement of each led partition.
     known: BTreeMap<GroupId, Size>,
 }
@@ -86,11 +86,11 @@ impl Shard {
     pub(super) fn tick_sizes(&mut self) {
         let now = self.now.mono_us;
         if !self.registered
-            || now < self.sizes.rests_until
+            || now < self.sizes.paused_until
             || self
                 .sizes
-                .looking
-                .is_some_and(|(_, at)| now < at + ANSWER_US)
+                .measuring
+                .is_some_and(|(_, at)| now < at + MEASURE_TIMEOUT_US)
         {
             return;
         }
@@ -107,12 +107,17 @@ impl Shard {
                 let is_settled = (size.applied, size.flushes)
                     == (partition.state.applied_index, self.counts.flushes)
                     && size.bytes <= split_size.bytes(size.siblings);
-                size.at_us + if is_settled { LOOK_AGAIN_US } else { LOOK_US }
+                size.at_us
+                    + if is_settled {
+                        IDLE_INTERVAL_US
+                    } else {
+                        INTERVAL_US
+                    }
             })
         };
         let next = led.min_by_key(|(id, partition)| (due_us(*id, partition), *id));
         let Some((id, partition)) = next.filter(|(id, p)| due_us(*id, p) <= now) else {
-            self.sizes.rests_until = now + REST_US;
+            self.sizes.paused_until = now + SCAN_PAUSE_US;
             return;
         };
         let range = KeyRange {
@@ -134,7 +139,7 @@ impl Shard {
             true => threshold,
             false => threshold.min(collections::LOOKED_INTO),
         };
-        self.sizes.looking = Some((id, now));
+        self.sizes.measuring = Some((id, now));
         self.out.push(Output::Measure {
             group: id,
             range,
@@ -147,7 +152,9 @@ impl Shard {
     /// parts.
     pub(super) fn on_measured(&mut self, id: GroupId, bytes: u64, log_bytes: u64, cuts: &[Bytes]) {
         let now = self.now.mono_us;
-        self.sizes.looking.take_if(|(looking, _)| *looking == id);
+        self.sizes
+            .measuring
+            .take_if(|(measuring, _)| *measuring == id);
         let siblings = self.siblings(id);
         let partition = self.replicas.get_mut(&id).and_then(|r| r.partition_mut());
         let size = Size {
@@ -201,7 +208,7 @@ impl Shard {
             member_version: record.member_version,
             ..Default::default()
         };
-        self.ask_meta(None, Change::BeginSplit(split), now + SPLIT_US);
+        self.request_meta_change(None, Change::BeginSplit(split), now + SPLIT_TIMEOUT_US);
     }
 }
 
@@ -213,9 +220,10 @@ mod tests {
     use crate::time::Now;
 
     #[test]
-    fn a_change_log_counts_for_its_node() {
+    fn size_includes_change_log() {
         let (store, now) = (MemoryStore::default(), Now::default());
-        let mut shard = Shard::start(example::config(), &store, &[], now).expect("a start");
+        let mut shard =
+            Shard::start(example::config(), &store, &[], now).expect("the reactor starts");
         shard.on_measured(GroupId(3), 5, 70, &[]);
         assert_eq!(shard.sizes.bytes(GroupId(3)), 75);
     }

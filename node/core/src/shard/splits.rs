@@ -16,10 +16,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Shard;
-use super::groups::{Machine, requests_of_rows};
+use super::groups::{StateMachine, dedup_table_from_rows};
 use super::io::{Lane, Output};
-use super::lives::EAGER_TICKS;
-use super::territory::is_territorial;
+use super::lives::CAMPAIGN_TICKS;
+use super::territory::holds_rows;
 use crate::consensus::{GroupLog, is_vote};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
@@ -30,18 +30,18 @@ use crate::store::{Batch, Keyspace, LogWrite};
 use crate::wire::{Kind, RaftMessage, SnapshotAck, Target, shard_of};
 
 /// The maximum number of buffered vote requests for replicas that do not exist yet.
-const EARLY_MAX: usize = 256;
+const EARLY_VOTES_MAX: usize = 256;
 /// How long such a vote request is buffered, in µs.
-const EARLY_US: u64 = 2_000_000;
+const EARLY_VOTE_US: u64 = 2_000_000;
 
 /// A reactor's state for splits.
 #[derive(Debug, Default)]
-pub(super) struct Splitting {
+pub(super) struct SplitState {
     /// By append number: the children that wait for that append to make their parent's commit index
     /// durable.
-    births: BTreeMap<u64, Vec<Birth>>,
+    split_inits: BTreeMap<u64, Vec<Birth>>,
     /// Buffered vote requests, each with its expiry time in µs and its sender.
-    early: VecDeque<(u64, NodeId, RaftMessage)>,
+    early_votes: VecDeque<(u64, NodeId, RaftMessage)>,
     /// The replicas whose ranges are released once the outputs of the last step have been executed.
     releases: Vec<ReplicaId>,
     /// By group: the log index of its last split, until that split is durable in the engine.
@@ -70,28 +70,34 @@ impl Shard {
     // ---- The parent ----
 
     /// Called after a replica has applied splits and their engine batch has been emitted.
-    pub(super) fn on_births(&mut self, parent: GroupId, births: Vec<Birth>) {
+    pub(super) fn on_splits_applied(&mut self, parent: GroupId, split_inits: Vec<Birth>) {
         let Some(replica) = self.replicas.get_mut(&parent) else {
             return;
         };
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         self.sizes.forget(parent);
-        for birth in &births {
+        for split_init in &split_inits {
             self.counts.splits += 1;
             self.config
                 .territory
-                .split(name, replica.state(), Some(&birth.state));
-            self.splitting.unflushed.insert(parent, birth.state.born);
+                .split(replica_id, replica.state(), Some(&split_init.state));
+            self.splitting
+                .unflushed
+                .insert(parent, split_init.state.born);
         }
         self.writes.push(LogWrite {
-            replica: name,
+            replica: replica_id,
             hard_state: Some(replica.group.commit_state()),
             ..Default::default()
         });
-        self.wrote.insert(parent);
+        self.groups_written.insert(parent);
         self.sync = true;
-        let waiting = self.splitting.births.entry(self.append + 1).or_default();
-        waiting.extend(births);
+        let waiting = self
+            .splitting
+            .split_inits
+            .entry(self.append + 1)
+            .or_default();
+        waiting.extend(split_inits);
         if self
             .replicas
             .get(&parent)
@@ -103,21 +109,21 @@ impl Shard {
 
     /// Initializes the children that waited for the appends up to this number, which are now
     /// durable.
-    pub(super) fn release_births(&mut self, append: u64) {
-        let later = self.splitting.births.split_off(&(append + 1));
-        let due = std::mem::replace(&mut self.splitting.births, later);
-        for birth in due.into_values().flatten() {
-            let child = birth.state.group();
+    pub(super) fn release_split_children(&mut self, append: u64) {
+        let later = self.splitting.split_inits.split_off(&(append + 1));
+        let due = std::mem::replace(&mut self.splitting.split_inits, later);
+        for split_init in due.into_values().flatten() {
+            let child = split_init.state.group();
             if shard_of(child, self.config.shards) == self.config.shard {
-                self.adopt(birth);
+                self.init_split_child(split_init);
             } else {
-                self.out.push(Output::Birth(Box::new(birth)));
+                self.out.push(Output::Birth(Box::new(split_init)));
             }
         }
     }
 
     /// Whether a replica's log is still needed to replay its splits. If so, requests a flush.
-    pub(super) fn is_needed(&mut self, id: GroupId) -> bool {
+    pub(super) fn is_needed_for_split_replay(&mut self, id: GroupId) -> bool {
         let needed = self.splitting.unflushed.contains_key(&id);
         if needed {
             self.splitting.waits_for_flush = true;
@@ -141,7 +147,7 @@ impl Shard {
     // ---- The child ----
 
     /// Whether the current view allows this replica of a split child to exist.
-    fn is_wanted(&self, state: &ReplicaState) -> bool {
+    fn may_exist(&self, state: &ReplicaState) -> bool {
         let (id, replica) = (state.group(), ReplicaId(state.replica));
         // Before registration, the view may be older than one that an earlier start has seen.
         if !self.registered {
@@ -153,12 +159,12 @@ impl Shard {
                 record.member_version < state.member_version
                     || named.any(|m| m.replica == replica.0)
             }
-            None => id.0 >= self.view.state.cluster.next_group || self.is_intended(id),
+            None => id.0 >= self.view.state.cluster.next_group || self.is_pending_child(id),
         }
     }
 
     /// Whether a pending split will create this group.
-    pub(super) fn is_intended(&self, child: GroupId) -> bool {
+    pub(super) fn is_pending_child(&self, child: GroupId) -> bool {
         let splits = self
             .view
             .state
@@ -169,28 +175,31 @@ impl Shard {
     }
 
     /// Initializes the replica of a child that was split off on this node.
-    pub(super) fn adopt(&mut self, birth: Birth) {
+    pub(super) fn init_split_child(&mut self, split_init: Birth) {
         let Birth {
             state,
             requests,
             intents,
             campaigns,
-        } = birth;
-        let (id, name) = (state.group(), ReplicaId(state.replica));
+        } = split_init;
+        let (id, replica_id) = (state.group(), ReplicaId(state.replica));
         // A cancelled replica may have voted and forgotten its vote. Replaying the parent must not
         // re-create it.
-        let is_wanted = self.is_wanted(&state);
+        let may_exist = self.may_exist(&state);
         // A child that had started may have split too. It must replay those splits before it is
         // destroyed.
-        let had_begun = self.orphans.get(&name).is_some_and(|log| log.base.0 > 0);
-        if !is_wanted && !had_begun || self.dismissed.contains_key(&name) {
-            return self.decline(state);
+        let had_begun = self
+            .unclaimed_logs
+            .get(&replica_id)
+            .is_some_and(|log| log.base.0 > 0);
+        if !may_exist && !had_begun || self.replica_tombstones.contains_key(&replica_id) {
+            return self.discard_split_child(state);
         }
         let mut restarted = false;
         let mut known = None;
         if let Some(existing) = self.replicas.get(&id) {
-            if existing.group.replica != name {
-                return self.decline(state);
+            if existing.group.replica != replica_id {
+                return self.discard_split_child(state);
             }
             if existing.state().applied_index > 0 || existing.group.is_installing() {
                 // The replica already has newer state than the split provides.
@@ -201,42 +210,42 @@ impl Shard {
                 restarted = existing.group.has_promised(self.now);
                 known = Some((existing.group.hard_state(), (0, 0), Vec::new()));
             }
-        } else if self.leaving.contains_key(&id) {
-            return self.decline(state);
-        } else if let Some(log) = self.orphans.remove(&name) {
+        } else if self.destroying.contains_key(&id) {
+            return self.discard_split_child(state);
+        } else if let Some(log) = self.unclaimed_logs.remove(&replica_id) {
             self.counts.children_replayed += 1;
             if !active(Mutant::SplitReplayedOverChild) {
                 restarted = true;
                 known = Some((log.hard_state, log.base, log.entries));
             }
         }
-        self.remains.remove(&id);
+        self.leftover_states.remove(&id);
         self.receivers.forget(id, &mut self.out);
         let at = (state.applied_index, state.applied_term);
-        let log = self.log_of_child(name, at, known, &state);
+        let log = self.log_of_child(replica_id, at, known, &state);
         let places = state
             .places
             .iter()
             .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
             .collect();
         let mut partition = Partition::new(state);
-        partition.requests = requests_of_rows(requests);
+        partition.requests = dedup_table_from_rows(requests);
         partition.intents = intents;
         let campaigns = campaigns && self.registered && !restarted;
         if campaigns {
             partition.hope(self.now);
         }
-        let machine = Machine::Partition(Box::new(partition));
-        if !self.add_replica(id, name, log, places, restarted, machine) {
+        let machine = StateMachine::Partition(Box::new(partition));
+        if !self.add_replica(id, replica_id, log, places, restarted, machine) {
             return;
         }
         if let Some(replica) = self.replicas.get_mut(&id).filter(|_| campaigns) {
-            replica.eager = EAGER_TICKS;
+            replica.campaign_ticks = CAMPAIGN_TICKS;
             replica.group.campaign(self.now);
         }
         self.drive(id);
-        self.hear_early(id);
-        if !is_wanted {
+        self.deliver_early_votes(id);
+        if !may_exist {
             self.on_view(self.view.clone());
         }
     }
@@ -271,38 +280,38 @@ impl Shard {
             hard_state: Some(hard_state.clone()),
             ..Default::default()
         });
-        self.wrote.insert(state.group());
+        self.groups_written.insert(state.group());
         self.sync = true;
         GroupLog::new(at, Vec::new(), hard_state, conf, at)
     }
 
     /// Deletes the rows of a child whose local replica has already left its group.
-    fn decline(&mut self, state: ReplicaState) {
+    fn discard_split_child(&mut self, state: ReplicaState) {
         self.counts.children_declined += 1;
-        let (id, name) = (state.group(), ReplicaId(state.replica));
+        let (id, replica_id) = (state.group(), ReplicaId(state.replica));
         let mut batch = Batch::default();
         for range in content(&state) {
             batch.delete_range(range);
         }
-        batch.delete(Keyspace::State, replica_key(id, name));
+        batch.delete(Keyspace::State, replica_key(id, replica_id));
         self.out.push(Output::Write(batch));
-        self.give_up(name);
-        if self.orphans.remove(&name).is_some() {
-            self.dismiss(name);
+        self.queue_range_release(replica_id);
+        if self.unclaimed_logs.remove(&replica_id).is_some() {
+            self.tombstone_replica(replica_id);
         }
     }
 
     /// Recovers a child that has state in the engine but no log. It has not voted or acknowledged
     /// anything.
-    pub(super) fn begin_child(
+    pub(super) fn recover_split_child(
         &mut self,
         state: ReplicaState,
         requests: crate::partition::requests::RequestTable,
         intents: crate::partition::intents::Intents,
     ) {
-        let (id, name) = (state.group(), ReplicaId(state.replica));
+        let (id, replica_id) = (state.group(), ReplicaId(state.replica));
         let at = (state.applied_index, state.applied_term);
-        let log = self.log_of_child(name, at, None, &state);
+        let log = self.log_of_child(replica_id, at, None, &state);
         let places = state
             .places
             .iter()
@@ -311,19 +320,19 @@ impl Shard {
         let mut partition = Partition::new(state);
         partition.requests = requests;
         partition.intents = intents;
-        let machine = Machine::Partition(Box::new(partition));
-        self.add_replica(id, name, log, places, false, machine);
+        let machine = StateMachine::Partition(Box::new(partition));
+        self.add_replica(id, replica_id, log, places, false, machine);
     }
 
     // ---- Range reservations ----
 
     /// Releases a replica's range once the outputs of this step have been executed.
-    pub(super) fn give_up(&mut self, replica: ReplicaId) {
+    pub(super) fn queue_range_release(&mut self, replica: ReplicaId) {
         self.splitting.releases.push(replica);
     }
 
     /// Releases the ranges queued by the previous step, whose outputs have now been executed.
-    pub(super) fn release_rows(&mut self) {
+    pub(super) fn release_queued_ranges(&mut self) {
         for replica in std::mem::take(&mut self.splitting.releases) {
             self.config.territory.release(replica);
         }
@@ -331,7 +340,7 @@ impl Shard {
 
     /// Rejects a snapshot because another local replica holds some of its rows. The leader retries
     /// later.
-    pub(super) fn refuse_snapshot(&mut self, from: NodeId, shard: u32, ack: SnapshotAck) {
+    pub(super) fn reject_snapshot(&mut self, from: NodeId, shard: u32, ack: SnapshotAck) {
         self.counts.snapshots_held_back += 1;
         self.receivers.forget(GroupId(ack.group), &mut self.out);
         let ack = SnapshotAck {
@@ -344,25 +353,28 @@ impl Shard {
 
     /// Reserves the range of a fully received snapshot. Returns false if another replica holds some
     /// of it.
-    pub(super) fn claim_received(&mut self, id: GroupId, replica: ReplicaId) -> bool {
+    pub(super) fn reserve_snapshot_range(&mut self, id: GroupId, replica: ReplicaId) -> bool {
         let Some(state) = self.receivers.state_of(id) else {
             return false;
         };
         id == GroupId::META || {
-            let territory = &self.config.territory;
-            territory.claim(replica, &state.start, &state.end)
+            let reservations = &self.config.territory;
+            reservations.reserve(replica, &state.start, &state.end)
         }
     }
 
     /// Restores a replica's reservation after Raft has ignored a snapshot.
-    pub(super) fn keep_rows(&mut self, id: GroupId) {
+    pub(super) fn restore_reservation(&mut self, id: GroupId) {
         let Some(replica) = self.replicas.get(&id).filter(|_| id != GroupId::META) else {
             return;
         };
-        let (name, state) = (replica.group.replica, replica.state());
-        match is_territorial(state) {
-            true => self.config.territory.shrink(name, &state.start, &state.end),
-            false => self.config.territory.release(name),
+        let (replica_id, state) = (replica.group.replica, replica.state());
+        match holds_rows(state) {
+            true => self
+                .config
+                .territory
+                .shrink(replica_id, &state.start, &state.end),
+            false => self.config.territory.release(replica_id),
         }
     }
 
@@ -370,7 +382,7 @@ impl Shard {
 
     /// Buffers a vote request for a replica that does not exist yet, because it may be created
     /// soon.
-    pub(super) fn keep_early(&mut self, from: NodeId, message: RaftMessage) {
+    pub(super) fn buffer_early_vote(&mut self, from: NodeId, message: RaftMessage) {
         if !is_vote(message.message.get_msg_type()) || message.message.to == 0 {
             return;
         }
@@ -383,21 +395,22 @@ impl Shard {
             return;
         }
         self.counts.early_votes += 1;
-        if self.splitting.early.len() >= EARLY_MAX {
-            self.splitting.early.pop_front();
+        if self.splitting.early_votes.len() >= EARLY_VOTES_MAX {
+            self.splitting.early_votes.pop_front();
         }
-        let until = self.now.mono_us + EARLY_US;
-        self.splitting.early.push_back((until, from, message));
+        let until = self.now.mono_us + EARLY_VOTE_US;
+        self.splitting.early_votes.push_back((until, from, message));
     }
 
     /// Delivers the buffered vote requests to a replica that now exists.
-    pub(super) fn hear_early(&mut self, id: GroupId) {
+    pub(super) fn deliver_early_votes(&mut self, id: GroupId) {
         let now = self.now.mono_us;
-        let (mine, rest): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut self.splitting.early)
-            .into_iter()
-            .filter(|(until, ..)| *until > now)
-            .partition(|(_, _, message)| message.group == id);
-        self.splitting.early = rest;
+        let (mine, rest): (VecDeque<_>, VecDeque<_>) =
+            std::mem::take(&mut self.splitting.early_votes)
+                .into_iter()
+                .filter(|(until, ..)| *until > now)
+                .partition(|(_, _, message)| message.group == id);
+        self.splitting.early_votes = rest;
         for (_, from, message) in mine {
             self.on_raft(from, message);
         }

@@ -4,7 +4,7 @@
 //! ```text
 //!   a transfer starts at index N ─► entries from N+1 are also written to the engine when applied,
 //!                                   and may be truncated from the Raft log
-//!   the receiver has N ─► Raft lacks N+1 and asks for a snapshot ─► a page of entries is sent instead
+//!   the receiver has N ─► Raft lacks N+1 and asks for a snapshot ─► a page is sent instead
 //!     ─► response ─► next page ─► ... ─► nearly caught up: Raft takes over, the rows are deleted
 //! ```
 //!
@@ -36,21 +36,21 @@ const PAGE_BYTES: usize = 512 << 10;
 const RESEND_US: u64 = 1_000_000;
 /// A receiver that makes no progress for this long is abandoned, in µs. The time in which it may be
 /// installing its snapshot does not count.
-const STANDS_STILL_US: u64 = 60_000_000;
+const STALL_TIMEOUT_US: u64 = 60_000_000;
 /// The maximum size of a catch-up log, as a multiple of the flush limit. Beyond that, the snapshot
 /// restarts. From half that size, the group's transfers ignore the bandwidth limit.
 const LOGS_MAX: u64 = 128;
 
 /// The catch-up logs of the groups that this reactor leads.
 #[derive(Debug, Default)]
-pub(super) struct Tails {
-    kept: BTreeMap<GroupId, Tail>,
+pub(super) struct CatchUpLogs {
+    by_group: BTreeMap<GroupId, CatchUpLog>,
     /// By transfer id: the group and receiver of each page that is being read.
     reads: BTreeMap<u64, (GroupId, ReplicaId)>,
 }
 
 #[derive(Debug)]
-struct Tail {
+struct CatchUpLog {
     span: Span,
     bytes: u64,
     receivers: BTreeMap<ReplicaId, Receiver>,
@@ -71,7 +71,7 @@ struct Span {
 struct Receiver {
     /// The receiver's matched index when it last made progress, and the time of that, in µs.
     matched: u64,
-    moved_at: u64,
+    progressed_at: u64,
     /// Whether the receiver has its snapshot and is being sent pages.
     is_paged: bool,
     /// The index before the last page, and when that page was read, in µs.
@@ -85,7 +85,7 @@ enum Next {
     /// Read the page after this index.
     Read(u64),
     /// The receiver no longer needs the catch-up log.
-    Leave,
+    Done,
     /// The receiver needs a new snapshot, or is unreachable.
     Fail,
 }
@@ -94,26 +94,26 @@ impl Receiver {
     /// `is_busy` is set while the receiver's snapshot is being sent or installed.
     fn next(&mut self, progress: &Progress, is_busy: bool, span: Span, now_us: u64) -> Next {
         if is_busy || progress.matched > self.matched {
-            (self.matched, self.moved_at) = (progress.matched, now_us);
+            (self.matched, self.progressed_at) = (progress.matched, now_us);
         }
-        let is_late = now_us > self.moved_at + STANDS_STILL_US;
+        let is_late = now_us > self.progressed_at + STALL_TIMEOUT_US;
         if progress.state != ProgressState::Snapshot {
             self.is_paged = false;
             let has_most =
                 progress.state == ProgressState::Replicate && progress.matched >= span.ticked;
             let is_done = has_most || progress.matched >= span.last.0;
             return if is_done || is_late {
-                Next::Leave
+                Next::Done
             } else {
                 Next::Wait
             };
         }
-        let from = reached(progress);
+        let from = assumed_match(progress);
         if is_late || self.is_paged && from < span.base {
             return Next::Fail;
         }
-        let is_on_its_way = self.page.0 == from && now_us <= self.page.1 + RESEND_US;
-        if !self.is_paged || is_on_its_way || is_busy {
+        let is_in_flight = self.page.0 == from && now_us <= self.page.1 + RESEND_US;
+        if !self.is_paged || is_in_flight || is_busy {
             return Next::Wait;
         }
         self.page = (from, now_us);
@@ -123,7 +123,7 @@ impl Receiver {
 
 /// The last index that a replica is assumed to have while Raft wants a snapshot for it. Entries
 /// that were sent but are not yet applied here say nothing about that.
-fn reached(progress: &Progress) -> u64 {
+fn assumed_match(progress: &Progress) -> u64 {
     match progress.next_idx.saturating_sub(1) {
         asked if asked < progress.pending_snapshot => asked,
         _ => progress.matched,
@@ -152,21 +152,21 @@ fn row(group: GroupId, index: u64) -> Bytes {
     [&b"t"[..], &group, &index].concat().into()
 }
 
-impl Tails {
+impl CatchUpLogs {
     /// Whether a replica catches up from the engine.
-    pub fn serve(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let tail = self.kept.get(&group);
-        tail.is_some_and(|tail| tail.receivers.contains_key(&replica))
+    pub fn has_receiver(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let catch_up = self.by_group.get(&group);
+        catch_up.is_some_and(|catch_up| catch_up.receivers.contains_key(&replica))
     }
 
     /// Whether a group has a catch-up log, which exists only on this leader.
-    pub fn hold(&self, group: GroupId) -> bool {
-        self.kept.contains_key(&group)
+    pub fn exists(&self, group: GroupId) -> bool {
+        self.by_group.contains_key(&group)
     }
 
     /// Registers the receiver of a snapshot taken at `applied`.
     fn begin(&mut self, group: GroupId, to: ReplicaId, applied: (u64, u64), now_us: u64) {
-        let tail = self.kept.entry(group).or_insert_with(|| Tail {
+        let catch_up = self.by_group.entry(group).or_insert_with(|| CatchUpLog {
             span: Span {
                 base: applied.0,
                 last: applied,
@@ -176,20 +176,20 @@ impl Tails {
             receivers: BTreeMap::new(),
         });
         let receiver = Receiver {
-            moved_at: now_us,
+            progressed_at: now_us,
             ..Default::default()
         };
-        tail.receivers.insert(to, receiver);
+        catch_up.receivers.insert(to, receiver);
     }
 
     /// Adds applied entries to the group's catch-up log, if it has one, in the batch that applies
     /// them. Each is stored as an append message with one entry.
     pub fn keep(&mut self, group: GroupId, entries: &[Entry], batch: &mut Batch) {
-        let Some(tail) = self.kept.get_mut(&group) else {
+        let Some(catch_up) = self.by_group.get_mut(&group) else {
             return;
         };
         for entry in entries {
-            let (index, log_term) = tail.span.last;
+            let (index, log_term) = catch_up.span.last;
             let mut append = Message {
                 index,
                 log_term,
@@ -200,8 +200,8 @@ impl Tails {
             let Ok(bytes) = append.write_to_bytes() else {
                 return;
             };
-            tail.bytes += bytes.len() as u64;
-            tail.span.last = (entry.index, entry.term);
+            catch_up.bytes += bytes.len() as u64;
+            catch_up.span.last = (entry.index, entry.term);
             batch.put(Keyspace::State, row(group, entry.index), bytes);
         }
     }
@@ -210,67 +210,68 @@ impl Tails {
 impl Shard {
     /// Starts a catch-up log for a replica that is being sent a snapshot of the current applied
     /// state.
-    pub(super) fn begin_tail(&mut self, id: GroupId, to: ReplicaId) {
+    pub(super) fn start_catch_up(&mut self, id: GroupId, to: ReplicaId) {
         let replica = self.replicas.get(&id);
         if let Some(state) = replica.map(Replica::state)
             && !active(Mutant::KeepsNoTail)
         {
             let applied = (state.applied_index, state.applied_term);
-            self.tails.begin(id, to, applied, self.now.mono_us);
+            self.catch_up_logs.begin(id, to, applied, self.now.mono_us);
         }
     }
 
     /// Sends a replica the entries that it lacks instead of the snapshot that Raft requested.
     /// Returns false if the catch-up log does not have them.
-    pub(super) fn page_tail(&mut self, id: GroupId, to: ReplicaId) -> bool {
+    pub(super) fn catch_up_instead_of_snapshot(&mut self, id: GroupId, to: ReplicaId) -> bool {
         let replica = self.replicas.get(&id);
         let progress = replica.and_then(|replica| replica.group.progress(to));
-        let from = progress.map_or(0, reached);
-        let tail = self.tails.kept.get_mut(&id);
-        let tail = tail.filter(|tail| (tail.span.base..tail.span.last.0).contains(&from));
-        let Some(tail) = tail.filter(|_| !self.senders.is_sending(id, to)) else {
+        let from = progress.map_or(0, assumed_match);
+        let catch_up = self.catch_up_logs.by_group.get_mut(&id);
+        let catch_up =
+            catch_up.filter(|catch_up| (catch_up.span.base..catch_up.span.last.0).contains(&from));
+        let Some(catch_up) = catch_up.filter(|_| !self.senders.is_sending(id, to)) else {
             return false;
         };
         let now_us = self.now.mono_us;
-        let receiver = tail.receivers.entry(to).or_insert_with(|| Receiver {
-            moved_at: now_us,
+        let receiver = catch_up.receivers.entry(to).or_insert_with(|| Receiver {
+            progressed_at: now_us,
             ..Default::default()
         });
         receiver.is_paged = true;
-        self.senders.forget_done(id, to);
+        self.senders.cancel_done_notice(id, to);
         true
     }
 
-    pub(super) fn tick_tails(&mut self) {
-        let groups: Vec<GroupId> = self.tails.kept.keys().copied().collect();
+    pub(super) fn tick_catch_up(&mut self) {
+        let groups: Vec<GroupId> = self.catch_up_logs.by_group.keys().copied().collect();
         for id in groups {
-            self.work_tail(id);
-            if let Some(tail) = self.tails.kept.get_mut(&id) {
-                tail.span.ticked = tail.span.last.0;
+            self.advance_catch_up(id);
+            if let Some(catch_up) = self.catch_up_logs.by_group.get_mut(&id) {
+                catch_up.span.ticked = catch_up.span.last.0;
             }
         }
     }
 
     /// Advances the receivers of a catch-up log, and deletes the log once none needs it.
-    pub(super) fn work_tail(&mut self, id: GroupId) {
-        let most = LOGS_MAX * self.flush_limit() as u64;
-        let Some(tail) = self.tails.kept.get_mut(&id) else {
+    pub(super) fn advance_catch_up(&mut self, id: GroupId) {
+        let limit_bytes = LOGS_MAX * self.flush_limit() as u64;
+        let Some(catch_up) = self.catch_up_logs.by_group.get_mut(&id) else {
             return;
         };
         // On a disk that is low on space, client writes are rejected. Little is added to the Raft
         // log, so a new snapshot soon catches up.
-        let is_kept = tail.bytes <= most && !self.mood.refuse_writes;
+        let is_kept = catch_up.bytes <= limit_bytes && !self.admission.refuse_writes;
         let replica = self.replicas.get_mut(&id);
         let replica = replica.filter(|replica| is_kept && replica.group.is_leader());
         let Some(replica) = replica else {
-            return self.end_tail(id);
+            return self.end_catch_up(id);
         };
-        if tail.bytes > most / 2 {
-            self.senders.hurry(id);
+        if catch_up.bytes > limit_bytes / 2 {
+            self.senders.exempt_from_limit(id);
         }
-        let (span, now_us) = (tail.span, self.now.mono_us);
+        let (span, now_us) = (catch_up.span, self.now.mono_us);
         let mut reads = Vec::new();
-        tail.receivers.retain(|to, receiver| {
+        catch_up.receivers.retain(|to, receiver| {
             let Some(progress) = replica.group.progress(*to) else {
                 return false;
             };
@@ -278,41 +279,41 @@ impl Shard {
                 || may_install(&replica.group, *to, &self.view, self.now);
             let next = receiver.next(progress, is_busy, span, now_us);
             match next {
-                Next::Wait | Next::Leave => {}
+                Next::Wait | Next::Done => {}
                 Next::Read(from) => reads.push((*to, from)),
                 Next::Fail => replica.group.snapshot_failed(*to),
             }
             matches!(next, Next::Wait | Next::Read(_))
         });
-        if tail.receivers.is_empty() {
-            return self.end_tail(id);
+        if catch_up.receivers.is_empty() {
+            return self.end_catch_up(id);
         }
         for (to, from) in reads {
-            self.read_tail(id, to, from);
+            self.read_catch_up_page(id, to, from);
         }
     }
 
-    fn end_tail(&mut self, id: GroupId) {
-        let Some(tail) = self.tails.kept.remove(&id) else {
+    fn end_catch_up(&mut self, id: GroupId) {
+        let Some(catch_up) = self.catch_up_logs.by_group.remove(&id) else {
             return;
         };
         // Raft is waiting for these receivers as if they were receiving a snapshot.
-        let receivers = tail.receivers.iter();
+        let receivers = catch_up.receivers.iter();
         let paged = receivers.filter(|(_, receiver)| receiver.is_paged);
         if let Some(replica) = self.replicas.get_mut(&id) {
             paged.for_each(|(to, _)| replica.group.snapshot_failed(*to));
         }
-        if tail.bytes > 0 {
+        if catch_up.bytes > 0 {
             let mut batch = Batch::default();
             batch.delete_range(rows(id, 0));
             self.out.push(Output::Write(batch));
         }
     }
 
-    fn read_tail(&mut self, id: GroupId, to: ReplicaId, from: u64) {
+    fn read_catch_up_page(&mut self, id: GroupId, to: ReplicaId, from: u64) {
         let origin = self.origin();
         let transfer = self.senders.number(origin);
-        self.tails.reads.insert(transfer, (id, to));
+        self.catch_up_logs.reads.insert(transfer, (id, to));
         self.out.push(Output::OpenSnapshot {
             transfer,
             ranges: vec![rows(id, from + 1)],
@@ -325,8 +326,12 @@ impl Shard {
     }
 
     /// Sends a page that was read. Returns false if the piece belongs to a snapshot instead.
-    pub(super) fn send_page(&mut self, transfer: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> bool {
-        let Some((id, to)) = self.tails.reads.remove(&transfer) else {
+    pub(super) fn send_catch_up_page(
+        &mut self,
+        transfer: u64,
+        pairs: &[(Keyspace, Bytes, Bytes)],
+    ) -> bool {
+        let Some((id, to)) = self.catch_up_logs.reads.remove(&transfer) else {
             return false;
         };
         let kept = pairs.iter().map_while(|(.., row)| codec::message(row).ok());
@@ -341,7 +346,7 @@ impl Shard {
     }
 
     /// Deletes the catch-up logs found at startup, because their receivers are no longer known.
-    pub(super) fn clear_tails(&mut self, store: &dyn Reader) -> store::Result<()> {
+    pub(super) fn delete_catch_up_logs(&mut self, store: &dyn Reader) -> store::Result<()> {
         let mut batch = Batch::default();
         let mut left = KeyRange {
             keyspace: Keyspace::State,
@@ -384,13 +389,13 @@ mod tests {
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;
     use crate::shard::example;
-    use crate::shard::groups::Machine;
+    use crate::shard::groups::StateMachine;
     use crate::store::memory::MemoryStore;
     use crate::store::{Op, Store as _};
     use crate::wire::RaftMessage;
 
     const GROUP: GroupId = GroupId(3);
-    const NEWCOMER: ReplicaId = ReplicaId(2);
+    const LEARNER: ReplicaId = ReplicaId(2);
     const NOW: Now = Now {
         mono_us: 0,
         wall_ms: 0,
@@ -415,7 +420,7 @@ mod tests {
         };
         let conf = ConfState {
             voters: vec![1],
-            learners: vec![NEWCOMER.0],
+            learners: vec![LEARNER.0],
             ..Default::default()
         };
         GroupLog::new(
@@ -437,29 +442,29 @@ mod tests {
             applied_term: 1,
             ..Default::default()
         };
-        let machine = Machine::Partition(Box::new(Partition::new(state)));
-        let places = BTreeMap::from([(NEWCOMER, NodeId(2))]);
+        let machine = StateMachine::Partition(Box::new(Partition::new(state)));
+        let places = BTreeMap::from([(LEARNER, NodeId(2))]);
         assert!(shard.add_replica(GROUP, ReplicaId(1), log(9), places, false, machine));
         shard.replicas.get_mut(&GROUP).unwrap().group.campaign(NOW);
         shard
     }
 
     #[test]
-    fn a_log_is_truncated_past_a_newcomer_only_if_what_follows_is_kept_for_it() {
+    fn truncates_past_learner_only_with_catch_up_log() {
         let mut shard = leader();
         let truncate = |shard: &mut Shard| {
             shard.truncate(GROUP, 8);
             shard.replicas[&GROUP].group.log().base().0
         };
         assert_eq!(truncate(&mut shard), 1);
-        shard.begin_tail(GROUP, NEWCOMER);
+        shard.start_catch_up(GROUP, LEARNER);
         assert_eq!(truncate(&mut shard), 8);
     }
 
     #[test]
-    fn what_is_kept_stays_as_long_as_a_snapshot_may_be_installed() {
+    fn retains_catch_up_log_during_install() {
         let mut shard = leader();
-        shard.begin_tail(GROUP, NEWCOMER);
+        shard.start_catch_up(GROUP, LEARNER);
         let mut holds = |down_since_ms| {
             let mut state = MetaState::default();
             let node = Node {
@@ -468,29 +473,29 @@ mod tests {
             };
             state.nodes.insert(2, node);
             shard.view = Arc::new(View::default().next(state, None));
-            shard.now.mono_us += STANDS_STILL_US + 1;
-            shard.tick_tails();
-            shard.tails.hold(GROUP)
+            shard.now.mono_us += STALL_TIMEOUT_US + 1;
+            shard.tick_catch_up();
+            shard.catch_up_logs.exists(GROUP)
         };
         assert!(holds(0) && holds(0));
         assert!(!holds(1), "its node is down");
     }
 
     /// Processes all ready state of a group. Returns the committed entries and the messages.
-    fn settle(group: &mut Group) -> (Vec<Entry>, Vec<Message>) {
-        let (mut committed, mut said) = (Vec::new(), Vec::new());
+    fn drain_ready(group: &mut Group) -> (Vec<Entry>, Vec<Message>) {
+        let (mut committed, mut sent_messages) = (Vec::new(), Vec::new());
         while let Some(work) = group.ready(1) {
-            said.extend(work.messages);
-            said.extend(group.persisted(1));
+            sent_messages.extend(work.messages);
+            sent_messages.extend(group.persisted(1));
             if let Some(last) = work.committed.last() {
                 group.applied(last.index, last.term);
             }
             committed.extend(work.committed);
         }
-        (committed, said)
+        (committed, sent_messages)
     }
 
-    fn hear(group: &mut Group, message: Message) {
+    fn deliver(group: &mut Group, message: Message) {
         let from = NodeId(message.from);
         let incoming = RaftMessage {
             group: GROUP,
@@ -502,52 +507,54 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_with_a_snapshot_gets_what_has_left_the_log() {
+    fn sends_truncated_entries_after_snapshot() {
         let replica = |id| {
             let id = ReplicaId(id);
             Group::new(GROUP, id, log(1), BTreeMap::new(), 7, false, NOW).unwrap()
         };
-        let (mut leader, mut newcomer) = (replica(1), replica(NEWCOMER.0));
-        let (mut tails, mut batch) = (Tails::default(), Batch::default());
-        tails.begin(GROUP, NEWCOMER, (1, 1), 0);
+        let (mut leader, mut learner) = (replica(1), replica(LEARNER.0));
+        let (mut logs, mut batch) = (CatchUpLogs::default(), Batch::default());
+        logs.begin(GROUP, LEARNER, (1, 1), 0);
         leader.campaign(NOW);
         for _ in 0..4 {
-            let (committed, _) = settle(&mut leader);
-            tails.keep(GROUP, &committed, &mut batch);
+            let (committed, _) = drain_ready(&mut leader);
+            logs.keep(GROUP, &committed, &mut batch);
             leader.propose(Bytes::from_static(b"x")).unwrap();
         }
-        let (committed, _) = settle(&mut leader);
-        tails.keep(GROUP, &committed, &mut batch);
+        let (committed, _) = drain_ready(&mut leader);
+        logs.keep(GROUP, &committed, &mut batch);
         let last = leader.last_index();
         assert!(leader.log_mut().truncate(last).is_some());
         let mut alive = Message {
-            from: NEWCOMER.0,
+            from: LEARNER.0,
             to: 1,
             term: leader.term(),
             ..Default::default()
         };
         alive.set_msg_type(MessageType::MsgHeartbeatResponse);
-        hear(&mut leader, alive);
-        let progress = leader.progress(NEWCOMER).unwrap();
+        deliver(&mut leader, alive);
+        let progress = leader.progress(LEARNER).unwrap();
         assert_eq!(progress.state, ProgressState::Snapshot);
-        assert_eq!(reached(progress), 1);
+        assert_eq!(assumed_match(progress), 1);
         let kept = batch.ops.iter().map(|op| match op {
             Op::Put { value, .. } => codec::message(value).unwrap(),
             _ => panic!("{op:?}"),
         });
-        let page = leader.append_kept(NEWCOMER, kept.collect()).unwrap();
+        let page = leader.append_kept(LEARNER, kept.collect()).unwrap();
         assert_eq!((page.index, page.log_term), (1, 1));
-        hear(&mut newcomer, page);
-        let (committed, said) = settle(&mut newcomer);
+        deliver(&mut learner, page);
+        let (committed, sent_messages) = drain_ready(&mut learner);
         assert_eq!(committed.last().map(|entry| entry.index), Some(last));
-        said.into_iter().for_each(|word| hear(&mut leader, word));
-        let progress = leader.progress(NEWCOMER).unwrap();
+        sent_messages
+            .into_iter()
+            .for_each(|message| deliver(&mut leader, message));
+        let progress = leader.progress(LEARNER).unwrap();
         assert_eq!(progress.matched, last);
         assert_ne!(progress.state, ProgressState::Snapshot);
     }
 
     #[test]
-    fn a_receiver_gets_pages_until_it_follows() {
+    fn sends_pages_until_receiver_catches_up() {
         let span = Span {
             base: 10,
             last: (90, 1),
@@ -555,36 +562,36 @@ mod tests {
         };
         let (mut receiver, mut progress) = (Receiver::default(), Progress::new(1, 8));
         progress.become_snapshot(10);
-        let sent = STANDS_STILL_US;
+        let sent = STALL_TIMEOUT_US;
         assert_eq!(receiver.next(&progress, true, span, sent), Next::Wait);
         assert_eq!(receiver.next(&progress, false, span, sent + 1), Next::Wait);
         progress.maybe_update(10);
         progress.become_snapshot(90);
         receiver.is_paged = true;
         let installing = receiver.next(&progress, true, span, sent + 2);
-        assert_eq!(installing, Next::Wait, "nobody would answer");
+        assert_eq!(installing, Next::Wait, "the receiver cannot respond yet");
         let mut next = |progress: &Progress, at| receiver.next(progress, false, span, sent + at);
         assert_eq!(next(&progress, 2), Next::Read(10));
         assert_eq!(next(&progress, 2 + RESEND_US), Next::Wait);
-        assert_eq!(next(&progress, 3 + RESEND_US), Next::Read(10), "again");
+        assert_eq!(next(&progress, 3 + RESEND_US), Next::Read(10), "resent");
         progress.maybe_update(50);
         assert_eq!(next(&progress, 4 + RESEND_US), Next::Read(50));
         progress.become_replicate();
         assert_eq!(next(&progress, 5 + RESEND_US), Next::Wait);
         progress.maybe_update(80);
-        assert_eq!(next(&progress, 6 + RESEND_US), Next::Leave);
+        assert_eq!(next(&progress, 6 + RESEND_US), Next::Done);
     }
 
     #[test]
-    fn a_receiver_is_given_up_that_lacks_more_or_stands_still() {
+    fn fails_receiver_that_lags_or_stalls() {
         let span = Span {
             base: 10,
             last: (90, 1),
             ticked: 80,
         };
         for (next_idx, at, next) in [
-            (11, STANDS_STILL_US, Next::Read(10)),
-            (11, STANDS_STILL_US + 1, Next::Fail),
+            (11, STALL_TIMEOUT_US, Next::Read(10)),
+            (11, STALL_TIMEOUT_US + 1, Next::Fail),
             // The receiver lacks entry 10.
             (10, 0, Next::Fail),
         ] {
@@ -599,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_deletes_what_was_kept() {
+    fn startup_deletes_catch_up_logs() {
         let store = MemoryStore::default();
         let mut batch = Batch::default();
         for (group, index) in [(GROUP, 7), (GROUP, 8), (GroupId(4), 1)] {

@@ -22,7 +22,7 @@ type Range = (Bytes, Bytes);
 /// The key ranges that a node's replicas have reserved.
 #[derive(Debug, Default)]
 pub struct Territory {
-    claims: Mutex<BTreeMap<ReplicaId, Range>>,
+    ranges: Mutex<BTreeMap<ReplicaId, Range>>,
 }
 
 fn overlap(a: &Range, b: &Range) -> bool {
@@ -39,72 +39,72 @@ impl Territory {
         store: &dyn Reader,
         logs: &[RecoveredLog],
     ) -> Result<Territory, super::RecoverError> {
-        let mut claims = BTreeMap::new();
+        let mut ranges = BTreeMap::new();
         for log in logs {
             let first = log.entries.first().filter(|entry| entry.index == 1);
             let command = first.and_then(|entry| Command::decode_entry(&entry.data));
             if let Some(Do::Genesis(state)) = command.and_then(|command| command.what) {
-                claims.insert(log.replica, (state.start, state.end));
+                ranges.insert(log.replica, (state.start, state.end));
             }
         }
         for (replica, state) in super::recover::read_states(store)? {
-            if is_territorial(&state) {
-                claims.insert(replica, (state.start, state.end));
+            if holds_rows(&state) {
+                ranges.insert(replica, (state.start, state.end));
             }
         }
         Ok(Territory {
-            claims: Mutex::new(claims),
+            ranges: Mutex::new(ranges),
         })
     }
 
     /// Whether no other replica holds any row in `start..end`.
     pub fn is_free(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
         let range = (start.clone(), end.clone());
-        let claims = self.claims.lock();
-        let mut others = claims.iter().filter(|(other, _)| **other != replica);
+        let ranges = self.ranges.lock();
+        let mut others = ranges.iter().filter(|(other, _)| **other != replica);
         !others.any(|(_, held)| overlap(held, &range))
     }
 
     /// Extends a replica's reservation to cover `start..end`. Returns false if another replica
     /// holds some of the rows.
-    pub fn claim(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
+    pub fn reserve(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
         let mut range = (start.clone(), end.clone());
-        let mut claims = self.claims.lock();
-        if let Some((from, to)) = claims.get(&replica) {
+        let mut ranges = self.ranges.lock();
+        if let Some((from, to)) = ranges.get(&replica) {
             range = (range.0.min(from.clone()), range.1.max(to.clone()));
         }
-        let mut others = claims.iter().filter(|(other, _)| **other != replica);
+        let mut others = ranges.iter().filter(|(other, _)| **other != replica);
         if others.any(|(_, held)| overlap(held, &range)) {
             return false;
         }
-        claims.insert(replica, range);
+        ranges.insert(replica, range);
         true
     }
 
     /// Sets a replica's reservation to `start..end`, which it must already hold.
     pub fn shrink(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) {
-        let mut claims = self.claims.lock();
-        claims.insert(replica, (start.clone(), end.clone()));
+        let mut ranges = self.ranges.lock();
+        ranges.insert(replica, (start.clone(), end.clone()));
     }
 
     /// Shrinks a parent's reservation to its new range, and gives the rest to its child.
     pub fn split(&self, parent: ReplicaId, state: &ReplicaState, child: Option<&ReplicaState>) {
-        let mut claims = self.claims.lock();
-        claims.insert(parent, (state.start.clone(), state.end.clone()));
+        let mut ranges = self.ranges.lock();
+        ranges.insert(parent, (state.start.clone(), state.end.clone()));
         if let Some(child) = child {
             let range = (child.start.clone(), child.end.clone());
-            claims.insert(ReplicaId(child.replica), range);
+            ranges.insert(ReplicaId(child.replica), range);
         }
     }
 
     /// Releases the reservation of a destroyed replica. All its writes must have been executed.
     pub fn release(&self, replica: ReplicaId) {
-        self.claims.lock().remove(&replica);
+        self.ranges.lock().remove(&replica);
     }
 }
 
 /// Whether a replica holds any rows.
-pub(super) fn is_territorial(state: &ReplicaState) -> bool {
+pub(super) fn holds_rows(state: &ReplicaState) -> bool {
     state.group() != GroupId::META && state.applied_index > 0
 }
 
@@ -117,38 +117,41 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_one_holder() {
-        let territory = Territory::default();
+    fn rejects_overlapping_reservations() {
+        let reservations = Territory::default();
         let (parent, child) = (ReplicaId(1), ReplicaId(2));
-        assert!(territory.claim(parent, &bytes("a"), &bytes("z")));
-        assert!(!territory.claim(child, &bytes("m"), &bytes("z")));
-        assert!(!territory.is_free(child, &bytes("y"), &bytes("zz")));
-        assert!(territory.claim(parent, &bytes("a"), &bytes("m")), "its own");
+        assert!(reservations.reserve(parent, &bytes("a"), &bytes("z")));
+        assert!(!reservations.reserve(child, &bytes("m"), &bytes("z")));
+        assert!(!reservations.is_free(child, &bytes("y"), &bytes("zz")));
         assert!(
-            !territory.claim(child, &bytes("m"), &bytes("z")),
-            "it still writes there"
+            reservations.reserve(parent, &bytes("a"), &bytes("m")),
+            "a replica may reserve its own range"
         );
-        territory.shrink(parent, &bytes("a"), &bytes("m"));
-        assert!(territory.claim(child, &bytes("m"), &bytes("z")));
-        assert!(!territory.claim(parent, &bytes("a"), &bytes("z")));
-        territory.release(child);
-        assert!(territory.claim(parent, &bytes("a"), &bytes("z")));
+        assert!(
+            !reservations.reserve(child, &bytes("m"), &bytes("z")),
+            "the parent still holds the range"
+        );
+        reservations.shrink(parent, &bytes("a"), &bytes("m"));
+        assert!(reservations.reserve(child, &bytes("m"), &bytes("z")));
+        assert!(!reservations.reserve(parent, &bytes("a"), &bytes("z")));
+        reservations.release(child);
+        assert!(reservations.reserve(parent, &bytes("a"), &bytes("z")));
     }
 
     #[test]
-    fn a_split_hands_rows_over() {
-        let territory = Territory::default();
+    fn split_transfers_range_to_child() {
+        let reservations = Territory::default();
         let state = |replica, start, end| ReplicaState {
             replica,
             start: bytes(start),
             end: bytes(end),
             ..Default::default()
         };
-        assert!(territory.claim(ReplicaId(1), &bytes("a"), &bytes("z")));
+        assert!(reservations.reserve(ReplicaId(1), &bytes("a"), &bytes("z")));
         let child = state(2, "m", "z");
-        territory.split(ReplicaId(1), &state(1, "a", "m"), Some(&child));
-        assert!(territory.is_free(ReplicaId(2), &bytes("m"), &bytes("z")));
-        assert!(!territory.is_free(ReplicaId(3), &bytes("m"), &bytes("n")));
-        assert!(territory.is_free(ReplicaId(1), &bytes("a"), &bytes("m")));
+        reservations.split(ReplicaId(1), &state(1, "a", "m"), Some(&child));
+        assert!(reservations.is_free(ReplicaId(2), &bytes("m"), &bytes("z")));
+        assert!(!reservations.is_free(ReplicaId(3), &bytes("m"), &bytes("n")));
+        assert!(reservations.is_free(ReplicaId(1), &bytes("a"), &bytes("m")));
     }
 }

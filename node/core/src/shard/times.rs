@@ -16,7 +16,7 @@ const GROUPS_MAX: usize = 4096;
 const BEHIND_MS: u64 = 1000;
 
 #[derive(Debug)]
-struct Told {
+struct ReportedTime {
     time: Hybrid,
     /// When the time was reported, in monotonic µs.
     at_us: u64,
@@ -25,19 +25,21 @@ struct Told {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Times {
-    by_group: BTreeMap<GroupId, Told>,
+pub(super) struct PartitionClocks {
+    by_group: BTreeMap<GroupId, ReportedTime>,
 }
 
-impl Times {
+impl PartitionClocks {
     /// Estimates a partition's HLC. The actual value may be later.
     pub fn of(&self, group: GroupId, now: Now) -> Hybrid {
         let wall = Hybrid::from_wall(now.wall_ms);
-        let Some(told) = self.by_group.get(&group) else {
+        let Some(reported) = self.by_group.get(&group) else {
             return wall;
         };
-        let time = told.time.passed(now.mono_us.saturating_sub(told.at_us));
-        match told.is_behind {
+        let time = reported
+            .time
+            .passed(now.mono_us.saturating_sub(reported.at_us));
+        match reported.is_behind {
             true => time,
             false => time.max(wall),
         }
@@ -54,12 +56,12 @@ impl Times {
         if self.by_group.len() >= GROUPS_MAX {
             self.by_group.pop_first();
         }
-        let told = Told {
+        let reported = ReportedTime {
             time,
             at_us: now.mono_us,
             is_behind,
         };
-        self.by_group.insert(group, told);
+        self.by_group.insert(group, reported);
     }
 }
 
@@ -74,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_ahead_is_until_the_wall_clock_has_caught_up() {
-        let mut times = Times::default();
+    fn tracks_partition_ahead_until_wall_clock_catches_up() {
+        let mut times = PartitionClocks::default();
         assert_eq!(times.of(GROUP, at(0, 7)), Hybrid::from_wall(7));
         times.learn(GROUP, Hybrid::from_wall(90_000), at(0, 7));
         assert_eq!(times.of(GROUP, at(0, 8)), Hybrid::from_wall(90_000));
@@ -87,8 +89,8 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_far_behind_is_until_it_says_otherwise() {
-        let mut times = Times::default();
+    fn tracks_partition_behind_until_next_report() {
+        let mut times = PartitionClocks::default();
         times.learn(GROUP, Hybrid::from_wall(90_000), at(0, 4_000_000));
         assert_eq!(times.of(GROUP, at(0, 4_000_000)), Hybrid::from_wall(90_000));
         times.learn(GROUP, Hybrid::from_wall(91_000), at(1_000_000, 91_010));
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_number_of_partitions_is_bounded() {
-        let mut times = Times::default();
+        let mut times = PartitionClocks::default();
         for group in 0..2 * GROUPS_MAX as u64 {
             times.learn(GroupId(group), Hybrid::from_wall(90_000), Now::default());
         }

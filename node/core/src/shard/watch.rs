@@ -30,7 +30,7 @@ impl Shard {
         if events.leader > 0 {
             self.meta_hint = Some(NodeId(events.leader));
         }
-        if self.keeps_metadata() || self.config.shard != 0 {
+        if self.has_live_metadata_replica() || self.config.shard != 0 {
             return;
         }
         match self.watch.download.receive(&self.view.state, &events) {
@@ -41,7 +41,7 @@ impl Shard {
         }
         self.watch.source = Some((from, self.now.mono_us));
         if self.view.revision() < events.latest {
-            self.ask_for_events(from);
+            self.request_events(from);
         }
     }
 
@@ -52,7 +52,7 @@ impl Shard {
             && now_us < heard_us + SOURCE_SILENT_US
         {
             if now_us >= self.watch.asked_at_us + PAGE_RETRY_US {
-                self.ask_for_events(source);
+                self.request_events(source);
             }
             return;
         }
@@ -63,11 +63,11 @@ impl Shard {
         };
         let target = self.meta_target(turn as u32);
         if let Some(to) = target.filter(|to| *to != self.config.node) {
-            self.ask_for_events(to);
+            self.request_events(to);
         }
     }
 
-    fn ask_for_events(&mut self, to: NodeId) {
+    fn request_events(&mut self, to: NodeId) {
         self.watch.asked_at_us = self.now.mono_us;
         let request = Kind::MetaWatch(self.watch.download.request(&self.view.state));
         self.send(to, Target::Group(GroupId::META), Lane::Small, request);

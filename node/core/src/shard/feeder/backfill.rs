@@ -17,23 +17,23 @@ impl Shard {
     pub(super) fn continue_backfill(&mut self) {
         let is_ready = |shard: &Shard| {
             shard.background.admits(Work::IndexBuild)
-                && !shard.feeder.is_running(Work::IndexBuild)
-                && shard.now.mono_us >= shard.feeder.fill_from
+                && !shard.changefeed.is_running(Work::IndexBuild)
+                && shard.now.mono_us >= shard.changefeed.backfill_not_before
         };
         if !is_ready(self) {
             return;
         }
-        let tasks = self.feeder.tasks.keys().copied();
-        let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == Job::Fill).collect();
-        let served = waiting.partition_point(|id| Some(*id) <= self.feeder.filled);
+        let tasks = self.changefeed.tasks.keys().copied();
+        let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == Job::Backfill).collect();
+        let served = waiting.partition_point(|id| Some(*id) <= self.changefeed.last_backfill);
         waiting.rotate_left(served);
-        let failing = &mut self.feeder.failing_until;
+        let failing = &mut self.changefeed.failing_until;
         failing.retain(|_, until_us| self.now.mono_us < *until_us);
         waiting.sort_by_key(|id| failing.contains_key(&id.feed));
         for id in waiting {
             self.start_page(id);
             if !is_ready(self) {
-                self.feeder.filled = Some(id);
+                self.changefeed.last_backfill = Some(id);
                 return;
             }
         }
@@ -41,15 +41,15 @@ impl Shard {
 
     /// Starts a page if the task has one left. Forgets the task once its completion is replicated.
     fn start_page(&mut self, id: TaskId) {
-        let unfilled = self.leading(id.group).and_then(|(term, partition)| {
+        let incomplete = self.leading(id.group).and_then(|(term, partition)| {
             let state = &partition.state;
             let feed = state.feeds.iter().find(|feed| feed.id == id.feed)?;
-            let begin = Progress::of_fill(feed, &state.start);
+            let begin = Progress::of_backfill(feed, &state.start);
             (!feed.is_filled(&state.end)).then(|| (term, begin, state.end.clone()))
         });
-        match unfilled {
+        match incomplete {
             Some((term, begin, end)) => self.start_task(id, term, || begin, |done| done.at < end),
-            None => self.feeder.forget(id),
+            None => self.changefeed.forget(id),
         }
     }
 }
@@ -99,7 +99,7 @@ mod tests {
     use crate::partition::feeds::FeedKind;
 
     #[test]
-    fn progress_is_the_position_among_the_tokens_of_a_range() {
+    fn progress_is_fraction_of_token_range() {
         let table = |id: u64| id.to_be_bytes().to_vec();
         let key = |token: u128, rest: &[u8]| [&table(1), &token.to_be_bytes()[..], rest].concat();
         for (start, at, end, expected) in [
@@ -117,22 +117,35 @@ mod tests {
     #[test]
     fn builds_take_turns_with_one_page_in_flight() {
         let mut shard = leader([7, 8, 9].map(|id| feed(id, FeedKind::Index)).into());
-        let replica = shard.replicas.get_mut(&GROUP).expect("a replica");
-        replica.partition_mut().expect("a partition").state.end = "z".into();
-        shard.work_feeds(GROUP);
+        let replica = shard.replicas.get_mut(&GROUP).expect("the replica exists");
+        replica
+            .partition_mut()
+            .expect("the replica is a partition")
+            .state
+            .end = "z".into();
+        shard.start_changefeed_jobs(GROUP);
         let turns = [(); 5].map(|()| {
             shard.continue_backfill();
             shard.continue_backfill();
-            let id = shard.feeder.running.pop_first().expect("a page");
-            assert!(shard.feeder.running.is_empty());
-            shard.feeder.tasks.get_mut(&id).expect("a task").reads = false;
+            let id = shard
+                .changefeed
+                .running
+                .pop_first()
+                .expect("a page is in flight");
+            assert!(shard.changefeed.running.is_empty());
+            shard
+                .changefeed
+                .tasks
+                .get_mut(&id)
+                .expect("the task exists")
+                .reads = false;
             id.feed
         });
         assert_eq!(turns, [7, 8, 9, 7, 8]);
 
         // An index whose pages time out loses its turn.
-        shard.feeder.failing_until.insert(9, u64::MAX);
+        shard.changefeed.failing_until.insert(9, u64::MAX);
         shard.continue_backfill();
-        assert_eq!(shard.feeder.running.first().map(|id| id.feed), Some(7));
+        assert_eq!(shard.changefeed.running.first().map(|id| id.feed), Some(7));
     }
 }

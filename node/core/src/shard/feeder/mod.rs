@@ -37,7 +37,7 @@ use bytes::Bytes;
 
 pub(super) use self::backfill::backfill_reports;
 use self::plan::EXPIRE_PAGE_US;
-pub(super) use self::tasks::Feeder;
+pub(super) use self::tasks::ChangefeedWorker;
 use self::tasks::{Batch, Job, Progress, TOKEN, TaskId};
 use super::Shard;
 use super::io::{Output, Request};
@@ -51,20 +51,20 @@ use crate::partition::feeds::{Feed, FeedKind, FeedsChange, STREAM_KEPT_MS, SWEEP
 use crate::partition::{Partition, ReadResult};
 
 /// A write must arrive within this time of the read that it was derived from, in µs.
-const WRITE_US: u64 = 4_000_000;
+const WRITE_TIMEOUT_US: u64 = 4_000_000;
 /// The minimum retention of an index tombstone, in ms. It is far longer than a write of an older
 /// version can be in flight.
 const TOMBSTONE_MS: u64 = 60_000;
 /// The pause after a tombstone GC read that found nothing, and the minimum pause after such a trim,
 /// in µs.
-const SWEEP_US: u64 = 5_000_000;
+const GC_PAUSE_US: u64 = 5_000_000;
 /// An index whose page has failed yields to others for this multiple of the time that the page
 /// took.
 const FAILING_PAUSE_FACTOR: u64 = 7;
 
 impl Shard {
     /// Gives a partition the current definition of its table.
-    pub(super) fn define(&mut self, id: GroupId) {
+    pub(super) fn refresh_definition(&mut self, id: GroupId) {
         let state = &self.view.state;
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
@@ -77,11 +77,11 @@ impl Shard {
 
     /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
     /// not.
-    pub(super) fn tick_feeds(&mut self) {
-        for id in self.rounds.readers.clone() {
-            self.pass_unburied(id);
-            self.keep_feeds(id);
-            self.work_feeds(id);
+    pub(super) fn tick_changefeeds(&mut self) {
+        for id in self.tick_sets.with_consumers.clone() {
+            self.skip_changes_without_tombstones(id);
+            self.propose_checkpoints(id);
+            self.start_changefeed_jobs(id);
         }
         self.continue_backfill();
         self.counts.index_lag_ms = self.index_lag_ms();
@@ -97,7 +97,7 @@ impl Shard {
 
     /// Proposes the consumers' checkpoints, and adds or removes consumers to match the table's
     /// definition.
-    fn keep_feeds(&mut self, id: GroupId) {
+    fn propose_checkpoints(&mut self, id: GroupId) {
         let Some((term, partition)) = self.leading(id) else {
             return;
         };
@@ -115,7 +115,7 @@ impl Shard {
                     feed: feed.id,
                     job,
                 };
-                self.feeder
+                self.changefeed
                     .tasks
                     .get(&task)
                     .filter(|t| t.term == term)
@@ -128,19 +128,19 @@ impl Shard {
                 fill: feed.fill.clone(),
                 ..Default::default()
             };
-            for job in [Job::Feed, Job::Sweep, Job::Trim] {
+            for job in [Job::Propagate, Job::TombstoneGc, Job::Trim] {
                 if let Some(done) = done(job).filter(|done| done.at > moved.at) {
                     (moved.at, moved.logged) = (done.at.clone(), done.logged);
                 }
             }
-            if let Some(done) = done(Job::Fill) {
+            if let Some(done) = done(Job::Backfill) {
                 moved.fill = moved.fill.clone().max(done.at.clone());
             }
             if moved.at != feed.at || moved.fill != feed.fill {
                 change.set.push(moved);
             }
         }
-        change.trim = partition.is_uncut() && self.is_time_to_cut(id);
+        change.trim = partition.is_uncut() && self.should_trim_change_log(id);
         if change == FeedsChange::default() {
             return;
         }
@@ -151,7 +151,7 @@ impl Shard {
 
     /// Reports which consumers of tables that are being created or updated are ready, for the
     /// partitions that this reactor leads.
-    pub(super) fn ready_feeds(&self) -> Vec<FeedReport> {
+    pub(super) fn ready_consumers(&self) -> Vec<FeedReport> {
         let making = self.view.making.iter();
         let groups = making.flat_map(|table| self.view.state.groups_of(*table));
         groups
@@ -173,7 +173,7 @@ impl Shard {
     }
 
     /// Starts all jobs of a partition that can run now.
-    pub(super) fn work_feeds(&mut self, id: GroupId) {
+    pub(super) fn start_changefeed_jobs(&mut self, id: GroupId) {
         let Some((term, partition)) = self.leading(id) else {
             return;
         };
@@ -202,30 +202,30 @@ impl Shard {
             };
             match feed.kind() {
                 FeedKind::Index => {
-                    self.start_task(task(Job::Feed), term, at, |done| done.logged < logged);
+                    self.start_task(task(Job::Propagate), term, at, |done| done.logged < logged);
                     if !feed.is_filled(&end) {
                         // `continue_backfill` starts the task when its turn comes.
-                        let begin = || Progress::of_fill(feed, &start);
-                        self.feeder.task(task(Job::Fill), term, begin);
+                        let begin = || Progress::of_backfill(feed, &start);
+                        self.changefeed.task(task(Job::Backfill), term, begin);
                     }
                 }
                 FeedKind::Sweep if feed.parent_group > 0 => {
-                    self.ask_parent(task(Job::Settle), term, feed.parent_group);
+                    self.query_parent(task(Job::AwaitParent), term, feed.parent_group);
                 }
                 FeedKind::Sweep => {
                     let (now_ms, kept_ms) = (self.now.mono_us / 1000, self.tombstone_ms());
-                    let sweep = self.feeder.task(task(Job::Sweep), term, at);
+                    let gc = self.changefeed.task(task(Job::TombstoneGc), term, at);
                     // The task may have started for an index that has since been deleted.
-                    if sweep.done.at < feed.at {
-                        sweep.done = at();
+                    if gc.done.at < feed.at {
+                        gc.done = at();
                     }
-                    let ripe = &mut sweep.ripe;
-                    ripe.look(slowest, now_ms, kept_ms);
+                    let safe_point = &mut gc.safe_point;
+                    safe_point.advance(slowest, now_ms, kept_ms);
                     let until = match active(Mutant::PurgesTombstonesEarly) {
                         true => slowest,
-                        false => ripe.logged,
+                        false => safe_point.logged,
                     };
-                    self.start_task(task(Job::Sweep), term, at, |done| done.logged < until);
+                    self.start_task(task(Job::TombstoneGc), term, at, |done| done.logged < until);
                 }
                 FeedKind::Stream => {
                     self.start_task(task(Job::Trim), term, at, |done| done.logged < logged);
@@ -239,9 +239,9 @@ impl Shard {
         };
         if expires {
             self.start_task(task, term, Progress::default, |_| true);
-        } else if self.feeder.tasks.contains_key(&task) {
+        } else if self.changefeed.tasks.contains_key(&task) {
             // An abandoned scan would still count as active, and slow down all others.
-            self.feeder.forget(task);
+            self.changefeed.forget(task);
         }
     }
 
@@ -253,7 +253,7 @@ impl Shard {
         wanted: impl FnOnce(&Progress) -> bool,
     ) {
         let now = self.now;
-        let task = self.feeder.task(id, term, begin);
+        let task = self.changefeed.task(id, term, begin);
         let work = id.job.work();
         let is_admitted = work.is_none_or(|work| self.background.admits(work));
         if !is_admitted || !task.is_free(id.job, now.mono_us) || !wanted(task.ahead()) {
@@ -263,23 +263,24 @@ impl Shard {
         // A deposed leader must not send entries that a successor has already sent, and whose
         // tombstones it has purged.
         let replica = self.replicas.get(&id.group);
-        if !replica.is_some_and(|r| r.group.hears_majority(now)) || !self.may_end(id.job) {
+        if !replica.is_some_and(|r| r.group.hears_majority(now)) || !self.may_delete_by_age(id.job)
+        {
             return;
         }
-        let Some(operation) = self.what_to_read(id, &at) else {
-            return self.feeder.forget(id);
+        let Some(operation) = self.next_read_of(id, &at) else {
+            return self.changefeed.forget(id);
         };
         if work.is_some() {
-            self.feeder.running.insert(id);
+            self.changefeed.running.insert(id);
         }
-        if let Some(task) = self.feeder.tasks.get_mut(&id) {
-            (task.reads, task.asked_at) = (true, now.mono_us);
+        if let Some(task) = self.changefeed.tasks.get_mut(&id) {
+            (task.reads, task.read_started_at) = (true, now.mono_us);
             if task.behind_ms == 0 {
                 task.behind_ms = now.wall_ms;
             }
         }
         self.next_read += 1;
-        self.feeder.reads.insert(self.next_read, id);
+        self.changefeed.reads.insert(self.next_read, id);
         self.out.push(Output::Read {
             id: self.next_read,
             group: id.group,
@@ -290,39 +291,43 @@ impl Shard {
 
     /// Whether the wall clock can be trusted, for a job that deletes data by age. The clock may
     /// have jumped since the last tick.
-    fn may_end(&mut self, job: Job) -> bool {
+    fn may_delete_by_age(&mut self, job: Job) -> bool {
         if !matches!(job, Job::Trim | Job::Expire) {
             return true;
         }
         self.compare_clocks();
-        !self.mood.clock_ahead
+        !self.admission.clock_ahead
     }
 
     /// Handles the rows that a task has read.
-    pub(super) fn on_feed_read(&mut self, read: u64, group: GroupId, result: ReadResult) {
-        let Some(id) = self.feeder.reads.remove(&read) else {
+    pub(super) fn on_changefeed_read(&mut self, read: u64, group: GroupId, result: ReadResult) {
+        let Some(id) = self.changefeed.reads.remove(&read) else {
             return;
         };
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+        let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
         task.reads = false;
-        let (asked_at, has_failed) = (task.asked_at, task.failed);
+        let (read_started_at, has_failed) = (task.read_started_at, task.failed);
         let rows = match result {
-            ReadResult::Answer(Answer::Rows(rows)) if !has_failed && self.may_end(id.job) => rows,
+            ReadResult::Answer(Answer::Rows(rows))
+                if !has_failed && self.may_delete_by_age(id.job) =>
+            {
+                rows
+            }
             _ => return self.fail_task(id),
         };
         let Some((_, partition)) = self.leading(group) else {
-            return self.feeder.forget(id);
+            return self.changefeed.forget(id);
         };
         let Some((operations, next)) = self.plan(id, partition, rows) else {
             return self.fail_task(id);
         };
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+        let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
-        if id.job == Job::Feed && sweep::has_tombstone(&operations) {
-            task.buried = task.buried.max(next.logged);
+        if id.job == Job::Propagate && sweep::has_tombstone(&operations) {
+            task.last_tombstone = task.last_tombstone.max(next.logged);
         }
         task.batches.push_back(Batch {
             read,
@@ -331,9 +336,9 @@ impl Shard {
             next,
         });
         if operations.is_empty() {
-            return self.settle_task(id);
+            return self.advance_task(id);
         }
-        self.send_operations(id, read, operations, asked_at + WRITE_US);
+        self.send_operations(id, read, operations, read_started_at + WRITE_TIMEOUT_US);
     }
 
     /// Sends the operations that were derived from a read.
@@ -347,12 +352,12 @@ impl Shard {
         // Assign all tokens before sending the first request, because a response may be immediate.
         let mut requests = Vec::with_capacity(operations.len());
         for operation in operations {
-            self.feeder.next_token += 1;
-            let token = TOKEN | self.feeder.next_token;
-            self.feeder.sends.insert(token, (id, read));
+            self.changefeed.next_token += 1;
+            let token = TOKEN | self.changefeed.next_token;
+            self.changefeed.sends.insert(token, (id, read));
             let class = match id.job {
                 Job::Expire => RequestClass::TimeToLive,
-                Job::Fill => RequestClass::Fill,
+                Job::Backfill => RequestClass::Fill,
                 _ => RequestClass::Index,
             };
             let caller = Caller {
@@ -369,19 +374,19 @@ impl Shard {
         for request in requests {
             let id = self.request_id();
             let (shard, now) = (self.config.shard, self.now);
-            let mut acts = Vec::new();
+            let mut actions = Vec::new();
             let view = self.view.clone();
             self.gateway
-                .start(id, request, None, shard, &view, now, &mut acts);
-            self.perform(acts);
+                .start(id, request, None, shard, &view, now, &mut actions);
+            self.execute_gateway_actions(actions);
         }
     }
 
     /// Queries the parent's log state. A split child purges no tombstone before its parent has sent
     /// all changes that it had logged for the child's items.
-    fn ask_parent(&mut self, id: TaskId, term: u64, parent: u64) {
+    fn query_parent(&mut self, id: TaskId, term: u64, parent: u64) {
         let now = self.now.mono_us;
-        let task = self.feeder.task(id, term, Progress::default);
+        let task = self.changefeed.task(id, term, Progress::default);
         if !task.is_free(id.job, now) {
             return;
         }
@@ -390,7 +395,7 @@ impl Shard {
             left: 1,
             failed: false,
             next: Progress {
-                rest_us: SWEEP_US,
+                pause_after_us: GC_PAUSE_US,
                 ..Default::default()
             },
         });
@@ -403,7 +408,12 @@ impl Shard {
             consistency: Consistency::Strong as i32,
             ..Default::default()
         };
-        self.send_operations(id, 0, vec![Operation::Rows(nothing)], now + WRITE_US);
+        self.send_operations(
+            id,
+            0,
+            vec![Operation::Rows(nothing)],
+            now + WRITE_TIMEOUT_US,
+        );
     }
 
     fn tombstone_ms(&self) -> u64 {
@@ -421,18 +431,18 @@ impl Shard {
     }
 
     /// Handles the parent's log state.
-    fn on_parent(&mut self, id: TaskId, log: &LogState) {
+    fn on_parent_log(&mut self, id: TaskId, log: &LogState) {
         let Some((_, partition)) = self.leading(id.group) else {
             return;
         };
-        let sweep = partition.state.feeds.iter().find(|feed| feed.id == SWEEP);
-        if !sweep.is_some_and(|sweep| has_sent(log, sweep.parent_version)) {
+        let gc = partition.state.feeds.iter().find(|feed| feed.id == SWEEP);
+        if !gc.is_some_and(|gc| has_sent(log, gc.parent_version)) {
             return;
         }
         // Entries from an earlier leader of the parent may still be in flight. Wait for one
         // tombstone retention period.
         let (now_ms, kept_ms) = (self.now.mono_us / 1000, self.tombstone_ms());
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+        let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
         let since_ms = *task.sent_ms.get_or_insert(now_ms);
@@ -449,7 +459,7 @@ impl Shard {
     }
 
     /// Whether an index may lack changes of a partition that this reactor leads.
-    pub(super) fn is_unfed(&self, id: GroupId) -> bool {
+    pub(super) fn has_index_lag(&self, id: GroupId) -> bool {
         let Some((term, partition)) = self.leading(id) else {
             return false;
         };
@@ -459,9 +469,9 @@ impl Shard {
             let task = TaskId {
                 group: id,
                 feed: feed.id,
-                job: Job::Feed,
+                job: Job::Propagate,
             };
-            let task = self.feeder.tasks.get(&task).filter(|t| t.term == term);
+            let task = self.changefeed.tasks.get(&task).filter(|t| t.term == term);
             task.map_or(feed.logged, |t| t.done.logged) < state.logged
         })
     }
@@ -473,18 +483,22 @@ impl Shard {
             let feeds = self.leading(id.group).map(|(_, p)| &p.state.feeds);
             feeds.is_some_and(|feeds| feeds.iter().any(|feed| feed.id == id.feed))
         };
-        let behind = self.feeder.behind_since_ms(is_read);
+        let behind = self.changefeed.behind_since_ms(is_read);
         behind.map_or(0, |ms| self.now.wall_ms.saturating_sub(ms))
     }
 
-    pub(super) fn on_feed_reply(&mut self, token: u64, result: Result<Answer, api::Error>) {
-        let Some((id, read)) = self.feeder.sends.remove(&token) else {
+    pub(super) fn on_changefeed_response(
+        &mut self,
+        token: u64,
+        result: Result<Answer, api::Error>,
+    ) {
+        let Some((id, read)) = self.changefeed.sends.remove(&token) else {
             return;
         };
         // Transaction records do not count as expired items.
         let expires_items = id.job == Job::Expire
-            && self.leading(id.group).map(|(_, p)| p.state.table) != self.records();
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+            && self.leading(id.group).map(|(_, p)| p.state.table) != self.records_table();
+        let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
         let mut batches = task.batches.iter_mut();
@@ -493,64 +507,66 @@ impl Shard {
         };
         batch.left -= 1;
         match (&result, id.job) {
-            (Ok(Answer::Rows(read)), Job::Settle) => {
+            (Ok(Answer::Rows(read)), Job::AwaitParent) => {
                 let log = read.log.clone().unwrap_or_default();
-                self.on_parent(id, &log);
+                self.on_parent_log(id, &log);
             }
-            (_, Job::Settle) => {}
+            (_, Job::AwaitParent) => {}
             (Ok(_), Job::Expire) => self.counts.expired_items += u64::from(expires_items),
             // Either the item has changed, or the next scan finds it again. Pause, because the
             // leader may be overloaded.
-            (Err(_), Job::Expire) => batch.next.rest_us = batch.next.rest_us.max(EXPIRE_PAGE_US),
-            (Ok(_), Job::Sweep) => self.counts.tombstones_purged += 1,
+            (Err(_), Job::Expire) => {
+                batch.next.pause_after_us = batch.next.pause_after_us.max(EXPIRE_PAGE_US)
+            }
+            (Ok(_), Job::TombstoneGc) => self.counts.tombstones_purged += 1,
             (Ok(_), _) => self.counts.index_entries += 1,
             (Err(_), _) => (task.failed, batch.failed) = (true, true),
         }
-        let is_answered = |batch: &Batch| batch.read == read && batch.left == 0;
-        let task = self.feeder.tasks.get(&id);
-        if task.is_some_and(|task| task.batches.iter().any(is_answered)) {
-            self.settle_task(id);
+        let is_complete = |batch: &Batch| batch.read == read && batch.left == 0;
+        let task = self.changefeed.tasks.get(&id);
+        if task.is_some_and(|task| task.batches.iter().any(is_complete)) {
+            self.advance_task(id);
         }
     }
 
     /// Advances a task past its completed batches, and starts the next work.
-    fn settle_task(&mut self, id: TaskId) {
+    fn advance_task(&mut self, id: TaskId) {
         let now_us = self.now.mono_us;
         let logged = self.leading(id.group).map_or(0, |(_, p)| p.state.logged);
-        let Some(task) = self.feeder.tasks.get_mut(&id) else {
+        let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
-        task.settle(logged, now_us);
-        let took_us = now_us.saturating_sub(task.asked_at);
+        task.advance(logged, now_us);
+        let took_us = now_us.saturating_sub(task.read_started_at);
         if task.is_idle() {
-            self.feeder.running.remove(&id);
+            self.changefeed.running.remove(&id);
         }
         match id.job {
             // A rejected page delays the other backfills too. The disk of the index's leader may be
             // nearly full, and they would all read their pages in vain.
-            Job::Fill => {
-                self.feeder.fill_from = task.not_before;
+            Job::Backfill => {
+                self.changefeed.backfill_not_before = task.not_before;
                 if task.failures > 0 {
-                    self.feeder
+                    self.changefeed
                         .failing_until
                         .insert(id.feed, now_us + FAILING_PAUSE_FACTOR * took_us);
                 }
                 self.continue_backfill();
             }
             // No client waits for tombstone GC, so it pauses for as long as it has run.
-            Job::Sweep => task.not_before = task.not_before.max(now_us + took_us),
+            Job::TombstoneGc => task.not_before = task.not_before.max(now_us + took_us),
             _ => {}
         }
-        self.work_feeds(id.group);
-        self.publish_ticket(id.group);
+        self.start_changefeed_jobs(id.group);
+        self.publish_read_delegate(id.group);
     }
 
     /// Fails a task's current read, so that it is retried.
     fn fail_task(&mut self, id: TaskId) {
-        if let Some(task) = self.feeder.tasks.get_mut(&id) {
+        if let Some(task) = self.changefeed.tasks.get_mut(&id) {
             task.failed = true;
         }
-        self.settle_task(id);
+        self.advance_task(id);
     }
 }
 
@@ -565,8 +581,8 @@ mod tests {
     use crate::ids::{NodeId, ReplicaId};
     use crate::partition::command::ReplicaState;
     use crate::partition::feeds::position;
-    use crate::shard::groups::Machine;
-    use crate::shard::{Clock, Input, example};
+    use crate::shard::groups::StateMachine;
+    use crate::shard::{Input, PeerClock, example};
     use crate::store::memory::MemoryStore;
     use crate::time::{Now, TICK_US};
 
@@ -591,7 +607,8 @@ mod tests {
             wall_ms: WALL_MS + ticks * TICK_US / 1000,
         };
         let store = MemoryStore::default();
-        let mut shard = Shard::start(example::config(), &store, &[], at(0)).expect("a start");
+        let mut shard =
+            Shard::start(example::config(), &store, &[], at(0)).expect("the reactor starts");
         shard.registered = true;
         let entry = Entry {
             index: 2,
@@ -615,9 +632,9 @@ mod tests {
             applied_term: 1,
             ..Default::default()
         };
-        let machine = Machine::Partition(Box::new(Partition::new(state)));
+        let machine = StateMachine::Partition(Box::new(Partition::new(state)));
         assert!(shard.add_replica(GROUP, ReplicaId(1), log, BTreeMap::new(), false, machine));
-        let replica = shard.replicas.get_mut(&GROUP).expect("a replica");
+        let replica = shard.replicas.get_mut(&GROUP).expect("the replica exists");
         replica.group.campaign(at(0));
         let mut appended = 0;
         for tick in 1..=20 {
@@ -627,20 +644,20 @@ mod tests {
                 }
             }
         }
-        let replica = shard.replicas.get_mut(&GROUP).expect("a replica");
-        let partition = replica.partition_mut().expect("a partition");
+        let replica = shard.replicas.get_mut(&GROUP).expect("the replica exists");
+        let partition = replica.partition_mut().expect("the replica is a partition");
         assert!(partition.is_serving());
         (partition.state.feeds, partition.state.logged) = (feeds, 100);
         shard
     }
 
     #[test]
-    fn a_clock_that_has_jumped_ahead_ends_nothing() {
+    fn does_not_trim_while_clock_is_ahead() {
         let mut shard = leader(vec![feed(9, FeedKind::Stream)]);
         for node in [2, 3] {
-            let clock = Clock {
+            let clock = PeerClock {
                 ahead_ms: WALL_MS as i64,
-                is_proven: true,
+                is_upper_bound: true,
                 at_us: shard.now.mono_us,
             };
             shard.clocks.insert(NodeId(node), clock);
@@ -648,7 +665,7 @@ mod tests {
         let right_ms = shard.now.wall_ms;
         let mut reads = |wall_ms| {
             shard.now.wall_ms = wall_ms;
-            shard.work_feeds(GROUP);
+            shard.start_changefeed_jobs(GROUP);
             let out = std::mem::take(&mut shard.out);
             let reads = |output: &&Output| matches!(output, Output::Read { .. });
             out.iter().filter(reads).count()
@@ -658,59 +675,59 @@ mod tests {
     }
 
     #[test]
-    fn where_deletes_are_refused_no_more_follow_at_once() {
+    fn ttl_scan_pauses_after_rejected_delete() {
         let mut shard = leader(Vec::new());
         let id = TaskId {
             group: GROUP,
             feed: 0,
             job: Job::Expire,
         };
-        let task = shard.feeder.task(id, 1, Progress::default);
+        let task = shard.changefeed.task(id, 1, Progress::default);
         task.batches.push_back(Batch {
             read: 7,
             left: 1,
             failed: false,
             next: Progress::default(),
         });
-        shard.feeder.sends.insert(TOKEN, (id, 7));
-        let refused = api::Error::Throttled("the disk is nearly full".into());
-        shard.on_feed_reply(TOKEN, Err(refused));
-        let rest_us = shard.feeder.tasks[&id].not_before - shard.now.mono_us;
-        assert_eq!(rest_us, EXPIRE_PAGE_US);
+        shard.changefeed.sends.insert(TOKEN, (id, 7));
+        let rejected = api::Error::Throttled("the disk is nearly full".into());
+        shard.on_changefeed_response(TOKEN, Err(rejected));
+        let pause_after_us = shard.changefeed.tasks[&id].not_before - shard.now.mono_us;
+        assert_eq!(pause_after_us, EXPIRE_PAGE_US);
     }
 
     #[test]
-    fn a_look_for_expired_items_ends_when_expiry_is_turned_off() {
+    fn disabling_ttl_ends_scan() {
         let mut shard = leader(vec![feed(9, FeedKind::Stream)]);
         let id = TaskId {
             group: GROUP,
             feed: 0,
             job: Job::Expire,
         };
-        shard.feeder.task(id, 1, Progress::default).done.at = Bytes::from_static(b"half-way");
-        assert_eq!(shard.feeder.looked_through(), 1);
-        shard.work_feeds(GROUP);
-        assert_eq!(shard.feeder.looked_through(), 0);
+        shard.changefeed.task(id, 1, Progress::default).done.at = Bytes::from_static(b"half-way");
+        assert_eq!(shard.changefeed.active_ttl_scans(), 1);
+        shard.start_changefeed_jobs(GROUP);
+        assert_eq!(shard.changefeed.active_ttl_scans(), 0);
     }
 
     #[test]
-    fn tombstones_of_a_new_index_are_not_looked_for_before_it() {
+    fn tombstone_gc_starts_at_its_checkpoint() {
         let feeds = vec![feed(8, FeedKind::Index), feed(SWEEP, FeedKind::Sweep)];
         let mut shard = leader(feeds);
-        let (term, _) = shard.leading(GROUP).expect("it leads");
+        let (term, _) = shard.leading(GROUP).expect("the replica is the leader");
         let id = TaskId {
             group: GROUP,
             feed: SWEEP,
-            job: Job::Sweep,
+            job: Job::TombstoneGc,
         };
         let of_another = || Progress {
             at: position(1, 3, 0),
             logged: 30,
             ..Default::default()
         };
-        shard.feeder.task(id, term, of_another);
-        shard.work_feeds(GROUP);
-        let done = &shard.feeder.tasks[&id].done;
+        shard.changefeed.task(id, term, of_another);
+        shard.start_changefeed_jobs(GROUP);
+        let done = &shard.changefeed.tasks[&id].done;
         assert_eq!((&done.at, done.logged), (&position(1, 7, 0), 70));
     }
 }

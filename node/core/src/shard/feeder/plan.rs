@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use super::entries::{ByRow, entries_of_changes, entries_of_items, entries_to};
 use super::tasks::{Job, Progress, TaskId};
-use super::{SWEEP_US, Shard};
+use super::{GC_PAUSE_US, Shard};
 use crate::api::{Action, Entry, Expired, Operation, Row, Rows, RowsOf, RowsRead, Write};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
@@ -28,13 +28,13 @@ const EXPIRE_US: u64 = 30_000_000;
 pub(super) const EXPIRE_PAGE_US: u64 = 100_000;
 /// The number of partitions that a reactor scans at full pace. More scans slow each other down, so
 /// that a reactor reads at most 25 MB per second for them.
-const EXPIRE_LOOKS: usize = 10;
+const FULL_PACE_SCANS: usize = 10;
 /// The maximum number of expired items that are deleted per page.
 const EXPIRE_ROWS: u32 = 100;
 /// As in DynamoDB, an item that expired more than five years ago is not deleted.
 const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 /// The pause after a read that found nothing, in µs.
-const EMPTY_US: u64 = 50_000;
+const EMPTY_PAUSE_US: u64 = 50_000;
 /// The longest wait for a change to become old enough to trim, in µs. It is bounded because the
 /// clock may have been wrong.
 const TRIM_MAX_US: u64 = 600_000_000;
@@ -42,7 +42,7 @@ const TRIM_MAX_US: u64 = 600_000_000;
 const POSITION_AT: usize = 8;
 
 impl Shard {
-    pub(super) fn what_to_read(&self, id: TaskId, at: &Bytes) -> Option<Rows> {
+    pub(super) fn next_read_of(&self, id: TaskId, at: &Bytes) -> Option<Rows> {
         let (_, partition) = self.leading(id.group)?;
         let log = |start| Rows {
             group: id.group.0,
@@ -61,9 +61,9 @@ impl Shard {
             ..Default::default()
         };
         Some(match id.job {
-            Job::Feed | Job::Sweep | Job::Trim => log(key_after(id.group, at)),
-            Job::Settle => return None,
-            Job::Fill => Rows {
+            Job::Propagate | Job::TombstoneGc | Job::Trim => log(key_after(id.group, at)),
+            Job::AwaitParent => return None,
+            Job::Backfill => Rows {
                 max_bytes: match self.config.fill_bytes {
                     0 => READ_BYTES,
                     set => set,
@@ -96,19 +96,19 @@ impl Shard {
         read: RowsRead,
     ) -> Option<(Vec<Operation>, Progress)> {
         let definition = partition.definition()?;
-        let task = self.feeder.tasks.get(&id)?;
+        let task = self.changefeed.tasks.get(&id)?;
         let done = task.ahead();
         match id.job {
-            Job::Feed => {
+            Job::Propagate => {
                 let index = definition.index(id.feed)?;
                 let (changes, next) = changes_until(&read, u64::MAX, done);
                 let entries = entries_of_changes(definition, index, &changes)?;
                 Some((self.group_entries(id.feed, entries, false)?, next))
             }
-            Job::Sweep => {
-                let ripe = match active(Mutant::PurgesTombstonesEarly) {
+            Job::TombstoneGc => {
+                let safe_point = match active(Mutant::PurgesTombstonesEarly) {
                     true => u64::MAX,
-                    false => task.ripe.logged,
+                    false => task.safe_point.logged,
                 };
                 let slowest = partition
                     .state
@@ -117,7 +117,7 @@ impl Shard {
                     .filter(|f| f.kind() == FeedKind::Index);
                 let slowest = slowest.map(|feed| feed.at.clone()).min()?;
                 let is_fresh = |row: &Row| {
-                    Change::decode(row.value.clone()).is_ok_and(|change| change.logged > ripe)
+                    Change::decode(row.value.clone()).is_ok_and(|change| change.logged > safe_point)
                 };
                 let within = |row: &Row| row.key[POSITION_AT..] <= slowest[..] && !is_fresh(row);
                 let rows = read.rows.into_iter().take_while(within).collect();
@@ -131,20 +131,20 @@ impl Shard {
                     let entries = entries_of_changes(definition, index, &changes)?;
                     operations.extend(self.group_entries(keyspace, entries, true)?);
                 }
-                Some((operations, next.rested(SWEEP_US)))
+                Some((operations, next.with_idle_pause(GC_PAUSE_US)))
             }
-            Job::Settle => None,
+            Job::AwaitParent => None,
             Job::Trim => {
                 let until = self.now.wall_ms.saturating_sub(self.stream_ms());
                 let (_, next) = changes_until(&read, until, done);
-                Some((Vec::new(), next.rested(until_due_us(&read, until))))
+                Some((Vec::new(), next.with_idle_pause(until_due_us(&read, until))))
             }
-            Job::Fill => {
+            Job::Backfill => {
                 let index = definition.index(id.feed)?;
                 let entries = entries_of_items(definition, index, &read.rows)?;
                 let at = match &read.last {
                     Some(_) if active(Mutant::FillsOnePage) => partition.state.end.clone(),
-                    Some(last) => behind(last),
+                    Some(last) => successor(last),
                     None => partition.state.end.clone(),
                 };
                 let next = Progress {
@@ -156,12 +156,12 @@ impl Shard {
             Job::Expire => {
                 let next = match &read.last {
                     Some(last) => Progress {
-                        at: behind(last),
-                        rest_us: expire_rest_us(&read, self.feeder.looked_through()),
+                        at: successor(last),
+                        pause_after_us: expire_pause_us(&read, self.changefeed.active_ttl_scans()),
                         ..Default::default()
                     },
                     None => Progress {
-                        rest_us: match self.config.expire_us {
+                        pause_after_us: match self.config.expire_us {
                             0 => EXPIRE_US,
                             set => set,
                         },
@@ -169,8 +169,8 @@ impl Shard {
                     },
                 };
                 let table = partition.state.table;
-                let deletes = match self.records() == Some(table) {
-                    true => Vec::from_iter(forget_records(table, &read.rows)),
+                let deletes = match self.records_table() == Some(table) {
+                    true => Vec::from_iter(delete_records(table, &read.rows)),
                     false => {
                         Vec::from_iter(read.rows.iter().filter_map(|row| delete_of(table, row)))
                     }
@@ -227,7 +227,7 @@ impl Shard {
 }
 
 /// The smallest key after `key`.
-fn behind(key: &[u8]) -> Bytes {
+fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
@@ -235,7 +235,7 @@ fn behind(key: &[u8]) -> Bytes {
 fn changes_until(read: &RowsRead, until_ms: u64, done: &Progress) -> (Vec<Change>, Progress) {
     let mut changes = Vec::new();
     let mut next = Progress {
-        rest_us: EMPTY_US,
+        pause_after_us: EMPTY_PAUSE_US,
         ..done.clone()
     };
     for row in &read.rows {
@@ -247,7 +247,7 @@ fn changes_until(read: &RowsRead, until_ms: u64, done: &Progress) -> (Vec<Change
         if made_ms > until_ms {
             break;
         }
-        next.rest_us = 0;
+        next.pause_after_us = 0;
         next.newest_ms = made_ms;
         next.at = row.key.slice(POSITION_AT..);
         next.logged = change.logged;
@@ -263,18 +263,18 @@ fn until_due_us(read: &RowsRead, until_ms: u64) -> u64 {
     let oldest = oldest.and_then(|row| Change::decode(row.value.clone()).ok());
     let made_ms = oldest.map_or(0, |change| Hybrid(change.stamp).wall_ms());
     let left_us = made_ms.saturating_sub(until_ms) * 1000;
-    left_us.clamp(SWEEP_US, TRIM_MAX_US)
+    left_us.clamp(GC_PAUSE_US, TRIM_MAX_US)
 }
 
 /// The pause after a page of a TTL scan, given the number of active scans. There is none while
 /// pages hold many expired items, or items could expire faster than they are deleted.
-fn expire_rest_us(read: &RowsRead, looks: usize) -> u64 {
+fn expire_pause_us(read: &RowsRead, scans: usize) -> u64 {
     let found = read.rows.iter().map(|row| row.key.len() + row.value.len());
-    let is_rich =
+    let has_many_expired =
         read.rows.len() >= EXPIRE_ROWS as usize || found.sum::<usize>() as u64 >= READ_BYTES / 2;
-    match is_rich {
+    match has_many_expired {
         true => 0,
-        false => EXPIRE_PAGE_US * looks.div_ceil(EXPIRE_LOOKS).max(1) as u64,
+        false => EXPIRE_PAGE_US * scans.div_ceil(FULL_PACE_SCANS).max(1) as u64,
     }
 }
 
@@ -296,7 +296,7 @@ fn delete_of(table: u64, row: &Row) -> Option<Operation> {
 
 /// Deletes expired transaction records with one command. Every transaction leaves a record, and
 /// their table has no index or stream.
-fn forget_records(table: u64, rows: &[Row]) -> Option<Operation> {
+fn delete_records(table: u64, rows: &[Row]) -> Option<Operation> {
     let forget = |row: &Row| {
         Some(Entry {
             row: row.key.clone(),
@@ -324,42 +324,42 @@ mod tests {
     }
 
     #[test]
-    fn expired_items_go_as_fast_as_they_are_found_and_are_looked_for_slowly() {
+    fn ttl_scan_pauses_only_when_few_items_expired() {
         let few = || read(EXPIRE_ROWS as usize - 1, vec![0; 100]);
-        for (read, looks, rest_us) in [
+        for (read, scans, pause_after_us) in [
             (few(), 0, EXPIRE_PAGE_US),
             (few(), 10, EXPIRE_PAGE_US),
             (few(), 40, 4 * EXPIRE_PAGE_US),
             (read(EXPIRE_ROWS as usize, vec![0; 100]), 40, 0),
             (read(2, vec![0; 100 << 10]), 40, 0),
         ] {
-            assert_eq!(expire_rest_us(&read, looks), rest_us, "{looks}");
+            assert_eq!(expire_pause_us(&read, scans), pause_after_us, "{scans}");
         }
     }
 
     #[test]
-    fn expired_records_go_together_as_the_versions_that_were_read() {
-        assert_eq!(forget_records(7, &[]), None);
+    fn deletes_expired_records_in_one_versioned_batch() {
+        assert_eq!(delete_records(7, &[]), None);
         let rows = read(2, record_of(Hybrid(5), b"").into()).rows;
         let entry = Entry {
             only_version: 5,
             ..Default::default()
         };
         assert_eq!(
-            forget_records(7, &rows),
+            delete_records(7, &rows),
             Some(entries_to(7, vec![entry; 2]))
         );
     }
 
     #[test]
-    fn the_end_of_a_log_is_not_read_again_before_it_is_due() {
+    fn trim_waits_until_oldest_change_is_due() {
         let change = Change {
             stamp: Hybrid::from_wall(100_000).0,
             ..Default::default()
         };
         let oldest = read(2, change.encode_to_vec());
         assert_eq!(until_due_us(&oldest, 40_000), 60_000_000);
-        assert_eq!(until_due_us(&oldest, 99_000), SWEEP_US);
+        assert_eq!(until_due_us(&oldest, 99_000), GC_PAUSE_US);
         assert_eq!(until_due_us(&oldest, 0), 100_000_000);
         let later = Change {
             stamp: Hybrid::from_wall(1_000_000_000).0,
@@ -367,6 +367,6 @@ mod tests {
         };
         let later = read(1, later.encode_to_vec());
         assert_eq!(until_due_us(&later, 0), TRIM_MAX_US);
-        assert_eq!(until_due_us(&RowsRead::default(), 0), SWEEP_US);
+        assert_eq!(until_due_us(&RowsRead::default(), 0), GC_PAUSE_US);
     }
 }

@@ -26,9 +26,9 @@ use crate::partition::feeds::{Feed, FeedKind, SWEEP};
 
 /// Ticks between trims of a change log. Trims are infrequent, because reads of the log must skip
 /// the deletion markers that each one leaves.
-const CUT_TICKS: u64 = 50;
+const TRIM_TICKS: u64 = 50;
 /// A log is trimmed sooner once tombstone GC has passed this many bytes.
-const CUT_BYTES: u64 = 256 << 10;
+const TRIM_BYTES: u64 = 256 << 10;
 
 pub(super) fn has_tombstone(operations: &[Operation]) -> bool {
     let mut entries = operations.iter().flat_map(|operation| match operation {
@@ -38,41 +38,46 @@ pub(super) fn has_tombstone(operations: &[Operation]) -> bool {
     entries.any(|entry| Record::parse(&entry.record).is_ok_and(|record| record.tombstone))
 }
 
-fn sweep_of(group: GroupId) -> TaskId {
+fn gc_task_of(group: GroupId) -> TaskId {
     TaskId {
         group,
         feed: SWEEP,
-        job: Job::Sweep,
+        job: Job::TombstoneGc,
     }
 }
 
 impl Shard {
     /// Advances tombstone GC to the slowest index if no change between them produced a tombstone.
-    pub(super) fn pass_unburied(&mut self, id: GroupId) {
-        if let Some(to) = self.unburied(id)
-            && let Some(sweep) = self.feeder.tasks.get_mut(&sweep_of(id))
+    pub(super) fn skip_changes_without_tombstones(&mut self, id: GroupId) {
+        if let Some(to) = self.gc_skip_target(id)
+            && let Some(gc) = self.changefeed.tasks.get_mut(&gc_task_of(id))
         {
-            sweep.done = to;
+            gc.done = to;
         }
     }
 
-    fn unburied(&self, id: GroupId) -> Option<Progress> {
+    fn gc_skip_target(&self, id: GroupId) -> Option<Progress> {
         let (term, partition) = self.leading(id)?;
-        let task = |id| self.feeder.tasks.get(&id).filter(|task| task.term == term);
-        let sweep = task(sweep_of(id)).filter(|sweep| sweep.is_idle())?;
+        let task = |id| {
+            self.changefeed
+                .tasks
+                .get(&id)
+                .filter(|task| task.term == term)
+        };
+        let gc = task(gc_task_of(id)).filter(|gc| gc.is_idle())?;
         let feeds = partition.state.feeds.iter();
         let mut indexes = feeds.filter(|feed| feed.kind() == FeedKind::Index);
         let slowest = indexes.clone().min_by_key(|feed| &feed.at)?;
-        let is_swept = |feed: &Feed| {
-            let fed = task(TaskId {
+        let has_no_tombstones = |feed: &Feed| {
+            let propagated = task(TaskId {
                 group: id,
                 feed: feed.id,
-                job: Job::Feed,
+                job: Job::Propagate,
             });
-            fed.is_some_and(|fed| fed.buried <= sweep.done.logged)
+            propagated.is_some_and(|propagated| propagated.last_tombstone <= gc.done.logged)
                 || active(Mutant::SweepsPastTombstones)
         };
-        (slowest.at > sweep.done.at && indexes.all(is_swept)).then(|| Progress {
+        (slowest.at > gc.done.at && indexes.all(has_no_tombstones)).then(|| Progress {
             at: slowest.at.clone(),
             logged: slowest.logged,
             ..Default::default()
@@ -80,15 +85,15 @@ impl Shard {
     }
 
     /// Whether a log with consumed changes should be trimmed now. If so, records the trim.
-    pub(super) fn is_time_to_cut(&mut self, id: GroupId) -> bool {
+    pub(super) fn should_trim_change_log(&mut self, id: GroupId) -> bool {
         // The periodic trim also covers consumers that have become idle.
-        let is_due = self.ticks.is_multiple_of(CUT_TICKS);
-        let Some(sweep) = self.feeder.tasks.get_mut(&sweep_of(id)) else {
+        let is_due = self.ticks.is_multiple_of(TRIM_TICKS);
+        let Some(gc) = self.changefeed.tasks.get_mut(&gc_task_of(id)) else {
             return is_due;
         };
-        let is_time = is_due || sweep.done.logged >= sweep.cut + CUT_BYTES;
+        let is_time = is_due || gc.done.logged >= gc.trimmed_at + TRIM_BYTES;
         if is_time {
-            sweep.cut = sweep.done.logged;
+            gc.trimmed_at = gc.done.logged;
         }
         is_time
     }
@@ -100,56 +105,60 @@ mod tests {
     use super::*;
     use crate::partition::feeds::position;
 
-    /// A leader whose sweep is at 70, and whose indexes are at 80 and 90; they have made their last tombstones by `buried`.
-    fn fed(buried: [u64; 2]) -> Shard {
+    /// A leader with tombstone GC at offset 70 and indexes at 80 and 90. `last_tombstone` holds the
+    /// offset of each index's last tombstone.
+    fn propagated(last_tombstone: [u64; 2]) -> Shard {
         let index = |id: u64| Feed {
             at: position(1, id, 0),
             logged: 10 * id,
             ..feed(id, FeedKind::Index)
         };
         let mut shard = leader(vec![index(8), index(9), feed(SWEEP, FeedKind::Sweep)]);
-        shard.work_feeds(GROUP);
-        let (term, _) = shard.leading(GROUP).expect("it leads");
-        for (feed, buried) in [8, 9].into_iter().zip(buried) {
-            let (group, job) = (GROUP, Job::Feed);
+        shard.start_changefeed_jobs(GROUP);
+        let (term, _) = shard.leading(GROUP).expect("the replica is the leader");
+        for (feed, last_tombstone) in [8, 9].into_iter().zip(last_tombstone) {
+            let (group, job) = (GROUP, Job::Propagate);
             let id = TaskId { group, feed, job };
-            shard.feeder.task(id, term, Progress::default).buried = buried;
+            shard
+                .changefeed
+                .task(id, term, Progress::default)
+                .last_tombstone = last_tombstone;
         }
         shard
     }
 
-    fn swept(mut shard: Shard) -> u64 {
-        shard.pass_unburied(GROUP);
-        shard.feeder.tasks[&sweep_of(GROUP)].done.logged
+    fn gc_offset(mut shard: Shard) -> u64 {
+        shard.skip_changes_without_tombstones(GROUP);
+        shard.changefeed.tasks[&gc_task_of(GROUP)].done.logged
     }
 
     #[test]
-    fn only_changes_without_tombstones_are_passed_and_only_those_that_all_indexes_have() {
-        assert_eq!(swept(fed([70, 0])), 80);
-        assert_eq!(swept(fed([71, 0])), 70);
-        assert_eq!(swept(fed([70, 71])), 70);
+    fn skips_only_propagated_changes_without_tombstones() {
+        assert_eq!(gc_offset(propagated([70, 0])), 80);
+        assert_eq!(gc_offset(propagated([71, 0])), 70);
+        assert_eq!(gc_offset(propagated([70, 71])), 70);
     }
 
     #[test]
-    fn what_an_earlier_leader_has_fed_is_read() {
-        let mut shard = fed([0, 0]);
-        shard.feeder.tasks.clear();
-        shard.work_feeds(GROUP);
-        assert_eq!(swept(shard), 70);
+    fn does_not_skip_changes_of_earlier_leader() {
+        let mut shard = propagated([0, 0]);
+        shard.changefeed.tasks.clear();
+        shard.start_changefeed_jobs(GROUP);
+        assert_eq!(gc_offset(shard), 70);
     }
 
     #[test]
-    fn a_log_is_cut_now_and_then_and_whenever_much_was_swept() {
-        let mut shard = fed([0, 0]);
-        let mut is_cut = |ticks, logged| {
+    fn trims_periodically_and_by_size() {
+        let mut shard = propagated([0, 0]);
+        let mut is_trimmed = |ticks, logged| {
             shard.ticks = ticks;
-            let sweep = shard.feeder.tasks.get_mut(&sweep_of(GROUP));
-            sweep.expect("a sweep").done.logged = logged;
-            shard.is_time_to_cut(GROUP)
+            let gc = shard.changefeed.tasks.get_mut(&gc_task_of(GROUP));
+            gc.expect("the GC task exists").done.logged = logged;
+            shard.should_trim_change_log(GROUP)
         };
-        assert!(!is_cut(1, 69 + CUT_BYTES));
-        assert!(is_cut(2, 70 + CUT_BYTES));
-        assert!(!is_cut(3, 71 + CUT_BYTES));
-        assert!(is_cut(CUT_TICKS, 71 + CUT_BYTES));
+        assert!(!is_trimmed(1, 69 + TRIM_BYTES));
+        assert!(is_trimmed(2, 70 + TRIM_BYTES));
+        assert!(!is_trimmed(3, 71 + TRIM_BYTES));
+        assert!(is_trimmed(TRIM_TICKS, 71 + TRIM_BYTES));
     }
 }

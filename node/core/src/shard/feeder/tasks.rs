@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::ripe::Ripe;
+use super::ripe::SafePoint;
 use crate::admission::background::Work;
 use crate::ids::GroupId;
 use crate::partition::feeds::Feed;
@@ -15,7 +15,7 @@ pub(super) const TOKEN: u64 = 1 << 63;
 /// all later changes.
 const BATCHES_MAX: usize = 4;
 /// The minimum time between the starts of overlapping batches, in µs.
-const BETWEEN_US: u64 = 10_000;
+const BATCH_INTERVAL_US: u64 = 10_000;
 /// The back-off before the second retry, in µs. It doubles each time. The first retry is immediate,
 /// because it uses the current partitions.
 const PAUSE_US: u64 = 10_000;
@@ -23,10 +23,10 @@ const PAUSE_MAX_US: u64 = 200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Job {
-    Feed,
-    Fill,
-    Sweep,
-    Settle,
+    Propagate,
+    Backfill,
+    TombstoneGc,
+    AwaitParent,
     Trim,
     Expire,
 }
@@ -36,9 +36,9 @@ impl Job {
     /// so the scheduler never delays them.
     pub(super) fn work(self) -> Option<Work> {
         match self {
-            Job::Fill => Some(Work::IndexBuild),
+            Job::Backfill => Some(Work::IndexBuild),
             Job::Expire => Some(Work::Expiry),
-            Job::Feed | Job::Sweep | Job::Settle | Job::Trim => None,
+            Job::Propagate | Job::TombstoneGc | Job::AwaitParent | Job::Trim => None,
         }
     }
 }
@@ -69,14 +69,14 @@ pub(super) struct Progress {
     pub(super) at: Bytes,
     pub(super) logged: u64,
     /// The pause before the next read, in µs.
-    pub(super) rest_us: u64,
+    pub(super) pause_after_us: u64,
     /// When the newest processed change was made, in ms.
     pub(super) newest_ms: u64,
 }
 
 impl Progress {
     /// The replicated position of a backfill in a partition that begins at `start`.
-    pub(super) fn of_fill(feed: &Feed, start: &Bytes) -> Progress {
+    pub(super) fn of_backfill(feed: &Feed, start: &Bytes) -> Progress {
         Progress {
             at: feed.fill.clone().max(start.clone()),
             ..Default::default()
@@ -84,9 +84,12 @@ impl Progress {
     }
 
     /// Sets the pause to `pause_us` if the read made no progress.
-    pub(super) fn rested(self, pause_us: u64) -> Progress {
-        let rest_us = if self.rest_us > 0 { pause_us } else { 0 };
-        Progress { rest_us, ..self }
+    pub(super) fn with_idle_pause(self, pause_us: u64) -> Progress {
+        let pause_after_us = if self.pause_after_us > 0 { pause_us } else { 0 };
+        Progress {
+            pause_after_us,
+            ..self
+        }
     }
 }
 
@@ -96,7 +99,7 @@ pub(super) struct Task {
     /// Whether a read is in flight.
     pub(super) reads: bool,
     /// When the last read started, in monotonic µs.
-    pub(super) asked_at: u64,
+    pub(super) read_started_at: u64,
     /// The batches in flight, in the order in which they were read.
     pub(super) batches: VecDeque<Batch>,
     /// Whether a read or a batch has failed. Once nothing is in flight, the task restarts from
@@ -110,12 +113,12 @@ pub(super) struct Task {
     pub(super) behind_ms: u64,
     /// Since when the parent is known to have sent all its changes, in monotonic ms.
     pub(super) sent_ms: Option<u64>,
-    pub(super) ripe: Ripe,
+    pub(super) safe_point: SafePoint,
     /// For propagation: no change that the task has read after this `logged` offset produced a
     /// tombstone. Changes from before the task started may have.
-    pub(super) buried: u64,
+    pub(super) last_tombstone: u64,
     /// For tombstone GC: its `logged` offset when the log was last trimmed in this term.
-    pub(super) cut: u64,
+    pub(super) trimmed_at: u64,
 }
 
 impl Task {
@@ -130,9 +133,9 @@ impl Task {
 
     /// Whether the task may start a read now.
     pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
-        let may_join = job == Job::Feed
+        let may_join = job == Job::Propagate
             && self.batches.len() < BATCHES_MAX
-            && now_us >= self.asked_at + BETWEEN_US;
+            && now_us >= self.read_started_at + BATCH_INTERVAL_US;
         !self.reads
             && !self.failed
             && now_us >= self.not_before
@@ -141,12 +144,12 @@ impl Task {
 
     /// Advances past the completed batches in read order, so that all changes before a checkpoint
     /// have reached the consumer. `logged` is the current end of the change log.
-    pub(super) fn settle(&mut self, logged: u64, now_us: u64) {
+    pub(super) fn advance(&mut self, logged: u64, now_us: u64) {
         let is_done = |batch: &Batch| batch.left == 0 && !batch.failed;
         while self.batches.front().is_some_and(is_done)
             && let Some(Batch { next, .. }) = self.batches.pop_front()
         {
-            self.not_before = now_us + next.rest_us;
+            self.not_before = now_us + next.pause_after_us;
             self.behind_ms = if next.logged < logged {
                 next.newest_ms
             } else {
@@ -173,7 +176,7 @@ impl Task {
 
 /// The changefeed jobs of the partitions that a reactor leads.
 #[derive(Debug, Default)]
-pub struct Feeder {
+pub struct ChangefeedWorker {
     pub(super) tasks: BTreeMap<TaskId, Task>,
     pub(super) reads: BTreeMap<u64, TaskId>,
     /// By request token: the task, and the read that the request was derived from.
@@ -182,15 +185,15 @@ pub struct Feeder {
     /// The tasks that have a step of background work in flight.
     pub(super) running: BTreeSet<TaskId>,
     /// The backfill that had the last turn.
-    pub(super) filled: Option<TaskId>,
+    pub(super) last_backfill: Option<TaskId>,
     /// After a failed page, no backfill continues before this time, in monotonic microseconds.
-    pub(super) fill_from: u64,
+    pub(super) backfill_not_before: u64,
     /// By index: until this time, it gets a turn only if no other index wants one. Its last page
     /// has failed, and the next may again block all backfills until it times out.
     pub(super) failing_until: BTreeMap<u64, u64>,
 }
 
-impl Feeder {
+impl ChangefeedWorker {
     pub fn is_token(token: u64) -> bool {
         token & TOKEN != 0
     }
@@ -213,8 +216,8 @@ impl Feeder {
             let done = begin();
             Task {
                 term,
-                buried: done.logged,
-                cut: done.logged,
+                last_tombstone: done.logged,
+                trimmed_at: done.logged,
                 done,
                 ..Default::default()
             }
@@ -227,16 +230,16 @@ impl Feeder {
     }
 
     /// The number of partitions with a TTL scan in progress.
-    pub(super) fn looked_through(&self) -> usize {
-        let looks = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
-        looks.filter(|(_, task)| !task.done.at.is_empty()).count()
+    pub(super) fn active_ttl_scans(&self) -> usize {
+        let scans = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
+        scans.filter(|(_, task)| !task.done.at.is_empty()).count()
     }
 
     /// The wall-clock time since which changes may be waiting for an index that passes the filter,
     /// or `None` if none are.
     pub(super) fn behind_since_ms(&self, is_read: impl Fn(TaskId) -> bool) -> Option<u64> {
         let tasks = self.tasks.iter();
-        let behind = tasks.filter(|(id, task)| id.job == Job::Feed && task.behind_ms > 0);
+        let behind = tasks.filter(|(id, task)| id.job == Job::Propagate && task.behind_ms > 0);
         behind
             .filter(|(id, _)| is_read(**id))
             .map(|(_, task)| task.behind_ms)
@@ -251,7 +254,7 @@ impl Feeder {
     }
 
     /// Drops the tasks of all groups except `groups`, which must be sorted.
-    pub(in crate::shard) fn keep_groups(&mut self, groups: &[GroupId]) {
+    pub(in crate::shard) fn retain_groups(&mut self, groups: &[GroupId]) {
         let tasks = self.tasks.keys();
         let others = tasks.filter(|task| groups.binary_search(&task.group).is_err());
         for task in others.copied().collect::<Vec<_>>() {
@@ -265,21 +268,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_waits_for_an_index_that_is_gone() {
-        let mut feeder = Feeder::default();
+    fn lag_ignores_deleted_indexes() {
+        let mut worker = ChangefeedWorker::default();
         for (feed, job, behind_ms) in [
-            (7, Job::Feed, 0),
-            (8, Job::Feed, 200),
-            (9, Job::Feed, 100),
-            (8, Job::Fill, 50),
+            (7, Job::Propagate, 0),
+            (8, Job::Propagate, 200),
+            (9, Job::Propagate, 100),
+            (8, Job::Backfill, 50),
         ] {
             let group = GroupId(2);
             let id = TaskId { group, feed, job };
-            feeder.task(id, 1, Progress::default).behind_ms = behind_ms;
+            worker.task(id, 1, Progress::default).behind_ms = behind_ms;
         }
-        assert_eq!(feeder.behind_since_ms(|_| true), Some(100));
-        assert_eq!(feeder.behind_since_ms(|id| id.feed != 9), Some(200));
-        assert_eq!(feeder.behind_since_ms(|id| id.feed == 7), None);
+        assert_eq!(worker.behind_since_ms(|_| true), Some(100));
+        assert_eq!(worker.behind_since_ms(|id| id.feed != 9), Some(200));
+        assert_eq!(worker.behind_since_ms(|id| id.feed == 7), None);
     }
 
     fn batch(read: u64, left: usize) -> Batch {
@@ -297,53 +300,56 @@ mod tests {
     }
 
     #[test]
-    fn a_position_moves_in_the_order_in_which_changes_were_read() {
+    fn checkpoint_advances_in_read_order() {
         let mut task = Task::default();
         task.batches.extend([batch(1, 1), batch(2, 0)]);
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.ahead().logged), (0, 2));
         task.batches[0].left = 0;
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.behind_ms), (2, 2));
     }
 
     #[test]
-    fn only_what_was_refused_and_all_behind_it_is_read_again() {
+    fn rereads_from_first_failed_batch() {
         let mut task = Task::default();
         task.batches.extend([batch(1, 1), batch(2, 0), batch(3, 0)]);
         (task.failed, task.batches[1].failed) = (true, true);
-        task.settle(9, 0);
-        assert!(!task.is_free(Job::Feed, u64::MAX), "one is on its way");
+        task.advance(9, 0);
+        assert!(
+            !task.is_free(Job::Propagate, u64::MAX),
+            "a batch is in flight"
+        );
         task.batches[0].left = 0;
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.ahead().logged), (1, 1));
-        assert!(task.is_free(Job::Feed, BETWEEN_US));
+        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
     }
 
     #[test]
-    fn a_slow_batch_keeps_later_changes_of_an_index_waiting_for_a_moment_only() {
+    fn slow_batch_delays_next_batch_briefly() {
         let mut task = Task::default();
         task.batches.push_back(batch(1, 1));
-        assert!(!task.is_free(Job::Feed, BETWEEN_US - 1));
-        assert!(task.is_free(Job::Feed, BETWEEN_US));
-        assert!(!task.is_free(Job::Fill, u64::MAX));
+        assert!(!task.is_free(Job::Propagate, BATCH_INTERVAL_US - 1));
+        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
+        assert!(!task.is_free(Job::Backfill, u64::MAX));
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
-        assert!(!task.is_free(Job::Feed, u64::MAX));
+        assert!(!task.is_free(Job::Propagate, u64::MAX));
     }
 
     #[test]
-    fn what_failed_is_tried_again_at_once_and_then_after_pauses_that_grow() {
+    fn retries_immediately_then_backs_off() {
         let mut task = Task::default();
         let fail = |task: &mut Task| {
             task.failed = true;
-            task.settle(9, 0);
+            task.advance(9, 0);
             task.not_before / 1000
         };
         let pauses: Vec<u64> = (0..8).map(|_| fail(&mut task)).collect();
         assert_eq!(pauses, [0, 10, 20, 40, 80, 160, 200, 200]);
         task.batches.push_back(batch(1, 0));
-        task.settle(9, 0);
-        assert_eq!(fail(&mut task), 0, "it has got on since");
+        task.advance(9, 0);
+        assert_eq!(fail(&mut task), 0, "progress resets the back-off");
     }
 }

@@ -19,13 +19,13 @@ use crate::wire::{Lead, RequestId};
 
 /// An election takes seconds, so the metadata lacks a leader for this long only if nodes are down,
 /// in µs.
-const UNGOVERNED_US: u64 = 60_000_000;
+const LEADERLESS_US: u64 = 60_000_000;
 /// Membership and load are checked at this interval even if nothing has changed, in µs.
-const LOOK_AGAIN_US: u64 = 5_000_000;
+const RECHECK_US: u64 = 5_000_000;
 /// The interval between load checks, in µs. A check is a pass over all partitions, so the interval
 /// grows by this much for every `GROUPS_PER_LOAD_INTERVAL` partitions.
-const RELIEVE_US: u64 = 500_000;
-const RELIEVE_GROUPS: u64 = 20_000;
+const LOAD_INTERVAL_US: u64 = 500_000;
+const GROUPS_PER_LOAD_INTERVAL: u64 = 20_000;
 
 impl Metadata {
     /// The scheduler's status of all groups, or `None` unless this replica is the serving leader.
@@ -33,7 +33,7 @@ impl Metadata {
         if !self.serving {
             return None;
         }
-        let mut governed = Governed {
+        let mut status = Governed {
             health: health(&self.state, &self.reports, now.mono_us),
             leaders: self.reports.leaders(),
             needed: permit::needed(&self.state, &self.reports, now.mono_us),
@@ -44,26 +44,26 @@ impl Metadata {
             moved_rate: self.progress.rate,
             cpu_us: self.reports.cpu_us(),
             blocked_splits: self.rejected_splits.blocked(&self.state),
-            hot_keys: self.relief.keys.clone(),
+            hot_keys: self.load_balancer.keys.clone(),
             index_builds: self.index_builds(),
             balance_due: self.balance.due.clone(),
-            leaders_due: self.relief.is_following_moves(),
+            leaders_due: self.load_balancer.is_following_moves(),
             ..Default::default()
         };
         for group in self.state.groups.keys() {
             let Some((node, report)) = self.reports.fresh(*group, now.mono_us) else {
                 continue;
             };
-            governed.close.extend(&report.healthy);
-            governed.hold.extend(report.members.iter().map(|m| m.node));
+            status.close.extend(&report.healthy);
+            status.hold.extend(report.members.iter().map(|m| m.node));
             let moving = (report.moving_bytes, report.bytes);
-            governed.moving.insert(*group, moving);
+            status.moving.insert(*group, moving);
             if let Some(heat) = &report.heat {
                 let heat = (node, heat.clone(), report.bytes);
-                governed.heats.insert(*group, heat);
+                status.heats.insert(*group, heat);
             }
         }
-        Some(governed)
+        Some(status)
     }
 
     /// The progress of all index builds. The list is empty unless this replica is the leader.
@@ -72,34 +72,34 @@ impl Metadata {
     }
 
     /// Records that the metadata has a leader, on this node or another.
-    fn note_governed(&mut self, now: Now) {
-        if now.mono_us > self.governed_at + UNGOVERNED_US {
-            self.governed_from = now.mono_us;
+    fn note_leader_present(&mut self, now: Now) {
+        if now.mono_us > self.has_leader_at + LEADERLESS_US {
+            self.has_leader_from = now.mono_us;
         }
-        self.governed_at = now.mono_us;
+        self.has_leader_at = now.mono_us;
     }
 
     /// Updates node states and target replicas. Call it in every tick, also on followers that hear
     /// from a leader.
-    pub fn govern(&mut self, group: &mut Group, now: Now) {
-        self.note_governed(now);
+    pub fn schedule(&mut self, group: &mut Group, now: Now) {
+        self.note_leader_present(now);
         if !self.serving || !group.may_propose() {
             return;
         }
         self.builds.update(&self.state, &self.reports, now.mono_us);
         for change in self.node_changes(now) {
-            self.want(group, Change::NodeChange(change));
+            self.propose_own(group, Change::NodeChange(change));
         }
-        if let Some(back) = self.finished_permit(now) {
-            self.want(group, Change::ReturnPermit(back));
+        if let Some(back) = self.finished_restart_lock(now) {
+            self.propose_own(group, Change::ReturnPermit(back));
         }
         // Planning takes a pass over all groups. Repeat it only after a change, or periodically for
         // conditions that depend on time.
-        let (revision, at_us) = self.settled_at;
-        if revision == self.state.revision() && now.mono_us < at_us + LOOK_AGAIN_US {
+        let (revision, at_us) = self.planned_at;
+        if revision == self.state.revision() && now.mono_us < at_us + RECHECK_US {
             return;
         }
-        self.settled_at = (self.state.revision(), now.mono_us);
+        self.planned_at = (self.state.revision(), now.mono_us);
         self.reports.retain(&self.state);
         let Ok(ring) = self.state.ring() else {
             return;
@@ -118,31 +118,33 @@ impl Metadata {
             self.progress.begin();
         }
         if !aims.is_empty() {
-            self.want(group, Change::Aim(Aims { aims }));
+            self.propose_own(group, Change::Aim(Aims { aims }));
         }
     }
 
     /// Balances load: proposes splits, and returns the leader transfers to request. A partition
     /// with fewer than `hot` requests per second is not split.
-    pub fn relieve(&mut self, group: &mut Group, hot: f64, now: Now) -> Vec<(NodeId, Lead)> {
+    pub fn balance_load(&mut self, group: &mut Group, hot: f64, now: Now) -> Vec<(NodeId, Lead)> {
         // Wait until all partition leaders have had time to report.
         let begins = self.served_from + DOWN_US;
-        let (revision, at_us) = self.relieved_at;
-        let is_calm = revision == self.state.revision()
-            && now.mono_us > self.reports.news_us() + LOOK_AGAIN_US;
-        let pause = match is_calm {
-            true => LOOK_AGAIN_US,
-            false => RELIEVE_US * (1 + self.state.groups.len() as u64 / RELIEVE_GROUPS),
+        let (revision, at_us) = self.load_checked_at;
+        let is_steady =
+            revision == self.state.revision() && now.mono_us > self.reports.news_us() + RECHECK_US;
+        let pause = match is_steady {
+            true => RECHECK_US,
+            false => {
+                LOAD_INTERVAL_US * (1 + self.state.groups.len() as u64 / GROUPS_PER_LOAD_INTERVAL)
+            }
         };
         if !self.serving || !group.may_propose() || now.mono_us < begins.max(at_us + pause) {
             return Vec::new();
         }
-        self.relieved_at = (self.state.revision(), now.mono_us);
+        self.load_checked_at = (self.state.revision(), now.mono_us);
         let reports = &self.reports;
         self.progress.update(&self.state, reports, now.mono_us);
         let mut leads = Vec::new();
         let steps = self
-            .relief
+            .load_balancer
             .steps(&self.state, &self.reports, hot, now.mono_us);
         for step in steps {
             match step {
@@ -177,7 +179,7 @@ impl Metadata {
                         member_version: record.member_version,
                         manual: false,
                     };
-                    self.want(group, Change::BeginSplit(split.placed()));
+                    self.propose_own(group, Change::BeginSplit(split.placed()));
                 }
             }
         }
@@ -186,7 +188,7 @@ impl Metadata {
 
     /// Gives partitions new placement tokens if the nodes are uneven, and returns how many. Call it
     /// before [`Self::schedule`], whose moves it may hold back.
-    pub fn even_out(&mut self, group: &mut Group, calm_us: u64, now: Now) -> u64 {
+    pub fn rebalance_tokens(&mut self, group: &mut Group, calm_us: u64, now: Now) -> u64 {
         if !self.serving || !group.may_propose() {
             return 0;
         }
@@ -202,7 +204,7 @@ impl Metadata {
             })
             .collect::<Vec<_>>();
         if was_holding && !self.balance.is_holding() {
-            self.settled_at = (0, 0);
+            self.planned_at = (0, 0);
         }
         let count = positions.len() as u64;
         if count > 0 {
@@ -211,7 +213,7 @@ impl Metadata {
                 nodes: Vec::new(),
                 positions,
             };
-            self.want(group, Change::ChangeRing(change));
+            self.propose_own(group, Change::ChangeRing(change));
         }
         count
     }
@@ -227,7 +229,7 @@ impl Metadata {
         // The whole cluster may have been off. A node that was down before gets as long to return
         // as one that goes down now.
         let waited_us = repair_after.saturating_mul(1000);
-        let begins = self.governed_from.saturating_add(waited_us);
+        let begins = self.has_leader_from.saturating_add(waited_us);
         // A node that holds the restart lock may stay down until the lock expires.
         let restarts = |node: &Node| {
             let mut permit = cluster.permit.iter();
@@ -277,7 +279,7 @@ impl Metadata {
     }
 
     /// Checks whether a node may take the restart lock. The error is the reason for the rejection.
-    pub(super) fn may_spare(&self, ask: &TakePermit, now: Now) -> Result<(), String> {
+    pub(super) fn check_restart_lock(&self, ask: &TakePermit, now: Now) -> Result<(), String> {
         let node = ask.permit.node;
         if let Some(out) = &self.state.cluster.permit {
             if out.node != node {
@@ -292,7 +294,7 @@ impl Metadata {
     }
 
     /// The restart lock to release, if its node has restarted and caught up, or was removed.
-    fn finished_permit(&self, now: Now) -> Option<ReturnPermit> {
+    fn finished_restart_lock(&self, now: Now) -> Option<ReturnPermit> {
         let out = self.state.cluster.permit.as_ref()?;
         let back = ReturnPermit {
             node: out.node,
@@ -322,7 +324,7 @@ impl Metadata {
 
     /// Proposes a change that the leader itself has decided on. If the proposal is dropped, a later
     /// check proposes it again.
-    pub(super) fn want(&mut self, group: &mut Group, change: Change) {
+    pub(super) fn propose_own(&mut self, group: &mut Group, change: Change) {
         self.own_requests += 1;
         // The id is unique across leaders, because a term has only one.
         let number = group.term() << 32 | self.own_requests & 0xffff_ffff;
@@ -353,7 +355,7 @@ mod tests {
     use crate::moves::example::{cluster, with_partitions};
 
     #[test]
-    fn a_node_is_given_up_in_time_and_once_others_can_take_over() {
+    fn marks_node_failed_once_others_can_take_over() {
         let changes = |nodes, mono_us| -> Vec<(u64, NodeEvent)> {
             let now = Now {
                 mono_us,
@@ -380,13 +382,17 @@ mod tests {
         let late = 2 * REPAIR_AFTER_MS * 1000;
         assert_eq!(changes(3, late), [(3, NodeEvent::Overdue)]);
         let shared = changes(5, late);
-        assert_eq!(shared, [(3, NodeEvent::Overdue)], "a zone");
+        assert_eq!(
+            shared,
+            [(3, NodeEvent::Overdue)],
+            "no other node of the zone can take over"
+        );
         assert_eq!(changes(6, late), [(3, NodeEvent::Lose)]);
-        assert_eq!(changes(6, 2 * DOWN_US), [], "all were off with it");
+        assert_eq!(changes(6, 2 * DOWN_US), [], "the whole cluster was down");
     }
 
     #[test]
-    fn a_node_is_waited_for_as_long_whoever_leads_and_longer_after_nobody_did() {
+    fn repair_delay_restarts_only_after_leaderless_gap() {
         let day_ms = 86_400_000;
         let mut state = cluster(6);
         state.cluster.settings = Some(Settings {
@@ -400,7 +406,7 @@ mod tests {
             mono_us,
             wall_ms: day_ms + 2,
         };
-        let (start, day_us) = (2 * UNGOVERNED_US, 1000 * day_ms);
+        let (start, day_us) = (2 * LEADERLESS_US, 1000 * day_ms);
         // Whether a newly elected leader marks the node failed, if there was no leader for `gap_us`
         // at noon.
         let is_lost_after = |state: &MetaState, gap_us: u64, end_us: u64| {
@@ -408,7 +414,7 @@ mod tests {
             let noon = start + day_us / 2;
             let heard = |from, to| (from..=to).step_by(10_000_000);
             for mono_us in heard(start, noon).chain(heard(noon + gap_us, end_us)) {
-                metadata.note_governed(at(mono_us));
+                metadata.note_leader_present(at(mono_us));
             }
             metadata.served_from = end_us - DOWN_US;
             let lost = |change: &NodeChange| (change.node, change.event()) == (3, NodeEvent::Lose);
@@ -416,9 +422,9 @@ mod tests {
         };
         let end = start + day_us + 1;
         assert!(!is_lost_after(&state, 1, end - 1));
-        assert!(is_lost_after(&state, UNGOVERNED_US / 2, end));
-        assert!(!is_lost_after(&state, 2 * UNGOVERNED_US, end));
-        assert!(is_lost_after(&state, 2 * UNGOVERNED_US, end + day_us));
+        assert!(is_lost_after(&state, LEADERLESS_US / 2, end));
+        assert!(!is_lost_after(&state, 2 * LEADERLESS_US, end));
+        assert!(is_lost_after(&state, 2 * LEADERLESS_US, end + day_us));
         let is_lost = |state: &MetaState| is_lost_after(state, 1, end);
         let permit = |expires_ms| Permit {
             node: 3,
@@ -426,13 +432,13 @@ mod tests {
             ..Default::default()
         };
         state.cluster.permit = Some(permit(day_ms + 3));
-        assert!(!is_lost(&state), "it restarts");
+        assert!(!is_lost(&state), "the node holds the restart lock");
         state.cluster.permit = Some(permit(day_ms + 2));
         assert!(is_lost(&state));
     }
 
     #[test]
-    fn who_is_overdue_is_waited_for_again_when_a_person_says_so() {
+    fn raising_repair_delay_clears_overdue() {
         let mut state = cluster(3);
         let away = state.nodes.get_mut(&3).unwrap();
         away.set_state(NodeState::Down);
@@ -458,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_permit_ends_once_peers_see_its_node_caught_up() {
+    fn releases_restart_lock_once_node_caught_up() {
         let ends = |node_state: NodeState, incarnation: u64, is_close: bool| {
             let mut state = with_partitions(cluster(3), 1);
             let node = state.nodes.get_mut(&1).unwrap();
@@ -489,16 +495,19 @@ mod tests {
                 mono_us: 1,
                 ..Default::default()
             };
-            metadata.finished_permit(now).is_some()
+            metadata.finished_restart_lock(now).is_some()
         };
         assert!(ends(NodeState::Up, 2, true));
         assert!(ends(NodeState::Draining, 2, true));
-        assert!(!ends(NodeState::Up, 2, false), "it lags behind");
-        assert!(!ends(NodeState::Up, 1, true), "it has yet to end");
-        assert!(!ends(NodeState::Down, 2, true), "it went again");
+        assert!(!ends(NodeState::Up, 2, false), "the node lags behind");
+        assert!(
+            !ends(NodeState::Up, 1, true),
+            "the node has not restarted yet"
+        );
+        assert!(!ends(NodeState::Down, 2, true), "the node is down again");
         assert!(
             ends(NodeState::Removed, 1, false),
-            "nobody waits for it any more"
+            "a removed node never returns"
         );
     }
 }

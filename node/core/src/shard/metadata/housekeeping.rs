@@ -11,17 +11,17 @@ use crate::time::Now;
 
 /// The current time, and the durations that lifecycle transitions depend on.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Timing {
     pub now: Now,
     pub phases: IndexPhases,
     /// The retention of stream records, in ms.
     pub stream_ms: u64,
 }
 
-impl Pace {
+impl Timing {
     /// The wall-clock time at which a stream is dropped, in ms: one retention period after its end,
     /// or never if it is active.
-    fn goes_at(&self, stream: &Stream) -> u64 {
+    fn drop_time_ms(&self, stream: &Stream) -> u64 {
         match stream.ended_ms {
             0 => u64::MAX,
             ended => ended.saturating_add(self.stream_ms),
@@ -56,31 +56,31 @@ impl Default for IndexPhases {
 
 impl Metadata {
     /// Records which new indexes and streams are ready in the partitions that a node leads.
-    pub fn on_feeds(&mut self, feeds: &[FeedReport]) {
+    pub fn on_consumers_ready(&mut self, feeds: &[FeedReport]) {
         for report in feeds {
             // A report from after a split covers only part of the recorded range, and the other
             // part is not known here yet.
             let known = self.state.groups.get(&report.group);
             if known.is_some_and(|group| report.range_version <= group.range_version) {
-                self.kept_at = None;
+                self.housekept_at = None;
                 let ready = report.ready.iter().map(|feed| (report.group, *feed));
-                self.fed.extend(ready);
+                self.ready_consumers.extend(ready);
             }
         }
     }
 
     /// Whether a change log consumer is ready in every partition of a table.
-    fn is_fed(&self, table: u64, reader: u64) -> bool {
+    fn is_consumer_ready(&self, table: u64, consumer: u64) -> bool {
         let mut groups = self.state.groups_of(table);
-        groups.all(|group| self.fed.contains(&(group.id, reader)))
+        groups.all(|group| self.ready_consumers.contains(&(group.id, consumer)))
     }
 
     /// Adds the changes that advance a table's indexes and streams to `changes`.
-    fn keep_readers(
+    fn advance_consumers(
         &self,
         table: &Table,
         drop_tables: bool,
-        pace: &Pace,
+        timing: &Timing,
         changes: &mut Vec<Change>,
     ) {
         let id = |index| IndexId {
@@ -91,17 +91,17 @@ impl Metadata {
         // active or gone may proceed immediately.
         let (mut steps, mut settled) = (Vec::new(), true);
         for index in table.indexes.iter().filter(|index| !index.local) {
-            let is_filled = || self.is_fed(table.id, index.id);
+            let is_backfilled = || self.is_consumer_ready(table.id, index.id);
             let step = match index.state() {
                 // The index of a small table becomes active before any client sees the backfill.
-                TableState::Creating if index.vector.is_none() && is_filled() => {
+                TableState::Creating if index.vector.is_none() && is_backfilled() => {
                     Some(Change::IndexReady(id(index.id)))
                 }
-                TableState::Creating if !self.has_lasted(index, pace) => None,
+                TableState::Creating if !self.phase_has_elapsed(index, timing) => None,
                 TableState::Creating if index.allocating => {
                     Some(Change::IndexAllocated(id(index.id)))
                 }
-                TableState::Creating if is_filled() => Some(Change::IndexReady(id(index.id))),
+                TableState::Creating if is_backfilled() => Some(Change::IndexReady(id(index.id))),
                 TableState::Deleting if drop_tables => Some(Change::DropIndex(id(index.id))),
                 _ => None,
             };
@@ -111,45 +111,46 @@ impl Metadata {
         let mut streams = table.streams.iter();
         let ready = table.state() == TableState::Updating
             && settled
-            && streams.all(|stream| stream.ended_ms > 0 || self.is_fed(table.id, stream.id));
+            && streams
+                .all(|stream| stream.ended_ms > 0 || self.is_consumer_ready(table.id, stream.id));
         // The order matters. A client that sees an index active may change the table immediately,
         // and a deleted index must be gone once the table is ready.
-        let (filled, others): (Vec<Change>, Vec<Change>) = steps
+        let (backfilled, others): (Vec<Change>, Vec<Change>) = steps
             .into_iter()
             .partition(|step| matches!(step, Change::IndexReady(_)));
         changes.extend(others);
         if ready {
             changes.push(Change::TableReady(table.id));
         }
-        changes.extend(filled);
-        changes.extend(drop_streams(table, pace));
+        changes.extend(backfilled);
+        changes.extend(drop_streams(table, timing));
     }
 
     /// Adds the changes that advance a table's deletion to `changes`. Its streams are retained for
     /// their usual time, unless a disk that holds them is low on space. Users delete tables to free
     /// space, and on such a disk a partition could not even commit the deletion of its items.
-    fn keep_deleted(&self, table: &Table, pace: &Pace, changes: &mut Vec<Change>) {
+    fn advance_deletion(&self, table: &Table, timing: &Timing, changes: &mut Vec<Change>) {
         let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
-        let is_in_the_way =
+        let blocks_space =
             self.reports.any_crowded() && members.any(|member| self.reports.crowded(member.node));
-        if table.streams.is_empty() || is_in_the_way {
+        if table.streams.is_empty() || blocks_space {
             changes.push(Change::DropTable(table.id));
         } else if table.is_deleted() {
-            changes.extend(drop_streams(table, pace));
+            changes.extend(drop_streams(table, timing));
         } else {
-            let (table, at_ms) = (table.id, pace.now.wall_ms);
+            let (table, at_ms) = (table.id, timing.now.wall_ms);
             changes.push(Change::EndTable(EndTable { table, at_ms }));
         }
     }
 
     /// Whether the current phase of a new index has lasted for its minimum duration.
-    fn has_lasted(&self, index: &Index, pace: &Pace) -> bool {
+    fn phase_has_elapsed(&self, index: &Index, timing: &Timing) -> bool {
         let least = match index.allocating {
-            true => pace.phases.allocation_us,
-            false => pace.phases.filling_us,
+            true => timing.phases.allocation_us,
+            false => timing.phases.filling_us,
         };
         match self.phases.get(&index.id) {
-            Some((_, since)) => pace.now.mono_us >= since.saturating_add(least),
+            Some((_, since)) => timing.now.mono_us >= since.saturating_add(least),
             None => !index.is_building(),
         }
     }
@@ -172,7 +173,7 @@ impl Metadata {
 
     /// Whether all partitions of a new table and its indexes have leaders, and all its change log
     /// consumers are ready.
-    fn is_made(&self, table: &Table) -> bool {
+    fn is_created(&self, table: &Table) -> bool {
         let keyspaces = table
             .indexes
             .iter()
@@ -186,62 +187,67 @@ impl Metadata {
         keyspaces.chain([table.id]).all(led)
             && table
                 .readers()
-                .all(|(reader, _)| self.is_fed(table.id, reader))
+                .all(|(consumer, _)| self.is_consumer_ready(table.id, consumer))
     }
 
     /// Proposes the lifecycle changes that are due, such as activating new tables and dropping
     /// deleted ones.
-    pub fn housekeeping(&mut self, group: &mut Group, drop_tables: bool, pace: &Pace) {
+    pub fn housekeeping(&mut self, group: &mut Group, drop_tables: bool, timing: &Timing) {
         let revision = self.state.revision();
-        let is_kept = |(at, until_ms): (u64, u64)| at == revision && pace.now.wall_ms < until_ms;
-        if !self.serving || !group.may_propose() || self.kept_at.is_some_and(is_kept) {
+        let is_current =
+            |(at, until_ms): (u64, u64)| at == revision && timing.now.wall_ms < until_ms;
+        if !self.serving || !group.may_propose() || self.housekept_at.is_some_and(is_current) {
             return;
         }
-        self.note_phases(pace.now);
+        self.note_phases(timing.now);
         let applied = self.replica.applied_index;
-        self.readied.retain(|_, index| *index > applied);
+        self.proposed_ready.retain(|_, index| *index > applied);
         let mut changes = Vec::new();
         for table in self.state.tables.values() {
             match table.state() {
-                TableState::Creating if self.is_made(table) => {
+                TableState::Creating if self.is_created(table) => {
                     changes.push(Change::TableReady(table.id));
                 }
                 TableState::Active | TableState::Updating => {
-                    self.keep_readers(table, drop_tables, pace, &mut changes);
+                    self.advance_consumers(table, drop_tables, timing, &mut changes);
                 }
                 TableState::Deleting | TableState::Deleted if drop_tables => {
-                    self.keep_deleted(table, pace, &mut changes);
+                    self.advance_deletion(table, timing, &mut changes);
                 }
                 _ => {}
             }
         }
         let groups = &self.state.groups;
         self.led.retain(|g| groups.contains_key(g));
-        self.fed.retain(|(g, _)| groups.contains_key(g));
+        self.ready_consumers.retain(|(g, _)| groups.contains_key(g));
         // A phase ends without a new revision, so keep checking while any is running.
         if changes.is_empty() && drop_tables && self.phases.is_empty() {
             let streams = self.state.tables.values().flat_map(|table| &table.streams);
-            let until_ms = streams.map(|s| pace.goes_at(s)).min().unwrap_or(u64::MAX);
-            self.kept_at = Some((revision, until_ms));
+            let until_ms = streams
+                .map(|s| timing.drop_time_ms(s))
+                .min()
+                .unwrap_or(u64::MAX);
+            self.housekept_at = Some((revision, until_ms));
         }
         for change in changes {
             let ready = match change {
                 Change::TableReady(table) => Some(table),
                 _ => None,
             };
-            if ready.is_some_and(|table| self.readied.contains_key(&table)) {
+            if ready.is_some_and(|table| self.proposed_ready.contains_key(&table)) {
                 continue;
             }
-            self.want(group, change);
+            self.propose_own(group, change);
             let index = group.last_index();
-            self.readied.extend(ready.map(|table| (table, index)));
+            self.proposed_ready
+                .extend(ready.map(|table| (table, index)));
         }
     }
 }
 
 /// Drops the streams of a table whose records have all expired.
-fn drop_streams(table: &Table, pace: &Pace) -> impl Iterator<Item = Change> {
-    let is_over = |stream: &&Stream| pace.goes_at(stream) <= pace.now.wall_ms;
+fn drop_streams(table: &Table, timing: &Timing) -> impl Iterator<Item = Change> {
+    let is_over = |stream: &&Stream| timing.drop_time_ms(stream) <= timing.now.wall_ms;
     let over = table.streams.iter().filter(is_over);
     over.map(|stream| {
         let (table, index) = (table.id, stream.id);
@@ -262,8 +268,8 @@ mod tests {
     use crate::partition::command::ReplicaState;
     use crate::partition::feeds::STREAM_KEPT_MS;
 
-    fn pace(mono_us: u64) -> Pace {
-        Pace {
+    fn timing(mono_us: u64) -> Timing {
+        Timing {
             now: Now {
                 mono_us,
                 ..Default::default()
@@ -277,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn each_phase_lasts_its_least_time() {
+    fn phases_last_their_minimum_duration() {
         let mut index = Index {
             id: 9,
             backfilling: true,
@@ -296,30 +302,30 @@ mod tests {
         };
         set(&mut metadata, &index);
         assert!(
-            !metadata.has_lasted(&index, &pace(50)),
-            "it is not known yet"
+            !metadata.phase_has_elapsed(&index, &timing(50)),
+            "the phase has not been observed yet"
         );
-        metadata.note_phases(pace(50).now);
-        metadata.note_phases(pace(59).now);
-        assert!(!metadata.has_lasted(&index, &pace(59)));
-        assert!(metadata.has_lasted(&index, &pace(60)));
+        metadata.note_phases(timing(50).now);
+        metadata.note_phases(timing(59).now);
+        assert!(!metadata.phase_has_elapsed(&index, &timing(59)));
+        assert!(metadata.phase_has_elapsed(&index, &timing(60)));
         // The backfill phase has its own duration, counted from when the leader observes it.
         index.allocating = false;
         set(&mut metadata, &index);
-        metadata.note_phases(pace(70).now);
-        assert!(!metadata.has_lasted(&index, &pace(169)));
-        assert!(metadata.has_lasted(&index, &pace(170)));
+        metadata.note_phases(timing(70).now);
+        assert!(!metadata.phase_has_elapsed(&index, &timing(169)));
+        assert!(metadata.phase_has_elapsed(&index, &timing(170)));
         // An index that is created with its table has no phases. Finished phases are forgotten.
         index.backfilling = false;
-        assert!(metadata.has_lasted(
+        assert!(metadata.phase_has_elapsed(
             &Index {
                 id: 8,
                 ..index.clone()
             },
-            &pace(0)
+            &timing(0)
         ));
         set(&mut metadata, &index);
-        metadata.note_phases(pace(200).now);
+        metadata.note_phases(timing(200).now);
         assert!(metadata.phases.is_empty());
     }
 
@@ -332,7 +338,7 @@ mod tests {
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
         let (id, replica, now) = (GroupId::META, ReplicaId(1), Now::default());
         let group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now);
-        let mut group = group.expect("a group");
+        let mut group = group.expect("the group starts");
         group.campaign(now);
         let mut metadata = Metadata::new(ReplicaState::default(), MetaState::default());
         metadata.state.tables.insert(table.id, table);
@@ -341,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_stream_goes_when_nothing_of_it_is_shown_any_more() {
+    fn drops_ended_stream_after_retention() {
         let ended_ms = 1_000;
         let stream = |id, ended_ms| Stream {
             id,
@@ -354,28 +360,31 @@ mod tests {
             streams: vec![stream(5, ended_ms), stream(6, 0)],
             ..Default::default()
         });
-        let at = |wall_ms| Pace {
+        let at = |wall_ms| Timing {
             now: Now {
                 wall_ms,
                 ..Default::default()
             },
-            ..pace(0)
+            ..timing(0)
         };
-        let mut wants = |wall_ms| {
+        let mut proposals = |wall_ms| {
             let before = group.last_index();
             metadata.housekeeping(&mut group, true, &at(wall_ms));
             group.last_index() - before
         };
         let end = ended_ms + STREAM_KEPT_MS;
-        assert_eq!([wants(ended_ms), wants(end - 1), wants(end)], [0, 0, 1]);
+        assert_eq!(
+            [proposals(ended_ms), proposals(end - 1), proposals(end)],
+            [0, 0, 1]
+        );
         let mut changes = Vec::new();
-        metadata.keep_readers(&metadata.state.tables[&1], true, &at(end), &mut changes);
+        metadata.advance_consumers(&metadata.state.tables[&1], true, &at(end), &mut changes);
         let gone = IndexId { table: 1, index: 5 };
         assert_eq!(changes, [Change::DropStream(gone)]);
     }
 
     #[test]
-    fn streams_of_a_deleted_table_stay_unless_their_disk_is_nearly_full() {
+    fn retains_streams_of_deleted_table_unless_low_on_space() {
         let (mut metadata, mut group) = leading(Table {
             id: 1,
             state: TableState::Deleted as i32,
@@ -395,7 +404,7 @@ mod tests {
             ..Default::default()
         };
         metadata.state.groups.insert(7, partition);
-        let mut wants = |node, crowded| {
+        let mut proposals = |node, crowded| {
             metadata.state.nodes.insert(node, records::Node::default());
             let report = NodeReport {
                 node,
@@ -404,32 +413,35 @@ mod tests {
             };
             metadata.on_report(&mut group, report, Now::default());
             let before = group.last_index();
-            metadata.housekeeping(&mut group, true, &pace(0));
+            metadata.housekeeping(&mut group, true, &timing(0));
             group.last_index() - before
         };
-        assert_eq!([wants(2, false), wants(3, true), wants(2, true)], [0, 0, 1]);
+        assert_eq!(
+            [proposals(2, false), proposals(3, true), proposals(2, true)],
+            [0, 0, 1]
+        );
     }
 
     #[test]
-    fn that_a_table_is_ready_is_said_once() {
+    fn proposes_table_ready_once() {
         let (mut metadata, mut group) = leading(Table {
             id: 1,
             state: TableState::Updating as i32,
             ..Default::default()
         });
-        let mut wants = |metadata: &mut Metadata| {
+        let mut proposals = |metadata: &mut Metadata| {
             let before = group.last_index();
-            metadata.housekeeping(&mut group, true, &pace(0));
+            metadata.housekeeping(&mut group, true, &timing(0));
             group.last_index() - before
         };
-        assert_eq!([wants(&mut metadata), wants(&mut metadata)], [1, 0]);
+        assert_eq!([proposals(&mut metadata), proposals(&mut metadata)], [1, 0]);
         // The change was applied, and the table has been updated again since.
         metadata.replica.applied_index = 2;
-        assert_eq!(wants(&mut metadata), 1);
+        assert_eq!(proposals(&mut metadata), 1);
     }
 
     #[test]
-    fn a_part_of_a_table_speaks_for_no_other() {
+    fn consumer_readiness_waits_for_split_children() {
         let (mut metadata, _) = leading(Table {
             id: 1,
             ..Default::default()
@@ -440,21 +452,21 @@ mod tests {
             range_version,
             ..Default::default()
         };
-        let says = |group, range_version| FeedReport {
+        let report = |group, range_version| FeedReport {
             group,
             ready: vec![9],
             range_version,
         };
         metadata.state.groups.insert(7, record(7, 1));
         // The partition has split, and the child has no record yet.
-        metadata.on_feeds(&[says(7, 2)]);
-        assert!(!metadata.is_fed(1, 9));
+        metadata.on_consumers_ready(&[report(7, 2)]);
+        assert!(!metadata.is_consumer_ready(1, 9));
         for group in [7, 8] {
             metadata.state.groups.insert(group, record(group, 2));
         }
-        metadata.on_feeds(&[says(7, 2)]);
-        assert!(!metadata.is_fed(1, 9));
-        metadata.on_feeds(&[says(8, 2)]);
-        assert!(metadata.is_fed(1, 9));
+        metadata.on_consumers_ready(&[report(7, 2)]);
+        assert!(!metadata.is_consumer_ready(1, 9));
+        metadata.on_consumers_ready(&[report(8, 2)]);
+        assert!(metadata.is_consumer_ready(1, 9));
     }
 }

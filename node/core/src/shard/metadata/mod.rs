@@ -2,7 +2,7 @@
 //! responds to requests and notifies watchers.
 //!
 //! # Modules
-//! - `govern`: the leader's scheduling loop, for nodes, replicas and load.
+//! - `schedule`: the leader's scheduling loop, for nodes, replicas and load.
 //! - `housekeeping`: the lifecycle of tables, indexes and streams.
 //! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
 
@@ -21,7 +21,7 @@ pub use self::blocked_splits::BlockedSplits;
 use self::blocked_splits::RejectedSplits;
 use self::builds::Builds;
 pub use self::builds::IndexBuild;
-pub use self::housekeeping::{IndexPhases, Pace};
+pub use self::housekeeping::{IndexPhases, Timing};
 use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
@@ -118,21 +118,21 @@ pub struct Metadata {
     /// Partitions reported to have a leader.
     led: BTreeSet<u64>,
     /// The pairs of partition and consumer (an index or a stream) that were reported ready.
-    fed: BTreeSet<(u64, u64)>,
+    ready_consumers: BTreeSet<(u64, u64)>,
     /// By new index: whether it is in the allocation phase, and when this leader first saw the
     /// current phase, in monotonic µs.
     phases: BTreeMap<u64, (bool, u64)>,
     /// By table: the log index of the proposed `TableReady`, until it is applied. A second proposal
     /// could be applied after a later update, and wrongly mark that update complete.
-    readied: BTreeMap<u64, u64>,
+    proposed_ready: BTreeMap<u64, u64>,
     own_requests: u64,
     /// The number of applied commands that name their proposer.
     #[cfg(feature = "next")]
     pub next_commands: u64,
     pub reports: Reports,
-    relief: Relief,
+    load_balancer: Relief,
     /// The revision and the time of the last load check, in monotonic µs.
-    relieved_at: (u64, u64),
+    load_checked_at: (u64, u64),
     balance: Balance,
     progress: Progress,
     builds: Builds,
@@ -140,14 +140,14 @@ pub struct Metadata {
     served_from: u64,
     /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
     /// in monotonic µs.
-    governed_from: u64,
+    has_leader_from: u64,
     /// When the metadata was last known to have a leader, in monotonic µs.
-    governed_at: u64,
+    has_leader_at: u64,
     /// The revision at which no table needed a lifecycle change, and the wall-clock time at which
     /// the next ended stream is dropped, in ms.
-    kept_at: Option<(u64, u64)>,
+    housekept_at: Option<(u64, u64)>,
     /// The revision and the time at which target replicas were last planned, in monotonic µs.
-    settled_at: (u64, u64),
+    planned_at: (u64, u64),
 }
 
 impl Metadata {
@@ -167,23 +167,23 @@ impl Metadata {
             waiting: Vec::new(),
             watchers: BTreeMap::new(),
             led: BTreeSet::new(),
-            fed: BTreeSet::new(),
+            ready_consumers: BTreeSet::new(),
             phases: BTreeMap::new(),
-            readied: BTreeMap::new(),
+            proposed_ready: BTreeMap::new(),
             own_requests: 0,
             #[cfg(feature = "next")]
             next_commands: 0,
             reports: Reports::default(),
-            relief: Relief::default(),
-            relieved_at: (0, 0),
+            load_balancer: Relief::default(),
+            load_checked_at: (0, 0),
             balance: Balance::default(),
             progress: Progress::default(),
             builds: Builds::default(),
             served_from: 0,
-            governed_from: 0,
-            governed_at: 0,
-            kept_at: None,
-            settled_at: (0, 0),
+            has_leader_from: 0,
+            has_leader_at: 0,
+            housekept_at: None,
+            planned_at: (0, 0),
         }
     }
 
@@ -209,10 +209,10 @@ impl Metadata {
     ) {
         let leader = group.leader().map_or(0, |(_, n)| n.0);
         if !group.may_propose() {
-            return sends.push((to, refused(request.id, MetaRefusal::NotLeader, leader)));
+            return sends.push((to, rejection(request.id, MetaRefusal::NotLeader, leader)));
         }
         if self.proposed.len() + self.waiting.len() >= REQUESTS_MAX {
-            return sends.push((to, refused(request.id, MetaRefusal::Limit, leader)));
+            return sends.push((to, rejection(request.id, MetaRefusal::Limit, leader)));
         }
         if !self.serving {
             self.waiting.push((request, to));
@@ -235,8 +235,8 @@ impl Metadata {
         }
         if let Some(Change::TakePermit(ask)) = &mut request.change {
             ask.now_ms = now.wall_ms;
-            if let Err(why) = self.may_spare(ask, now) {
-                return sends.push((to, told(id, MetaRefusal::Refused, why)));
+            if let Err(why) = self.check_restart_lock(ask, now) {
+                return sends.push((to, rejection_with_message(id, MetaRefusal::Refused, why)));
             }
         }
         if let Some(Change::NodeChange(change)) = request.change
@@ -244,7 +244,10 @@ impl Metadata {
             && let Err(why) =
                 permit::holds_nothing(&self.state, &self.reports, change.node, now.mono_us)
         {
-            return sends.push((to, told(id, MetaRefusal::Refused, why.to_string())));
+            return sends.push((
+                to,
+                rejection_with_message(id, MetaRefusal::Refused, why.to_string()),
+            ));
         }
         if let Some(Change::BeginSplit(split)) = request.change {
             request.change = Some(Change::BeginSplit(split.placed()));
@@ -253,23 +256,23 @@ impl Metadata {
         self.sign(group, &mut request);
         match propose(group, request) {
             Some((index, term)) => drop(self.proposed.insert(index, (id, to, term))),
-            None => sends.push((to, refused(id, MetaRefusal::NotLeader, leader))),
+            None => sends.push((to, rejection(id, MetaRefusal::NotLeader, leader))),
         }
     }
 
-    pub fn on_turn(&mut self, group: &Group, sends: &mut Sends) {
+    pub fn on_role_change(&mut self, group: &Group, sends: &mut Sends) {
         if group.is_leader() {
             return;
         }
         self.serving = false;
         self.watchers.clear();
-        self.kept_at = None;
+        self.housekept_at = None;
         self.led.clear();
-        self.fed.clear();
+        self.ready_consumers.clear();
         self.phases.clear();
-        self.readied.clear();
+        self.proposed_ready.clear();
         self.reports.clear();
-        self.relief.clear();
+        self.load_balancer.clear();
         self.balance.clear();
         self.progress = Progress::default();
         self.builds = Builds::default();
@@ -281,7 +284,7 @@ impl Metadata {
             .into_iter()
             .map(|(request, to)| (request.id, to));
         for (id, to) in proposed.chain(waiting) {
-            sends.push((to, refused(id, MetaRefusal::NotLeader, leader)));
+            sends.push((to, rejection(id, MetaRefusal::NotLeader, leader)));
         }
     }
 
@@ -314,12 +317,12 @@ impl Metadata {
         if group.is_leader() && last.term == group.term() && !self.serving {
             self.serving = true;
             self.served_from = now.mono_us;
-            self.settled_at = (0, 0);
+            self.planned_at = (0, 0);
             if active(Mutant::PermitForgotten)
                 && let Some(out) = self.state.cluster.permit.clone()
             {
                 let (node, incarnation) = (out.node, out.incarnation);
-                self.want(
+                self.propose_own(
                     group,
                     Change::ReturnPermit(ReturnPermit { node, incarnation }),
                 );
@@ -330,7 +333,7 @@ impl Metadata {
         }
         let changed = self.state.revision() != before;
         if changed && self.serving {
-            self.feed(group, now, sends);
+            self.notify_watchers(group, now, sends);
         }
         changed
     }
@@ -378,7 +381,7 @@ impl Metadata {
                         leader: 0,
                     })
                 }
-                _ => refused(id, MetaRefusal::NotLeader, 0),
+                _ => rejection(id, MetaRefusal::NotLeader, 0),
             };
             sends.push((to, reply));
         }
@@ -424,7 +427,7 @@ impl Metadata {
         ));
     }
 
-    fn feed(&mut self, group: &Group, now: Now, sends: &mut Sends) {
+    fn notify_watchers(&mut self, group: &Group, now: Now, sends: &mut Sends) {
         let leader = group.leader().map_or(0, |(_, n)| n.0);
         self.watchers.retain(|node, watcher| {
             if watcher.until <= now.mono_us {
@@ -457,11 +460,11 @@ impl Metadata {
             return;
         }
         if report.crowded && !self.reports.crowded(report.node) {
-            self.kept_at = None;
+            self.housekept_at = None;
         }
         for group in &report.leads {
             if self.state.groups.contains_key(group) {
-                self.kept_at = None;
+                self.housekept_at = None;
                 self.led.insert(*group);
             }
         }
@@ -473,7 +476,7 @@ impl Metadata {
             .collect::<Vec<_>>();
         self.reports.take(report, &self.state, now.mono_us);
         if !groups.is_empty() {
-            self.want(group, Change::Follow(Follow { groups }));
+            self.propose_own(group, Change::Follow(Follow { groups }));
         }
     }
 
@@ -498,7 +501,7 @@ fn is_caught_up(page: &MetaEvents) -> bool {
     !page.partial && page.revision >= page.latest
 }
 
-fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
+fn rejection_with_message(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
     Kind::MetaReply(MetaReply {
         id,
         outcome: Outcome {
@@ -510,7 +513,7 @@ fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
     })
 }
 
-fn refused(id: RequestId, refusal: MetaRefusal, leader: u64) -> Kind {
+fn rejection(id: RequestId, refusal: MetaRefusal, leader: u64) -> Kind {
     Kind::MetaReply(MetaReply {
         id,
         outcome: Outcome {

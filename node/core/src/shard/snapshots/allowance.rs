@@ -33,9 +33,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_that_sends_alone_has_all_and_all_together_have_no_more() {
-        let allowance = Allowance::default();
-        let part = |shard, sends| allowance.part(1600, shard, 16, sends);
+    fn divides_limit_among_sending_reactors() {
+        let bandwidth = Allowance::default();
+        let part = |shard, sends| bandwidth.part(1600, shard, 16, sends);
         assert_eq!(part(3, false), 100);
         assert_eq!(part(3, true), 1600);
         assert_eq!(part(4, true), 800);
@@ -43,6 +43,6 @@ mod tests {
         assert_eq!(part(5, false), 100);
         assert_eq!(part(4, false), 100);
         assert_eq!(part(3, true), 1600);
-        assert_eq!(allowance.part(0, 3, 16, true), 0, "no limit");
+        assert_eq!(bandwidth.part(0, 3, 16, true), 0, "no limit");
     }
 }

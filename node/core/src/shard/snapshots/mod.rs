@@ -24,7 +24,7 @@ use crate::store::Keyspace;
 
 pub use allowance::Allowance;
 pub use receive::{Received, Receivers};
-pub use send::{Senders, Sent};
+pub use send::{SenderAction, Senders};
 
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -36,9 +36,9 @@ const TRANSFERS_MAX: usize = 4;
 /// The maximum number of outgoing transfers of one kind: for moves, or for lagging replicas. A
 /// lagging replica thus never waits for slow moves, and moves never wait for replicas on a full
 /// disk, which accept nothing.
-const ALIKE_MAX: usize = TRANSFERS_MAX - 1;
+const TRANSFERS_PER_KIND_MAX: usize = TRANSFERS_MAX - 1;
 /// A transfer fails if the peer is silent for this long, in µs.
-const GIVE_UP_US: u64 = 10_000_000;
+const TIMEOUT_US: u64 = 10_000_000;
 
 fn keyspace_number(keyspace: Keyspace) -> u32 {
     match keyspace {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft::eraftpb;
 
-use super::{GIVE_UP_US, TRANSFERS_MAX, WINDOW, keyspace_of};
+use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW, keyspace_of};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
@@ -16,7 +16,7 @@ use crate::wire::{SnapshotAck, SnapshotChunk};
 
 /// An incoming snapshot.
 #[derive(Debug)]
-pub struct Receiving {
+pub struct IncomingSnapshot {
     transfer: u64,
     from: NodeId,
     next: u64,
@@ -34,7 +34,7 @@ pub struct Receiving {
 /// The error for a chunk that no correct sender produces.
 struct Malformed;
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Stages the next chunk in order. Returns the Raft message if it is the last one.
     fn stage(
         &mut self,
@@ -73,7 +73,7 @@ impl Receiving {
 /// A reactor's incoming snapshots, at most one per group.
 #[derive(Debug, Default)]
 pub struct Receivers {
-    receiving: BTreeMap<GroupId, Receiving>,
+    receiving: BTreeMap<GroupId, IncomingSnapshot>,
     next_stage: u64,
 }
 
@@ -83,7 +83,7 @@ pub enum Received {
     /// The chunk was staged. Holds the Raft message if it was the last one.
     Staged(SnapshotAck, Option<eraftpb::Message>),
     /// The chunk was rejected, and the transfer has failed.
-    Refused(SnapshotAck),
+    Rejected(SnapshotAck),
     Ignored,
 }
 
@@ -97,7 +97,7 @@ impl Receivers {
         out: &mut Vec<Output>,
     ) -> Received {
         let group = GroupId(chunk.group);
-        let refused = SnapshotAck {
+        let rejection = SnapshotAck {
             group: chunk.group,
             transfer: chunk.transfer,
             next: 0,
@@ -113,12 +113,12 @@ impl Receivers {
             others.retain(|other| *other != group && *other != GroupId::META);
             let is_taken = group != GroupId::META && others.len() >= TRANSFERS_MAX;
             if chunk.number != 0 || is_taken {
-                return Received::Refused(refused);
+                return Received::Rejected(rejection);
             }
             self.forget(group, out);
             self.next_stage += 1;
             let stage = origin << 32 | self.next_stage;
-            let fresh = Receiving {
+            let fresh = IncomingSnapshot {
                 transfer: chunk.transfer,
                 from,
                 next: 0,
@@ -148,7 +148,7 @@ impl Receivers {
                 Ok(last) => message = last,
                 Err(Malformed) => {
                     self.forget(group, out);
-                    return Received::Refused(refused);
+                    return Received::Rejected(rejection);
                 }
             }
             due = receiving.early.remove(&receiving.next);
@@ -156,7 +156,7 @@ impl Receivers {
         let ack = SnapshotAck {
             next: receiving.next,
             refused: false,
-            ..refused
+            ..rejection
         };
         Received::Staged(ack, message)
     }
@@ -167,7 +167,7 @@ impl Receivers {
     }
 
     /// Removes and returns a fully received snapshot.
-    pub fn take(&mut self, group: GroupId) -> Option<Receiving> {
+    pub fn take(&mut self, group: GroupId) -> Option<IncomingSnapshot> {
         self.receiving.remove(&group)
     }
 
@@ -181,7 +181,7 @@ impl Receivers {
         let late: Vec<GroupId> = self
             .receiving
             .iter()
-            .filter(|(_, r)| now.mono_us > r.heard_at + GIVE_UP_US)
+            .filter(|(_, r)| now.mono_us > r.heard_at + TIMEOUT_US)
             .map(|(g, _)| *g)
             .collect();
         for group in late {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_that_change_places_are_staged_in_their_order() {
+    fn stages_reordered_chunks_in_order() {
         let (mut receivers, mut out) = (Receivers::default(), Vec::new());
         let now = Now {
             mono_us: 0,
@@ -223,14 +223,14 @@ mod tests {
         let next = |received| match received {
             Received::Staged(ack, message) => Some((ack.next, message.is_some())),
             Received::Ignored => None,
-            Received::Refused(_) => panic!("refused"),
+            Received::Rejected(_) => panic!("the chunk was rejected"),
         };
         assert_eq!(next(take(chunk(0, false))), Some((1, false)));
         let beyond = 1 + WINDOW as u64;
         for early in [beyond, 2, 2] {
             assert_eq!(next(take(chunk(early, early == 2))), None);
         }
-        assert_eq!(next(take(chunk(0, false))), Some((1, false)), "known");
+        assert_eq!(next(take(chunk(0, false))), Some((1, false)), "a duplicate");
         assert_eq!(next(take(chunk(1, false))), Some((3, true)));
         let staged = out.iter().map(|output| match output {
             Output::Stage { pairs, .. } => pairs[0].1[0],
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_wait_for_no_other_transfers() {
+    fn metadata_snapshot_ignores_transfer_limit() {
         let (mut receivers, mut out) = (Receivers::default(), Vec::new());
         let now = Now {
             mono_us: 0,
@@ -261,13 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_of_a_transfer_that_is_not_known_is_refused() {
+    fn rejects_chunk_of_unknown_transfer() {
         let now = Now {
             mono_us: 0,
             wall_ms: 0,
         };
         let received =
             Receivers::default().on_chunk(NodeId(2), chunk(1, false), 1, now, &mut Vec::new());
-        assert!(matches!(received, Received::Refused(ack) if ack.refused && ack.transfer == 1));
+        assert!(matches!(received, Received::Rejected(ack) if ack.refused && ack.transfer == 1));
     }
 }

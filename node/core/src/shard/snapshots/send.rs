@@ -6,7 +6,9 @@ use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb;
 
-use super::{ALIKE_MAX, CHUNK_BYTES, GIVE_UP_US, TRANSFERS_MAX, WINDOW, keyspace_number};
+use super::{
+    CHUNK_BYTES, TIMEOUT_US, TRANSFERS_MAX, TRANSFERS_PER_KIND_MAX, WINDOW, keyspace_number,
+};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{ReplicaState, content};
@@ -28,7 +30,7 @@ const LIMIT_MIN: u64 = 8 << 10;
 const DONE_US: u64 = 1_000_000;
 
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     group: GroupId,
     to: (ReplicaId, NodeId),
     message: eraftpb::Message,
@@ -38,38 +40,38 @@ struct Sending {
     /// The unacknowledged chunks with their sizes in bytes: first those in flight, then those not
     /// yet sent.
     chunks: VecDeque<(SnapshotChunk, u64)>,
-    on_their_way: usize,
+    in_flight: usize,
     /// Whether a piece is being read, or is waiting for the bandwidth limit.
     reading: bool,
     /// Whether the last piece was read.
     last: bool,
     /// When a chunk was last sent or acknowledged, in monotonic µs.
-    moved_at: u64,
+    progressed_at: u64,
     heard_at: u64,
     /// Whether the receiver is a partition's learner. Such transfers share a bandwidth limit.
     /// Transfers to lagging replicas are not limited.
     is_move: bool,
     /// Whether so much was written during the transfer that it ignores the limit.
-    hurries: bool,
+    is_exempt: bool,
     /// The bytes in the acknowledged chunks.
     acknowledged: u64,
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     fn is_limited(&self) -> bool {
-        self.is_move && !self.hurries
+        self.is_move && !self.is_exempt
     }
 
     /// Sends the chunks that fit into the window. The first chunk is sent alone, because it
     /// establishes the transfer at the receiver.
-    fn send(&mut self, now: Now) -> Vec<Sent> {
+    fn send(&mut self, now: Now) -> Vec<SenderAction> {
         let begins = { self.chunks.front() }.is_some_and(|(chunk, _)| chunk.number == 0);
         let end = self.chunks.len().min(if begins { 1 } else { WINDOW });
-        let sent: Vec<Sent> = { self.chunks.iter().take(end).skip(self.on_their_way) }
-            .map(|(chunk, _)| Sent::Chunk(self.to.1, chunk.clone()))
+        let sent: Vec<SenderAction> = { self.chunks.iter().take(end).skip(self.in_flight) }
+            .map(|(chunk, _)| SenderAction::Chunk(self.to.1, chunk.clone()))
             .collect();
         if !sent.is_empty() {
-            (self.on_their_way, self.moved_at) = (end, now.mono_us);
+            (self.in_flight, self.progressed_at) = (end, now.mono_us);
         }
         sent
     }
@@ -78,7 +80,7 @@ impl Sending {
 /// A reactor's outgoing snapshots.
 #[derive(Debug, Default)]
 pub struct Senders {
-    sending: BTreeMap<u64, Sending>,
+    sending: BTreeMap<u64, OutgoingSnapshot>,
     next: u64,
     /// Completed transfers, with the time at which to notify Raft, in monotonic µs.
     done: Vec<(u64, GroupId, ReplicaId)>,
@@ -129,14 +131,14 @@ impl Throttle {
         }
     }
 
-    fn holds_back(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         self.paused || self.limit > 0 && self.budget <= 0.0
     }
 }
 
 /// An action that the reactor must execute for a sender.
 #[derive(Debug)]
-pub enum Sent {
+pub enum SenderAction {
     Chunk(NodeId, SnapshotChunk),
     /// The transfer to this replica failed.
     Failed(GroupId, ReplicaId),
@@ -161,16 +163,16 @@ impl Senders {
     }
 
     /// Exempts a group's transfers from the bandwidth limit.
-    pub fn hurry(&mut self, group: GroupId) {
+    pub fn exempt_from_limit(&mut self, group: GroupId) {
         let sending = self.sending.values_mut();
         sending
             .filter(|s| s.group == group)
-            .for_each(|s| s.hurries = true);
+            .for_each(|s| s.is_exempt = true);
     }
 
     /// Cancels the completion notice of a transfer, because the replica has reported its position
     /// or is being sent something else.
-    pub fn forget_done(&mut self, group: GroupId, to: ReplicaId) {
+    pub fn cancel_done_notice(&mut self, group: GroupId, to: ReplicaId) {
         self.done
             .retain(|(_, of, receiver)| (*of, *receiver) != (group, to));
     }
@@ -193,11 +195,11 @@ impl Senders {
         let is_small = state.group() == GroupId::META;
         let is_move = !is_small && state.learners.contains(&replica.0);
         let others = || self.sending.values().filter(|s| s.group != GroupId::META);
-        let alike = others().filter(|s| s.is_move == is_move).count();
-        if !is_small && (others().count() >= TRANSFERS_MAX || alike >= ALIKE_MAX) {
+        let same_kind = others().filter(|s| s.is_move == is_move).count();
+        if !is_small && (others().count() >= TRANSFERS_MAX || same_kind >= TRANSFERS_PER_KIND_MAX) {
             return false;
         }
-        self.forget_done(state.group(), replica);
+        self.cancel_done_notice(state.group(), replica);
         let metadata = message.mut_snapshot().mut_metadata();
         (metadata.index, metadata.term) = (state.applied_index, state.applied_term);
         metadata.set_conf_state(state.conf_state());
@@ -210,20 +212,20 @@ impl Senders {
             transfer,
             max_bytes: self.throttle.piece(),
         });
-        let sending = Sending {
+        let sending = OutgoingSnapshot {
             group: state.group(),
             to: (replica, to),
             message,
             state: state.clone(),
             next: 0,
             chunks: VecDeque::new(),
-            on_their_way: 0,
+            in_flight: 0,
             reading: true,
             last: false,
-            moved_at: now.mono_us,
+            progressed_at: now.mono_us,
             heard_at: now.mono_us,
             is_move,
-            hurries: false,
+            is_exempt: false,
             acknowledged: 0,
         };
         self.sending.insert(transfer, sending);
@@ -240,7 +242,7 @@ impl Senders {
         reply_shard: u32,
         now: Now,
         out: &mut Vec<Output>,
-    ) -> Vec<Sent> {
+    ) -> Vec<SenderAction> {
         let Some(sending) = self.sending.get_mut(&transfer) else {
             return Vec::new();
         };
@@ -292,12 +294,12 @@ impl Senders {
         sending.next += 1;
         sending.chunks.push_back((chunk, bytes));
         let sent = sending.send(now);
-        self.read_on(transfer, out);
+        self.read_next_piece(transfer, out);
         sent
     }
 
     /// Requests the next piece, if there is one and the buffer has room for it.
-    fn read_on(&mut self, transfer: u64, out: &mut Vec<Output>) {
+    fn read_next_piece(&mut self, transfer: u64, out: &mut Vec<Output>) {
         let Some(sending) = self.sending.get_mut(&transfer) else {
             return;
         };
@@ -305,7 +307,7 @@ impl Senders {
             return;
         }
         sending.reading = true;
-        if sending.is_limited() && self.throttle.holds_back() {
+        if sending.is_limited() && self.throttle.is_blocking() {
             self.throttle.waiting.push_back(transfer);
         } else {
             out.push(Output::ReadSnapshot {
@@ -316,7 +318,12 @@ impl Senders {
     }
 
     /// Handles an acknowledgement of all chunks before `ack.next`, or a rejection.
-    pub fn on_ack(&mut self, ack: &SnapshotAck, now: Now, out: &mut Vec<Output>) -> Vec<Sent> {
+    pub fn on_ack(
+        &mut self,
+        ack: &SnapshotAck,
+        now: Now,
+        out: &mut Vec<Output>,
+    ) -> Vec<SenderAction> {
         let Some(sending) = self.sending.get_mut(&ack.transfer) else {
             return Vec::new();
         };
@@ -326,12 +333,12 @@ impl Senders {
         }
         let first = sending.next - sending.chunks.len() as u64;
         let arrived = ack.next.saturating_sub(first) as usize;
-        if arrived == 0 || arrived > sending.on_their_way {
+        if arrived == 0 || arrived > sending.in_flight {
             return Vec::new();
         }
         let bytes: u64 = sending.chunks.drain(..arrived).map(|(_, b)| b).sum();
-        sending.on_their_way -= arrived;
-        sending.moved_at = now.mono_us;
+        sending.in_flight -= arrived;
+        sending.progressed_at = now.mono_us;
         sending.acknowledged += bytes;
         if sending.is_move {
             *self.moved.entry(sending.group).or_default() += bytes;
@@ -344,7 +351,7 @@ impl Senders {
             return Vec::from_iter(self.end(ack.transfer, false, out));
         }
         let sent = sending.send(now);
-        self.read_on(ack.transfer, out);
+        self.read_next_piece(ack.transfer, out);
         sent
     }
 
@@ -358,7 +365,7 @@ impl Senders {
 
     /// Whether any running transfer is subject to the bandwidth limit.
     pub fn is_limited(&self) -> bool {
-        self.sending.values().any(Sending::is_limited)
+        self.sending.values().any(OutgoingSnapshot::is_limited)
     }
 
     /// How full the pipelines of moves are, from 0 to 100. A piece is in the pipeline from the
@@ -405,10 +412,10 @@ impl Senders {
         }
     }
 
-    fn end(&mut self, transfer: u64, failed: bool, out: &mut Vec<Output>) -> Option<Sent> {
+    fn end(&mut self, transfer: u64, failed: bool, out: &mut Vec<Output>) -> Option<SenderAction> {
         let sending = self.sending.remove(&transfer)?;
         out.push(Output::CloseSnapshot(transfer));
-        failed.then_some(Sent::Failed(sending.group, sending.to.0))
+        failed.then_some(SenderAction::Failed(sending.group, sending.to.0))
     }
 
     /// Resends unacknowledged chunks. Fails the transfers that have timed out, or whose group this
@@ -418,15 +425,15 @@ impl Senders {
         leads: impl Fn(GroupId) -> bool,
         now: Now,
         out: &mut Vec<Output>,
-    ) -> Vec<Sent> {
+    ) -> Vec<SenderAction> {
         self.moved.retain(|group, _| leads(*group));
         let mut sent = Vec::new();
         let mut ended = Vec::new();
         for (transfer, sending) in &mut self.sending {
-            if now.mono_us > sending.heard_at + GIVE_UP_US || !leads(sending.group) {
+            if now.mono_us > sending.heard_at + TIMEOUT_US || !leads(sending.group) {
                 ended.push(*transfer);
-            } else if now.mono_us > sending.moved_at + RESEND_US {
-                sending.on_their_way = 0;
+            } else if now.mono_us > sending.progressed_at + RESEND_US {
+                sending.in_flight = 0;
                 sent.extend(sending.send(now));
             }
         }
@@ -437,7 +444,7 @@ impl Senders {
             if now.mono_us < due {
                 self.done.push((due, group, to));
             } else {
-                sent.push(Sent::Done(group, to));
+                sent.push(SenderAction::Done(group, to));
             }
         }
         sent
@@ -478,16 +485,16 @@ mod tests {
         }
     }
 
-    fn numbers(sent: Vec<Sent>) -> Vec<u64> {
+    fn numbers(sent: Vec<SenderAction>) -> Vec<u64> {
         let number = |sent| match sent {
-            Sent::Chunk(_, chunk) => chunk.number,
+            SenderAction::Chunk(_, chunk) => chunk.number,
             _ => panic!("{sent:?}"),
         };
         sent.into_iter().map(number).collect()
     }
 
     #[test]
-    fn the_first_chunk_goes_alone_and_then_as_many_as_the_window_holds() {
+    fn sends_first_chunk_alone_then_fills_window() {
         let (mut senders, mut out) = (Senders::default(), Vec::new());
         assert!(senders.begin(message(), NodeId(2), &state(), 1, now(0), &mut out));
         let transfer = *senders.sending.keys().next().unwrap();
@@ -501,10 +508,14 @@ mod tests {
         assert!(wants(&mut out));
         assert_eq!(piece(&mut senders, &mut out), [0]);
         for _ in 1..CHUNKS_MAX {
-            assert!(wants(&mut out), "the next is read meanwhile");
-            assert_eq!(piece(&mut senders, &mut out), [0; 0], "its turn comes");
+            assert!(wants(&mut out), "the next piece is read ahead");
+            assert_eq!(
+                piece(&mut senders, &mut out),
+                [0; 0],
+                "waits for the first acknowledgement"
+            );
         }
-        assert!(!wants(&mut out), "there is no place for another");
+        assert!(!wants(&mut out), "the buffer is full");
         let next = senders.on_ack(&ack(transfer, 1), now(10), &mut out);
         assert_eq!(numbers(next), [1, 2]);
         assert!(wants(&mut out));
@@ -538,38 +549,39 @@ mod tests {
         }
     }
 
-    fn told(senders: &mut Senders, at: u64) -> usize {
+    fn done_notices(senders: &mut Senders, at: u64) -> usize {
         let sent = senders.tick(|_| true, now(at), &mut Vec::new());
-        let done = |sent: &&Sent| matches!(sent, Sent::Done(GroupId(3), ReplicaId(7)));
+        let done =
+            |sent: &&SenderAction| matches!(sent, SenderAction::Done(GroupId(3), ReplicaId(7)));
         sent.iter().filter(done).count()
     }
 
     #[test]
-    fn a_transfer_that_has_ended_is_told_of_once_after_a_while() {
+    fn reports_completed_transfer_once_after_delay() {
         let mut senders = done();
-        assert_eq!(told(&mut senders, DONE_US - 1), 0);
-        assert_eq!(told(&mut senders, DONE_US), 1);
-        assert_eq!(told(&mut senders, 2 * DONE_US), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US - 1), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US), 1);
+        assert_eq!(done_notices(&mut senders, 2 * DONE_US), 0);
     }
 
     #[test]
-    fn another_transfer_to_the_same_replica_makes_the_one_before_old_news() {
+    fn new_transfer_cancels_done_notice() {
         let mut senders = done();
         assert!(senders.begin(message(), NodeId(2), &state(), 1, now(1), &mut Vec::new()));
-        assert_eq!(told(&mut senders, DONE_US), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US), 0);
     }
 
     #[test]
-    fn a_limit_that_is_set_late_begins_anew() {
+    fn new_limit_ignores_earlier_bytes() {
         let mut throttle = Throttle::default();
         throttle.refill(0, now(1_000_000));
         throttle.spend(1 << 40);
         throttle.refill(1 << 20, now(1_100_000));
-        assert!(!throttle.holds_back());
+        assert!(!throttle.is_blocking());
     }
 
     #[test]
-    fn moves_share_a_limit_and_who_fell_behind_does_not_wait() {
+    fn limit_applies_to_moves_but_not_lagging_replicas() {
         let limit = 64 << 10;
         for (learner, waits) in [(7, true), (8, false)] {
             let mut senders = Senders::default();
@@ -591,7 +603,7 @@ mod tests {
             senders.on_piece(transfer, pairs(100_000), false, &state, 0, now(0), &mut out);
             assert_eq!(wants(&mut out), !waits);
             senders.on_ack(&ack(transfer, 1), now(0), &mut out);
-            assert!(!wants(&mut out), "one is read or waits already");
+            assert!(!wants(&mut out), "a piece is already requested");
             senders.throttle(limit, now(1_000_000), &mut out);
             assert!(!wants(&mut out), "{} bytes are not due yet", 100_000);
             senders.throttle(limit, now(2_000_000), &mut out);
@@ -602,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_and_who_fell_behind_leave_each_other_a_place() {
+    fn reserves_a_slot_for_each_kind_of_transfer() {
         let begins = |senders: &mut Senders, group: GroupId, to| {
             let state = ReplicaState {
                 group: group.0,
@@ -616,17 +628,20 @@ mod tests {
         for (many, other) in [(learners.clone(), voters.clone()), (voters, learners)] {
             let mut senders = Senders::default();
             let begun = many.filter(|to| begins(&mut senders, GroupId(3), *to));
-            assert_eq!(begun.count(), ALIKE_MAX);
+            assert_eq!(begun.count(), TRANSFERS_PER_KIND_MAX);
             let begun = other.filter(|to| begins(&mut senders, GroupId(3), *to));
             assert_eq!(begun.count(), 1);
-            assert!(begins(&mut senders, GroupId::META, 1), "they are small");
+            assert!(
+                begins(&mut senders, GroupId::META, 1),
+                "metadata snapshots are exempt"
+            );
         }
         let mut senders = Senders::default();
         assert!(begins(&mut senders, GroupId::META, 1) && !senders.is_limited());
     }
 
     #[test]
-    fn a_move_in_a_hurry_does_not_wait_for_the_limit() {
+    fn exempt_move_ignores_limit() {
         let (mut senders, mut out) = (Senders::default(), Vec::new());
         senders.throttle(64 << 10, now(1_000_000), &mut out);
         let state = ReplicaState {
@@ -636,7 +651,7 @@ mod tests {
         assert!(senders.begin(message(), NodeId(2), &state, 1, now(0), &mut out));
         let transfer = *senders.sending.keys().next().unwrap();
         assert!(senders.is_limited());
-        senders.hurry(GroupId(3));
+        senders.exempt_from_limit(GroupId(3));
         assert!(!senders.is_limited());
         out.clear();
         let pairs = vec![(
@@ -646,6 +661,9 @@ mod tests {
         )];
         senders.on_piece(transfer, pairs, false, &state, 0, now(0), &mut out);
         assert!(matches!(out[..], [Output::ReadSnapshot { .. }]));
-        assert!(!senders.throttle.holds_back(), "others do not pay for it");
+        assert!(
+            !senders.throttle.is_blocking(),
+            "exempt bytes are not charged"
+        );
     }
 }

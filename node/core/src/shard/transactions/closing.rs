@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::super::Shard;
-use super::{BACKGROUND_US, Sent};
+use super::{CLEANUP_TIMEOUT_US, Purpose};
 use crate::api::{Answer, Attempt, Caller, Entries, Entry, Error, Operation};
 use crate::ids::GroupId;
 use crate::time::Hybrid;
@@ -62,7 +62,7 @@ impl Shard {
     /// Sends the batched records.
     pub(super) fn close_records(&mut self) {
         let closing = std::mem::take(&mut self.coordinator.closing);
-        let Some(table) = self.records() else {
+        let Some(table) = self.records_table() else {
             return;
         };
         let mut by_group: BTreeMap<GroupId, Vec<Closing>> = BTreeMap::new();
@@ -88,9 +88,9 @@ impl Shard {
     }
 
     fn send_closing(&mut self, operation: Operation, closing: Vec<Closing>) {
-        let deadline_us = self.now.mono_us + BACKGROUND_US;
+        let deadline_us = self.now.mono_us + CLEANUP_TIMEOUT_US;
         self.send_transaction(
-            Sent::Close(closing),
+            Purpose::Close(closing),
             Caller::default(),
             operation,
             deadline_us,

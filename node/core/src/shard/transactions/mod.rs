@@ -45,19 +45,19 @@ use crate::transactions::{ACCOUNT, ATTEMPT_MS, TABLE};
 /// The maximum number of transactions in flight in one coordinator.
 const RUNNING_MAX: usize = 4_000;
 /// The timeout of the prepare phase, in µs.
-const PREPARE_US: u64 = 4_000_000;
+const PREPARE_TIMEOUT_US: u64 = 4_000_000;
 /// The maximum number of rounds that a read transaction runs to find two with the same versions.
 const READ_ROUNDS: u32 = 8;
 /// The items that all running reads may hold, in bytes. One read of 100 items of 400 KB fits.
 const READ_BYTES_MAX: usize = 48 << 20;
 /// The delay before a throttled request is retried, in µs.
-const AGAIN_US: u64 = 50_000;
+const RETRY_US: u64 = 50_000;
 /// The timeout of a query for a record, in µs.
-const ASK_US: u64 = 2_000_000;
+const QUERY_TIMEOUT_US: u64 = 2_000_000;
 /// The timeout of cleanup requests that no client waits for, in µs.
-const BACKGROUND_US: u64 = 10_000_000;
+const CLEANUP_TIMEOUT_US: u64 = 10_000_000;
 /// Ticks between scans for orphaned records.
-const SWEEP_TICKS: u64 = 50;
+const ORPHAN_SCAN_TICKS: u64 = 50;
 /// The bit that distinguishes the coordinator's request tokens from those of the runtime and the
 /// changefeed worker.
 const TOKEN: u64 = 1 << 62;
@@ -65,24 +65,24 @@ const TOKEN: u64 = 1 << 62;
 /// The purpose of a request that the coordinator has sent. The numbers identify the transaction and
 /// the item.
 #[derive(Clone, Debug)]
-enum Sent {
+enum Purpose {
     Prepare(u64, usize),
     Commit(u64),
     /// Aborts the attempt, unless the record says that it has committed.
-    Settle(u64),
-    Look(u64),
+    Abort(u64),
+    ReadRecord(u64),
     Finish(u64, usize),
     /// Closes records. No client waits for this. Holds the records that may be retried.
     Close(Vec<Closing>),
     Read(u64, usize),
-    Ask(Question),
-    Touch(Question),
-    Sweep(GroupId),
+    Query(RecordQuery),
+    Touch(RecordQuery),
+    ScanOrphans(GroupId),
 }
 
 /// A partition's query for the transaction record of an intent.
 #[derive(Clone, Debug)]
-struct Question {
+struct RecordQuery {
     group: GroupId,
     row: Bytes,
     number: u64,
@@ -91,7 +91,7 @@ struct Question {
 }
 
 #[derive(Debug)]
-struct Running {
+struct WriteTransaction {
     /// The client's request token, or `None` if the transaction is completed without a client.
     token: Option<u64>,
     caller: Caller,
@@ -109,7 +109,7 @@ struct Running {
     /// The number of prepares without a response.
     left: usize,
     /// The items that were told to abort.
-    freed: BTreeSet<usize>,
+    aborted: BTreeSet<usize>,
     /// The number of finish requests without a response.
     finishing: usize,
     /// Whether all finish requests have been sent.
@@ -121,7 +121,7 @@ struct Running {
     version: Option<u64>,
     /// The record of another attempt with the same client token. That attempt is completed after
     /// this one has aborted.
-    done_before: Option<Record>,
+    earlier_commit: Option<Record>,
     /// See [`Record::sizes`].
     sizes: Vec<u64>,
     /// The final response to the client.
@@ -129,7 +129,7 @@ struct Running {
 }
 
 #[derive(Debug)]
-struct Reading {
+struct ReadTransaction {
     token: u64,
     caller: Caller,
     gets: Vec<Get>,
@@ -150,14 +150,14 @@ struct Reading {
 pub(super) struct Coordinator {
     next: u64,
     next_token: u64,
-    running: BTreeMap<u64, Running>,
-    reading: BTreeMap<u64, Reading>,
+    running: BTreeMap<u64, WriteTransaction>,
+    reading: BTreeMap<u64, ReadTransaction>,
     /// The bytes of the items that all read transactions hold.
     read_bytes: usize,
-    sends: BTreeMap<u64, Sent>,
+    sends: BTreeMap<u64, Purpose>,
     /// The requests to retry, ordered by their due time in monotonic µs.
-    again: BTreeMap<(u64, u64), (Sent, Operation, u64)>,
-    sweeping: BTreeMap<GroupId, Bytes>,
+    retries: BTreeMap<(u64, u64), (Purpose, Operation, u64)>,
+    orphan_cursors: BTreeMap<GroupId, Bytes>,
     /// Records that are closed at the next tick.
     closing: Vec<Closing>,
 }
@@ -175,14 +175,14 @@ impl Coordinator {
 
 impl Shard {
     /// The id of the table of transaction records, if that table exists and is active.
-    pub(super) fn records(&self) -> Option<u64> {
+    pub(super) fn records_table(&self) -> Option<u64> {
         let table = self.view.state.table_named(ACCOUNT, TABLE)?;
         (table.state() == TableState::Active).then_some(table.id)
     }
 
     fn send_transaction(
         &mut self,
-        sent: Sent,
+        purpose: Purpose,
         caller: Caller,
         operation: Operation,
         deadline_us: u64,
@@ -190,7 +190,7 @@ impl Shard {
     ) {
         self.coordinator.next_token += 1;
         let token = TOKEN | self.coordinator.next_token;
-        self.coordinator.sends.insert(token, sent);
+        self.coordinator.sends.insert(token, purpose);
         let request = Request {
             token,
             caller,
@@ -198,12 +198,12 @@ impl Shard {
             deadline_us,
         };
         let id = self.request_id();
-        let mut acts = Vec::new();
+        let mut actions = Vec::new();
         let view = self.view.clone();
         let (shard, now) = (self.config.shard, self.now);
         self.gateway
-            .start(id, request, expires, shard, &view, now, &mut acts);
-        self.perform(acts);
+            .start(id, request, expires, shard, &view, now, &mut actions);
+        self.execute_gateway_actions(actions);
     }
 
     fn attempt_id(&mut self) -> Bytes {
@@ -217,24 +217,24 @@ impl Shard {
     }
 
     pub(super) fn tick_transactions(&mut self) {
-        while let Some(entry) = self.coordinator.again.first_entry() {
+        while let Some(entry) = self.coordinator.retries.first_entry() {
             if entry.key().0 > self.now.mono_us {
                 break;
             }
-            let (sent, operation, deadline_us) = entry.remove();
-            self.send_transaction(sent, Caller::default(), operation, deadline_us, None);
+            let (purpose, operation, deadline_us) = entry.remove();
+            self.send_transaction(purpose, Caller::default(), operation, deadline_us, None);
         }
         self.close_records();
-        for id in self.rounds.intents.clone() {
+        for id in self.tick_sets.intents.clone() {
             self.with_partition(id, |partition, _, now, fx| partition.ask_expired(now, fx));
         }
-        if self.ticks.is_multiple_of(SWEEP_TICKS) {
-            self.sweep_records();
+        if self.ticks.is_multiple_of(ORPHAN_SCAN_TICKS) {
+            self.scan_orphans();
         }
     }
 
-    pub(super) fn on_transaction_reply(&mut self, token: u64, result: Result<Answer, Error>) {
-        let Some(sent) = self.coordinator.sends.remove(&token) else {
+    pub(super) fn on_transaction_response(&mut self, token: u64, result: Result<Answer, Error>) {
+        let Some(purpose) = self.coordinator.sends.remove(&token) else {
             return;
         };
         let written = |result: Result<Answer, Error>| match result {
@@ -247,21 +247,23 @@ impl Shard {
             Ok(_) => Err(unexpected()),
             Err(error) => Err(error),
         };
-        match sent {
-            Sent::Prepare(number, at) => self.on_prepared(number, at, written(result)),
-            Sent::Commit(number) => self.on_committed(number, written(result)),
-            Sent::Settle(number) => self.on_settled(number, written(result)),
-            Sent::Look(number) => self.on_looked(number, got(result).map(|got| got.item)),
-            Sent::Finish(number, at) => self.on_finished(number, at, written(result)),
-            Sent::Read(number, at) => self.on_transaction_read(number, at, got(result)),
-            Sent::Ask(question) => self.on_asked(question, result),
-            Sent::Touch(question) => self.on_touched(question, result),
-            Sent::Sweep(group) => self.on_swept(group, result),
-            Sent::Close(closing) => self.on_closed(closing, &result),
+        match purpose {
+            Purpose::Prepare(number, at) => self.on_prepared(number, at, written(result)),
+            Purpose::Commit(number) => self.on_committed(number, written(result)),
+            Purpose::Abort(number) => self.on_abort_response(number, written(result)),
+            Purpose::ReadRecord(number) => {
+                self.on_record_read(number, got(result).map(|got| got.item))
+            }
+            Purpose::Finish(number, at) => self.on_finished(number, at, written(result)),
+            Purpose::Read(number, at) => self.on_transaction_read(number, at, got(result)),
+            Purpose::Query(query) => self.on_record_queried(query, result),
+            Purpose::Touch(query) => self.on_touched(query, result),
+            Purpose::ScanOrphans(group) => self.on_orphans_scanned(group, result),
+            Purpose::Close(closing) => self.on_closed(closing, &result),
         }
     }
 }
 
 fn unexpected() -> Error {
-    Error::OutcomeUnknown("the partition answered something else".into())
+    Error::OutcomeUnknown("the partition returned an unexpected response".into())
 }

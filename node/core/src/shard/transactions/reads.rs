@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::super::Shard;
 use super::super::io::{Output, TransactError, TransactRead, Transacted};
-use super::{Coordinator, READ_BYTES_MAX, READ_ROUNDS, RUNNING_MAX, Reading, Sent};
+use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, RUNNING_MAX, ReadTransaction};
 use crate::api::{Error, Get, Got, Operation};
 
 fn bytes_of(item: Option<&Got>) -> usize {
@@ -21,13 +21,13 @@ impl Shard {
             deadline_us,
         } = read;
         if self.coordinator.len() >= RUNNING_MAX {
-            let words = "too many transactions are under way on this node";
-            let result = Err(TransactError::Failed(Error::Throttled(words.into())));
+            let message = "too many transactions are in progress on this node";
+            let result = Err(TransactError::Failed(Error::Throttled(message.into())));
             return self.out.push(Output::Transacted { token, result });
         }
         self.coordinator.next += 1;
         let number = self.coordinator.next;
-        let reading = Reading {
+        let reading = ReadTransaction {
             token,
             caller,
             items: vec![None; gets.len()],
@@ -58,8 +58,14 @@ impl Shard {
         let gets: Vec<Get> = gets.collect();
         let (caller, deadline_us) = (reading.caller.clone(), reading.deadline_us);
         for (at, get) in gets.into_iter().enumerate() {
-            let sent = Sent::Read(number, at);
-            self.send_transaction(sent, caller.clone(), Operation::Get(get), deadline_us, None);
+            let purpose = Purpose::Read(number, at);
+            self.send_transaction(
+                purpose,
+                caller.clone(),
+                Operation::Get(get),
+                deadline_us,
+                None,
+            );
         }
     }
 
@@ -92,8 +98,8 @@ impl Shard {
         });
         reading.left -= 1;
         if *read_bytes > READ_BYTES_MAX {
-            let words = "transactions on this node read too much at once";
-            let error = TransactError::Failed(Error::Throttled(words.into()));
+            let message = "the read transactions on this node hold too much data";
+            let error = TransactError::Failed(Error::Throttled(message.into()));
             return self.end_reading(number, Err(error));
         }
         if reading.left > 0 {

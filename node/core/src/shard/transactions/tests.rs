@@ -18,13 +18,13 @@ fn start() -> Shard {
 }
 
 /// A reactor with a transaction of `items` items, none of which has responded.
-fn begun(items: usize, has_client_token: bool) -> Shard {
+fn with_transaction(items: usize, has_client_token: bool) -> Shard {
     let mut shard = start();
     let place = |row| Place {
         table: 1,
         row: vec![row].into(),
     };
-    let running = Running {
+    let running = WriteTransaction {
         token: Some(9),
         caller: Caller::default(),
         has_client_token,
@@ -36,13 +36,13 @@ fn begun(items: usize, has_client_token: bool) -> Shard {
         commit: false,
         prepared: vec![None; items],
         left: items,
-        freed: BTreeSet::new(),
+        aborted: BTreeSet::new(),
         finishing: 0,
         ending: false,
         unfinished: false,
         committed: Hybrid::default(),
         version: None,
-        done_before: None,
+        earlier_commit: None,
         sizes: Vec::new(),
         result: None,
     };
@@ -59,25 +59,25 @@ fn failed() -> Result<Written, Error> {
 }
 
 /// The items that were sent a finish, and whether the record was sent an abort.
-fn told(shard: &Shard) -> (Vec<usize>, bool) {
-    let sent = || shard.coordinator.sends.values();
-    let finish = |sent: &Sent| match sent {
-        Sent::Finish(_, at) => Some(*at),
+fn finishes_sent(shard: &Shard) -> (Vec<usize>, bool) {
+    let sends = || shard.coordinator.sends.values();
+    let finish = |purpose: &Purpose| match purpose {
+        Purpose::Finish(_, at) => Some(*at),
         _ => None,
     };
-    let settles = sent().any(|sent| matches!(sent, Sent::Settle(_)));
-    (sent().filter_map(finish).collect(), settles)
+    let aborts = sends().any(|purpose| matches!(purpose, Purpose::Abort(_)));
+    (sends().filter_map(finish).collect(), aborts)
 }
 
 /// Completes all finish requests, and returns the response to the client.
 fn end(shard: &mut Shard) -> Option<Result<Transacted, TransactError>> {
-    for at in told(shard).0 {
+    for at in finishes_sent(shard).0 {
         shard.on_finished(NUMBER, at, prepared());
     }
-    answer(shard)
+    response(shard)
 }
 
-fn answer(shard: &mut Shard) -> Option<Result<Transacted, TransactError>> {
+fn response(shard: &mut Shard) -> Option<Result<Transacted, TransactError>> {
     shard.out.drain(..).find_map(|output| match output {
         Output::Transacted { result, .. } => Some(result),
         _ => None,
@@ -85,46 +85,54 @@ fn answer(shard: &mut Shard) -> Option<Result<Transacted, TransactError>> {
 }
 
 #[test]
-fn a_refusal_frees_what_is_prepared_though_others_are_waited_for() {
-    let mut shard = begun(3, false);
+fn rejection_releases_prepared_items_immediately() {
+    let mut shard = with_transaction(3, false);
     shard.on_prepared(NUMBER, 0, prepared());
-    assert_eq!(told(&shard), (vec![], false));
+    assert_eq!(finishes_sent(&shard), (vec![], false));
     shard.on_prepared(NUMBER, 1, failed());
-    assert_eq!(told(&shard), (vec![0], false));
+    assert_eq!(finishes_sent(&shard), (vec![0], false));
     shard.on_prepared(NUMBER, 2, prepared());
-    assert_eq!(told(&shard), (vec![0, 2], false), "each once");
+    assert_eq!(
+        finishes_sent(&shard),
+        (vec![0, 2], false),
+        "each item is finished once"
+    );
     let errors = vec![None, failed().err(), None];
     assert_eq!(end(&mut shard), Some(Err(TransactError::Cancelled(errors))));
 }
 
 #[test]
-fn a_commit_that_surely_did_not_happen_frees_the_items_at_once() {
-    for (error, settles) in [
+fn definite_commit_failure_releases_items() {
+    for (error, aborts) in [
         (Error::Throttled(String::new()), false),
         (Error::Unavailable(String::new()), false),
         (Error::OutcomeUnknown(String::new()), true),
     ] {
-        let mut shard = begun(2, false);
+        let mut shard = with_transaction(2, false);
         shard.on_prepared(NUMBER, 0, prepared());
         shard.on_prepared(NUMBER, 1, prepared());
         shard.on_committed(NUMBER, Err(error.clone()));
-        if settles {
-            assert_eq!(told(&shard), (vec![], true));
+        if aborts {
+            assert_eq!(finishes_sent(&shard), (vec![], true));
             continue;
         }
-        assert_eq!(told(&shard), (vec![0, 1], false));
+        assert_eq!(finishes_sent(&shard), (vec![0, 1], false));
         assert_eq!(end(&mut shard), Some(Err(TransactError::Failed(error))));
     }
 }
 
 #[test]
-fn a_refusal_under_a_token_is_none_as_long_as_its_record_can_not_be_read() {
-    let is_unknown = |looked| {
-        let mut shard = begun(2, true);
+fn outcome_is_unknown_if_token_record_is_unreadable() {
+    let is_unknown = |record_read| {
+        let mut shard = with_transaction(2, true);
         shard.on_prepared(NUMBER, 0, prepared());
         shard.on_prepared(NUMBER, 1, failed());
-        assert_eq!(answer(&mut shard), None, "it may have been done before");
-        shard.on_looked(NUMBER, looked);
+        assert_eq!(
+            response(&mut shard),
+            None,
+            "an earlier attempt may have committed"
+        );
+        shard.on_record_read(NUMBER, record_read);
         match end(&mut shard) {
             Some(Err(TransactError::Failed(Error::OutcomeUnknown(_)))) => true,
             Some(Err(TransactError::Cancelled(_))) => false,
@@ -137,8 +145,8 @@ fn a_refusal_under_a_token_is_none_as_long_as_its_record_can_not_be_read() {
 }
 
 #[test]
-fn a_repetition_is_answered_only_once_its_own_intents_are_gone() {
-    let mut shard = begun(1, true);
+fn repeated_transaction_responds_after_its_intents_are_gone() {
+    let mut shard = with_transaction(1, true);
     shard.on_prepared(NUMBER, 0, prepared());
     let attempt = record::attempt(7, "account", None, Bytes::from_static(b"the first"));
     let places = shard.coordinator.running[&NUMBER].places.clone();
@@ -151,16 +159,23 @@ fn a_repetition_is_answered_only_once_its_own_intents_are_gone() {
     shard.on_committed(NUMBER, Err(Error::ConditionFailed { item: Some(open) }));
     let first = NUMBER + 1;
     shard.on_finished(first, 0, prepared());
-    assert_eq!(answer(&mut shard), None);
+    assert_eq!(response(&mut shard), None);
     shard.on_finished(NUMBER, 0, prepared());
-    assert_eq!(answer(&mut shard), None, "the first may not have ended");
+    assert_eq!(
+        response(&mut shard),
+        None,
+        "the first attempt may be incomplete"
+    );
     shard.on_finished(first, 0, prepared());
-    assert_eq!(answer(&mut shard), Some(Ok(Transacted::Before(vec![9000]))));
+    assert_eq!(
+        response(&mut shard),
+        Some(Ok(Transacted::Before(vec![9000])))
+    );
 }
 
 #[test]
-fn a_record_that_was_refused_is_closed_again_but_not_for_ever() {
-    let mut shard = begun(1, false);
+fn retries_closing_a_limited_number_of_times() {
+    let mut shard = with_transaction(1, false);
     shard.on_prepared(NUMBER, 0, prepared());
     shard.on_committed(NUMBER, prepared());
     assert!(matches!(end(&mut shard), Some(Ok(_))));
@@ -169,9 +184,9 @@ fn a_record_that_was_refused_is_closed_again_but_not_for_ever() {
         shard.on_closed(closing, &result);
         !shard.coordinator.closing.is_empty()
     };
-    let refused = || Err(Error::Throttled(String::new()));
-    let again = (0..100).take_while(|_| sent_again(&mut shard, refused()));
-    assert_eq!(again.count(), 9);
+    let rejected = || Err(Error::Throttled(String::new()));
+    let retries = (0..100).take_while(|_| sent_again(&mut shard, rejected()));
+    assert_eq!(retries.count(), 9);
 }
 
 /// A reactor with a read transaction of `items` items.
@@ -199,7 +214,7 @@ fn got(item: Option<&Bytes>, version: u64) -> Got {
 }
 
 #[test]
-fn an_item_is_read_again_only_if_it_has_changed() {
+fn rereads_only_changed_items() {
     let mut shard = reads(2);
     let [a, b, c] = ["a", "b", "c"].map(Bytes::from);
     for round in [
@@ -207,27 +222,27 @@ fn an_item_is_read_again_only_if_it_has_changed() {
         [got(None, 1), got(None, 3)],
         [got(None, 1), got(Some(&c), 3)],
     ] {
-        assert_eq!(answer(&mut shard), None);
+        assert_eq!(response(&mut shard), None);
         for (at, got) in round.into_iter().enumerate() {
             shard.on_transaction_read(NUMBER, at, Ok(got));
         }
     }
     let found = vec![got(Some(&a), 1), got(Some(&c), 3)];
-    assert_eq!(answer(&mut shard), Some(Ok(Transacted::Read(found))));
+    assert_eq!(response(&mut shard), Some(Ok(Transacted::Read(found))));
     assert_eq!(shard.coordinator.read_bytes, 0);
 }
 
 #[test]
-fn what_reads_hold_together_is_bounded() {
+fn bounds_memory_of_read_transactions() {
     let mut shard = reads(3);
     let half = Bytes::from(vec![0; READ_BYTES_MAX / 2]);
     for at in 0..2 {
         shard.on_transaction_read(NUMBER, at, Ok(got(Some(&half), 1)));
     }
-    assert_eq!(answer(&mut shard), None);
+    assert_eq!(response(&mut shard), None);
     shard.on_transaction_read(NUMBER, 2, Ok(got(Some(&half), 1)));
     assert!(matches!(
-        answer(&mut shard),
+        response(&mut shard),
         Some(Err(TransactError::Failed(Error::Throttled(_))))
     ));
     assert_eq!(shard.coordinator.read_bytes, 0);

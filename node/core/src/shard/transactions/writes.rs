@@ -6,20 +6,23 @@ use bytes::Bytes;
 
 use super::super::Shard;
 use super::super::io::{Output, Transact, TransactError, Transacted};
-use super::{AGAIN_US, ATTEMPT_MS, BACKGROUND_US, PREPARE_US, RUNNING_MAX, Running, Sent};
+use super::{
+    ATTEMPT_MS, CLEANUP_TIMEOUT_US, PREPARE_TIMEOUT_US, Purpose, RETRY_US, RUNNING_MAX,
+    WriteTransaction,
+};
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, Written};
 use crate::mutants::{Mutant, active};
 use crate::time::Hybrid;
 use crate::transactions::record::{self, Place, Record, Verdict};
 
-impl Running {
+impl WriteTransaction {
     /// Returns the items that may be prepared and have not been told to abort, and marks them as
     /// told.
     fn take_locked(&mut self) -> Vec<usize> {
         let mut locked = Vec::new();
         for (at, result) in self.prepared.iter().enumerate() {
             let may_be = matches!(result, Some(Ok(_) | Err(Error::OutcomeUnknown(_))));
-            if may_be && self.freed.insert(at) {
+            if may_be && self.aborted.insert(at) {
                 locked.push(at);
             }
         }
@@ -47,17 +50,17 @@ impl Shard {
             writes,
             deadline_us,
         } = transact;
-        let refuse = |error| Output::Transacted {
+        let reject = |error| Output::Transacted {
             token,
             result: Err(TransactError::Failed(error)),
         };
         if self.coordinator.len() >= RUNNING_MAX {
-            let words = "too many transactions are under way on this node";
-            return self.out.push(refuse(Error::Throttled(words.into())));
+            let message = "too many transactions are in progress on this node";
+            return self.out.push(reject(Error::Throttled(message.into())));
         }
-        let Some(table) = self.records() else {
-            let words = "the table of transaction records is not there yet";
-            return self.out.push(refuse(Error::Unavailable(words.into())));
+        let Some(table) = self.records_table() else {
+            let message = "the table of transaction records does not exist yet";
+            return self.out.push(reject(Error::Unavailable(message.into())));
         };
         let id = self.attempt_id();
         let number = self.coordinator.next;
@@ -72,7 +75,7 @@ impl Shard {
             table: write.table,
             row: write.row.clone(),
         });
-        let running = Running {
+        let running = WriteTransaction {
             token: Some(token),
             caller: caller.clone(),
             has_client_token: client_token.is_some(),
@@ -84,25 +87,25 @@ impl Shard {
             commit: false,
             prepared: vec![None; writes.len()],
             left: writes.len(),
-            freed: BTreeSet::new(),
+            aborted: BTreeSet::new(),
             finishing: 0,
             ending: false,
             unfinished: false,
             committed: Hybrid::default(),
             version: None,
-            done_before: None,
+            earlier_commit: None,
             sizes: Vec::new(),
             result: None,
         };
         self.coordinator.running.insert(number, running);
-        let deadline_us = deadline_us.min(self.now.mono_us + PREPARE_US);
+        let deadline_us = deadline_us.min(self.now.mono_us + PREPARE_TIMEOUT_US);
         for (at, write) in writes.into_iter().enumerate() {
             let prepare = Prepare {
                 write,
                 attempt: attempt.clone(),
             };
             self.send_transaction(
-                Sent::Prepare(number, at),
+                Purpose::Prepare(number, at),
                 caller.clone(),
                 Operation::Prepare(prepare),
                 deadline_us,
@@ -134,7 +137,7 @@ impl Shard {
             // more.
             let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
             let get = Operation::Get(record::get(&running.attempt));
-            self.send_transaction(Sent::Look(number), caller, get, deadline_us, None);
+            self.send_transaction(Purpose::ReadRecord(number), caller, get, deadline_us, None);
         } else {
             self.cancel_transaction(number);
         }
@@ -163,9 +166,9 @@ impl Shard {
         if active(Mutant::CommitsWithoutRecord) {
             return self.finish_all(number, true);
         }
-        let sent = Sent::Commit(number);
+        let purpose = Purpose::Commit(number);
         self.send_transaction(
-            sent,
+            purpose,
             caller,
             Operation::Write(write),
             deadline_us,
@@ -190,36 +193,36 @@ impl Shard {
                 self.finish_all(number, false);
             }
             // The outcome is unknown, so the record decides.
-            Err(_) => self.settle_transaction(number),
+            Err(_) => self.abort_in_record(number),
         }
     }
 
-    pub(super) fn settle_transaction(&mut self, number: u64) {
+    pub(super) fn abort_in_record(&mut self, number: u64) {
         let now_ms = self.now.wall_ms;
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
         };
         let write = Operation::Write(record::abort(&running.attempt, now_ms));
         let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
-        self.send_transaction(Sent::Settle(number), caller, write, deadline_us, None);
+        self.send_transaction(Purpose::Abort(number), caller, write, deadline_us, None);
     }
 
-    pub(super) fn on_settled(&mut self, number: u64, result: Result<Written, Error>) {
+    pub(super) fn on_abort_response(&mut self, number: u64, result: Result<Written, Error>) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
         };
         match result {
             Ok(_) => {
-                let words = "the transaction could not be committed in time";
-                let error = TransactError::Failed(Error::Unavailable(words.into()));
+                let message = "the transaction could not be committed in time";
+                let error = TransactError::Failed(Error::Unavailable(message.into()));
                 running.result = Some(Err(error));
                 self.finish_all(number, false);
             }
             Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
             Err(_) => {
                 // The intents are resolved from the record, whatever it says.
-                let words = "the deadline passed while the transaction was being committed";
-                let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
+                let message = "the deadline passed while the transaction was being committed";
+                let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
                 self.end_transaction(number, Some(Err(error)));
             }
         }
@@ -232,8 +235,8 @@ impl Shard {
         };
         let record = item.as_deref().map(Record::parse);
         let Some(Ok(record)) = record else {
-            let words = "a transaction's record can't be read";
-            let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
+            let message = "cannot read the transaction's record";
+            let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
             return self.end_transaction(number, Some(Err(error)));
         };
         match record.verdict(&running.attempt.id) {
@@ -243,17 +246,19 @@ impl Shard {
             }
             Verdict::Aborted => {
                 // A partition found the intents too old and aborted the attempt.
-                let words = "the transaction took too long";
-                running.result = Some(Err(TransactError::Failed(Error::Unavailable(words.into()))));
+                let message = "the transaction took too long";
+                running.result = Some(Err(TransactError::Failed(Error::Unavailable(
+                    message.into(),
+                ))));
                 self.finish_all(number, false);
             }
-            Verdict::Open | Verdict::Unknown => self.on_done_before(number, record),
+            Verdict::Open | Verdict::Unknown => self.on_earlier_commit(number, record),
         }
     }
 
     /// Another attempt with the same client token has committed. Aborts this attempt, and completes
     /// the other one if necessary.
-    pub(super) fn on_done_before(&mut self, number: u64, record: Record) {
+    pub(super) fn on_earlier_commit(&mut self, number: u64, record: Record) {
         let Some(running) = self.coordinator.running.get_mut(&number) else {
             return;
         };
@@ -267,12 +272,12 @@ impl Shard {
         }
         // Abort this attempt first. If the client got its response while these intents exist, they
         // would cancel its next transaction.
-        running.done_before = Some(record);
+        running.earlier_commit = Some(record);
         self.finish_all(number, false);
     }
 
     /// Completes a committed attempt.
-    pub(super) fn take_over(
+    pub(super) fn complete_committed(
         &mut self,
         table: u64,
         record: Record,
@@ -288,7 +293,7 @@ impl Shard {
             key: record.key.clone(),
             expires: 0,
         };
-        let running = Running {
+        let running = WriteTransaction {
             token,
             caller: Caller::default(),
             has_client_token: false,
@@ -300,13 +305,13 @@ impl Shard {
             deadline_us,
             commit: true,
             left: 0,
-            freed: BTreeSet::new(),
+            aborted: BTreeSet::new(),
             finishing: 0,
             ending: false,
             unfinished: false,
             committed: Hybrid::from_wall(self.now.wall_ms),
             version: None,
-            done_before: None,
+            earlier_commit: None,
             sizes: Vec::new(),
             result: Some(Ok(Transacted::Before(record.sizes))),
         };
@@ -314,22 +319,22 @@ impl Shard {
         self.finish_all(number, true);
     }
 
-    pub(super) fn on_looked(&mut self, number: u64, result: Result<Option<Bytes>, Error>) {
+    pub(super) fn on_record_read(&mut self, number: u64, result: Result<Option<Bytes>, Error>) {
         let record = match result {
             Ok(Some(item)) => Record::parse(&item).ok(),
             Ok(None) => return self.cancel_transaction(number),
             Err(_) => None,
         };
         match record {
-            Some(record) if record.committed => self.on_done_before(number, record),
+            Some(record) if record.committed => self.on_earlier_commit(number, record),
             Some(_) => self.cancel_transaction(number),
             None => {
                 let Some(running) = self.coordinator.running.get_mut(&number) else {
                     return;
                 };
                 // A condition may have failed because an earlier attempt committed.
-                let words = "whether it was done before under its token can't be read now";
-                let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
+                let message = "cannot determine whether this client token was already used";
+                let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
                 running.result = Some(Err(error));
                 self.finish_all(number, false);
             }
@@ -364,8 +369,8 @@ impl Shard {
         running.result = Some(Err(match failed {
             _ if in_progress => TransactError::InProgress,
             // Nothing was committed, so the outcome is known.
-            Some(Error::OutcomeUnknown(words)) if !reasons => {
-                TransactError::Failed(Error::Unavailable(words.clone()))
+            Some(Error::OutcomeUnknown(message)) if !reasons => {
+                TransactError::Failed(Error::Unavailable(message.clone()))
             }
             Some(error) if !reasons => TransactError::Failed(error.clone()),
             _ => TransactError::Cancelled(errors),
@@ -400,12 +405,12 @@ impl Shard {
         let caller = running.caller.clone();
         let deadline_us = match running.token {
             Some(_) => running.deadline_us,
-            None => now + BACKGROUND_US,
+            None => now + CLEANUP_TIMEOUT_US,
         };
         for (at, finish) in finishes {
-            let sent = Sent::Finish(number, at);
+            let purpose = Purpose::Finish(number, at);
             let operation = Operation::Finish(finish);
-            self.send_transaction(sent, caller.clone(), operation, deadline_us, None);
+            self.send_transaction(purpose, caller.clone(), operation, deadline_us, None);
         }
     }
 
@@ -418,17 +423,17 @@ impl Shard {
             // The intents of a deleted table are deleted with it.
             Ok(_) | Err(Error::TableNotFound(_)) => {}
             Err(Error::Throttled(_) | Error::Pressed(_))
-                if now + AGAIN_US < running.deadline_us =>
+                if now + RETRY_US < running.deadline_us =>
             {
                 let (finish, deadline_us) = (running.finish(at), running.deadline_us);
                 self.coordinator.next_token += 1;
-                let key = (now + AGAIN_US, self.coordinator.next_token);
-                let again = (
-                    Sent::Finish(number, at),
+                let key = (now + RETRY_US, self.coordinator.next_token);
+                let retry = (
+                    Purpose::Finish(number, at),
                     Operation::Finish(finish),
                     deadline_us,
                 );
-                self.coordinator.again.insert(key, again);
+                self.coordinator.retries.insert(key, retry);
                 return;
             }
             Err(_) => running.unfinished = true,
@@ -445,17 +450,17 @@ impl Shard {
         };
         if !running.commit {
             self.counts.transactions_aborted += 1;
-            if let Some(record) = running.done_before.take() {
+            if let Some(record) = running.earlier_commit.take() {
                 let (table, deadline_us) = (running.attempt.table, running.deadline_us);
                 let token = running.token.take();
-                self.take_over(table, record, token, deadline_us);
+                self.complete_committed(table, record, token, deadline_us);
             }
             return self.end_transaction(number, None);
         }
         self.counts.transactions_committed += 1;
         if running.unfinished {
-            let words = "committed, but not all items show it yet";
-            let error = TransactError::Failed(Error::OutcomeUnknown(words.into()));
+            let message = "the transaction committed, but not all of its writes are visible yet";
+            let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
             return self.end_transaction(number, Some(Err(error)));
         }
         if running.result.is_none() {
