@@ -1,8 +1,9 @@
-//! Consumed capacity by the service's arithmetic.
+//! Computes and reports consumed capacity as DynamoDB does.
 //!
-//! A write costs a unit for each started KiB of the larger of the item before and after; a strong read one for each
-//! started 4 KiB, an eventual one half of that. Nothing found or written still costs one step. Queries and scans sum
-//! the sizes first and round once.
+//! A write costs one unit per KiB of the old or the new item, whichever is larger. A strongly
+//! consistent read costs one unit per 4 KiB, and an eventually consistent read costs half as much.
+//! Sizes are rounded up, and a request that finds or writes nothing still costs the minimum.
+//! Queries and scans add up the item sizes first and round once.
 
 use kv_core::api::IndexUse;
 
@@ -11,7 +12,7 @@ use super::output::Object;
 const WRITE_UNIT_BYTES: u64 = 1024;
 const READ_UNIT_BYTES: u64 = 4096;
 
-/// What `ReturnConsumedCapacity` asks for.
+/// The level of detail that `ReturnConsumedCapacity` requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Report {
     #[default]
@@ -20,16 +21,16 @@ pub enum Report {
     Indexes,
 }
 
-/// Of which kind an index is.
+/// The kind of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Local,
     Global,
-    /// Counted in bytes, and in no sum of units.
+    /// Usage is reported in bytes and is not included in the total capacity units.
     Vector,
 }
 
-/// Kind and cost of what a write did in an index.
+/// Returns the kind of the index and the cost of a write to it.
 fn cost(one: &IndexUse) -> (Kind, f64) {
     match (one.vector_bytes, one.local) {
         (0, true) => (Kind::Local, one.units as f64),
@@ -39,7 +40,7 @@ fn cost(one: &IndexUse) -> (Kind, f64) {
 }
 
 impl Report {
-    /// From a checked parameter.
+    /// Parses a parameter that has already been validated.
     pub fn parse(text: Option<&str>) -> Self {
         match text {
             Some("TOTAL") => Report::Total,
@@ -49,29 +50,29 @@ impl Report {
     }
 }
 
-/// Units of a write of an item that had and has these sizes.
+/// Returns the capacity units of a write, given the old and the new item size in bytes.
 pub fn write_units(old_size: u64, new_size: u64) -> f64 {
     units(old_size.max(new_size), WRITE_UNIT_BYTES)
 }
 
-/// Units of a read of so many bytes.
+/// Returns the capacity units of a read of `size` bytes.
 pub fn read_units(size: u64, strong: bool) -> f64 {
     units(size, READ_UNIT_BYTES) * if strong { 1.0 } else { 0.5 }
 }
 
-/// Exact: sizes of requests are far below 2^52 bytes.
+/// The conversion is exact, because request sizes are far below 2^52 bytes.
 fn units(size: u64, unit: u64) -> f64 {
     size.div_ceil(unit).max(1) as f64
 }
 
-/// Writes `ConsumedCapacity` of one table, if asked for.
+/// Writes the `ConsumedCapacity` of one table, if it was requested.
 pub fn report(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
     if report != Report::None {
         o.object("ConsumedCapacity", |o| describe(o, report, table, units));
     }
 }
 
-/// The members of a `ConsumedCapacity`.
+/// Writes the members of a `ConsumedCapacity`.
 pub fn describe(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
     o.float("CapacityUnits", units);
     o.string("TableName", table);
@@ -80,7 +81,7 @@ pub fn describe(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
     }
 }
 
-/// Writes `ConsumedCapacity` of a write: of its table and of the indexes that it touched.
+/// Writes the `ConsumedCapacity` of a write, including the indexes that it changed.
 pub fn report_with(
     o: &mut Object<'_>,
     report: Report,
@@ -100,7 +101,7 @@ pub fn report_with(
     }
 }
 
-/// What several writes cost in each index.
+/// Adds up the cost of several writes per index.
 pub fn sum_uses<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, Kind, f64)> {
     let mut sums: std::collections::BTreeMap<&str, (Kind, f64)> = Default::default();
     for one in all.flatten() {
@@ -113,7 +114,7 @@ pub fn sum_uses<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, 
         .collect()
 }
 
-/// The members of a `ConsumedCapacity` with indexes: (name, kind, units or bytes).
+/// Writes the members of a `ConsumedCapacity`. Each index is given as (name, kind, units or bytes).
 pub fn describe_with(
     o: &mut Object<'_>,
     report: Report,
@@ -124,8 +125,8 @@ pub fn describe_with(
     describe_all(o, report, None, table, units, indexes);
 }
 
-/// As [`describe_with`], of a transaction, which also tells the units as those of its direction: `ReadCapacityUnits` or
-/// `WriteCapacityUnits`.
+/// Like [`describe_with`], but for a transaction, which repeats the units under the name in
+/// `direction`: `ReadCapacityUnits` or `WriteCapacityUnits`.
 pub fn describe_transaction(
     o: &mut Object<'_>,
     report: Report,

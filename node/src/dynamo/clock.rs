@@ -1,8 +1,9 @@
-//! The time that signatures are held against, and that tables and streams are shown with.
+//! The wall clock for validating signatures and for describing tables and streams.
 //!
-//! A request counts for some minutes after it was signed, and little before. By a clock that is wrong that would be none, though the node is well. So the
-//! clocks of most nodes count, as far as peers were heard lately; this machine's is one of them, and no single peer outvotes it. Where
-//! there is no majority, what the last one said holds.
+//! A signature is valid only for a few minutes around its date, so a healthy node with a wrong
+//! clock would reject every request. This clock therefore follows the median of the local clock and
+//! the clocks of recently seen peers. A single peer cannot outvote the local clock. Without a
+//! majority, the previous offset is kept.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::UNIX_EPOCH;
@@ -13,13 +14,15 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 
 use crate::runtime::clock::Clock;
 
-/// Differences below this change nothing: no signature is judged so closely, and on a busy node peers' clocks are not known better.
+/// Smaller offsets are ignored. Signature checks tolerate them, and a busy node cannot measure its
+/// peers' clocks more precisely.
 const OFFSET_MS_MIN: i64 = 60_000;
 
-/// This machine's wall clock, put right by others.
+/// The local wall clock, corrected by the clocks of peers.
 #[derive(Debug)]
 pub struct WallClock {
-    /// What most clocks said when this machine began to run, ms since 1970. Time is counted from there, so that a step of this machine's clock, as NTP makes, changes nothing.
+    /// The cluster's time when this machine booted, in milliseconds since 1970. Time is counted
+    /// from this point, so a step of the local clock, for example by NTP, has no effect.
     began_ms: AtomicI64,
 }
 
@@ -31,31 +34,32 @@ impl Default for WallClock {
     }
 }
 
-/// What this machine's clock says, ms since 1970; one that is before that is as good as none.
+/// Returns the local time in milliseconds since 1970, or 0 if the clock is set earlier than that.
 fn own_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
-/// Since this machine began to run, ms; unlike an `Instant` with the time for which it was suspended.
+/// Returns the milliseconds since boot. Unlike `Instant`, this includes time spent suspended.
 fn passed_ms() -> i64 {
     (Clock.now().mono_us / 1000) as i64
 }
 
 impl WallClock {
-    /// Hears how far each peer's clock is ahead of this machine's, ms; answers how far those of most nodes are.
+    /// Updates the correction. `peers` yields how far each peer's clock is ahead of the local
+    /// clock, in milliseconds. Returns the median offset.
     pub fn compare(&self, peers: impl IntoIterator<Item = i64>) -> i64 {
         let mut offsets: Vec<i64> = peers.into_iter().chain([0]).collect();
         offsets.sort_unstable();
         let (low, high) = (offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
         let held_ms = self.offset_ms(own_ms());
-        // Two in the middle are no majority: what lies between them stays as it is.
+        // With an even number of clocks, any offset between the two middle values is kept.
         let offset_ms = held_ms.clamp(low, high);
         self.began_ms
             .fetch_add(offset_ms - held_ms, Ordering::Relaxed);
         offset_ms
     }
 
-    /// How far most clocks are ahead of this machine's, which says `own_ms`.
+    /// Returns how far the cluster's time is ahead of the local time `own_ms`.
     fn offset_ms(&self, own_ms: i64) -> i64 {
         self.began_ms.load(Ordering::Relaxed) + passed_ms() - own_ms
     }
@@ -68,18 +72,19 @@ impl WallClock {
         }
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         let own_ms = own_ms();
         (own_ms + self.correction_ms(own_ms)).max(0) as u64
     }
 
-    /// Seconds since 1970.
+    /// Returns the seconds since 1970.
     pub fn now(&self) -> i64 {
         self.now_ms() as i64 / 1000
     }
 
-    /// The date of an answer, where the one that the server gives it would be wrong. Clients whose signatures are refused set their clocks by it.
+    /// Returns the `Date` header for a response if the HTTP server's default would be wrong.
+    /// Clients use it to correct their clocks after a signature is rejected.
     pub fn date(&self) -> Option<HeaderValue> {
         if self.correction_ms(own_ms()) == 0 {
             return None;
@@ -96,7 +101,7 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// Two readings of two clocks are not of the same moment.
+    /// Compares with a tolerance, because the two clocks are not read at the same instant.
     fn is_about(ms: i64, expected_ms: i64) -> bool {
         (ms - expected_ms).abs() < 10_000
     }
@@ -112,9 +117,9 @@ mod tests {
             (&[HOUR, -HOUR], 0),
             (&[HOUR, HOUR, HOUR / 2], HOUR / 2),
             (&[-HOUR, -HOUR], -HOUR),
-            // One of them is away.
+            // One peer is down.
             (&[-HOUR], -HOUR),
-            // This machine's was put right.
+            // The local clock has been corrected.
             (&[0], 0),
             (&[HOUR, HOUR + 5], HOUR),
             (&[HOUR, HOUR, 0], HOUR),
@@ -129,7 +134,7 @@ mod tests {
         let date = clock.date().expect("another than this machine's");
         let date = date.to_str().expect("ASCII");
         assert!(date.ends_with(" GMT") && date.len() == 29, "{date}");
-        // What any two clocks may differ by.
+        // A normal amount of clock skew is ignored.
         clock.compare([900, 900]);
         assert_eq!(clock.date(), None);
     }

@@ -1,4 +1,4 @@
-//! A table as clients see it.
+//! Writes table descriptions (`TableDescription`) for responses.
 
 use kv_core::tables::{
     Billing, Index, OnDemand, StreamView, Table, TableStatus, UnitChanges, Warm,
@@ -9,12 +9,13 @@ use kv_model::vector::VectorSchema;
 use super::auth::digits_of;
 use super::output::{self, Object};
 
-/// Units a second that what is paid by request takes from its first moment.
+/// The initial warm throughput of an on-demand table or index, in units per second.
 const ON_DEMAND_READ_UNITS: u64 = 12_000;
 const ON_DEMAND_WRITE_UNITS: u64 = 4_000;
 
-/// What a table or an index takes at once: what its billing gives it, or more that was asked for. The service tells it of every table, and
-/// some clients poll until it does.
+/// Returns the warm throughput of a table or index: the amount implied by its billing mode, or the
+/// requested amount if that is higher. DynamoDB reports it for every table, and some clients poll
+/// until it appears.
 pub fn warm_of(billing: Billing, asked: Option<Warm>) -> Warm {
     let (read, write) = match billing {
         Billing::PayPerRequest => (ON_DEMAND_READ_UNITS, ON_DEMAND_WRITE_UNITS),
@@ -27,7 +28,8 @@ pub fn warm_of(billing: Billing, asked: Option<Warm>) -> Warm {
     }
 }
 
-/// How an index is paid for. It keeps the units that it had before its table came to be paid by request.
+/// Returns the effective billing mode of an index. The stored mode keeps its provisioned units
+/// after the table switches to on-demand.
 pub fn billing_of(table: &Table, index: &Index) -> Billing {
     match table.billing {
         Billing::PayPerRequest => Billing::PayPerRequest,
@@ -35,7 +37,7 @@ pub fn billing_of(table: &Table, index: &Index) -> Billing {
     }
 }
 
-/// ARN of a table.
+/// Returns the ARN of a table.
 pub fn arn(table: &Table, region: &str) -> String {
     format!(
         "arn:aws:dynamodb:{region}:{}:table/{}",
@@ -44,28 +46,28 @@ pub fn arn(table: &Table, region: &str) -> String {
     )
 }
 
-/// Where and when a table is shown, and what the answer to a change can't know yet.
+/// The region, time and options for a table description.
 pub struct View<'v> {
     pub region: &'v str,
-    /// Wall clock, ms since 1970.
+    /// The wall-clock time, in milliseconds since 1970.
     pub now_ms: u64,
-    /// The way of paying was just set: since when is told later.
+    /// The request has just set the billing mode, so the time of that change is omitted.
     pub is_billing_new: bool,
     pub warm: Warming<'v>,
 }
 
-/// What is said of how much a table and its indexes take at once.
+/// Which `WarmThroughput` members a description includes, and with which status.
 pub enum Warming<'v> {
     All,
-    /// Of the table, which is being made ready for it; of its indexes nothing.
+    /// Only the table's, with the status `UPDATING`.
     Table,
     Nothing,
-    /// These are being made ready for more: indexes by name, the table without one.
+    /// All of them. The named indexes are `UPDATING`; an empty name stands for the table.
     More(Vec<&'v str>),
 }
 
 impl Warming<'_> {
-    /// The status of the table (an empty name) or of an index; none if nothing is said of it.
+    /// Returns the status of an index, or of the table if `name` is empty. `None` omits the member.
     fn of(&self, name: &str) -> Option<&'static str> {
         match self {
             Warming::All => Some("ACTIVE"),
@@ -81,7 +83,7 @@ impl Warming<'_> {
 pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     let region = view.region;
     let keys = || std::iter::once(&table.schema.hash).chain(&table.schema.range);
-    // By name, as the service has them, whatever their order was in the request.
+    // DynamoDB sorts the definitions by name, regardless of their order in the request.
     let mut defined = table.defined();
     defined.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     o.array("AttributeDefinitions", defined, |key, out| {
@@ -114,7 +116,8 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     extras(o, table, view);
 }
 
-/// Writes the members of the `TableDescription` of a table that is being deleted: the service leaves out what it was made of.
+/// Writes the members of the `TableDescription` of a table that is being deleted. DynamoDB omits
+/// its schema and indexes.
 pub fn deleted(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     let region = view.region;
     o.string("TableName", &table.name);
@@ -129,7 +132,7 @@ pub fn deleted(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     extras(o, table, view);
 }
 
-/// A status as the service names it.
+/// Returns DynamoDB's name for a status.
 pub fn status(status: TableStatus) -> &'static str {
     match status {
         TableStatus::Creating => "CREATING",
@@ -148,7 +151,7 @@ fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
                 false => "STANDARD",
             };
             o.string("TableClass", class);
-            // The class that a table was made with was never updated.
+            // The class that a table was created with has no update time.
             if extras.class_changed_ms > table.created_ms {
                 o.float("LastUpdateDateTime", seconds(extras.class_changed_ms));
             }
@@ -165,7 +168,7 @@ fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     }
 }
 
-/// Shows the bounds that were asked for; 0 stands for one that was not.
+/// Writes the on-demand throughput limits. A limit of 0 is unset and is omitted.
 fn on_demand(o: &mut Object<'_>, most: Option<OnDemand>) {
     let OnDemand {
         read_max,
@@ -255,7 +258,7 @@ fn vector_index(o: &mut Object<'_>, index: &Index, vector: &VectorSchema, table:
     o.number("Dimensions", u64::from(vector.dimensions));
     o.string("DistanceFunction", vector.distance.name());
     o.string("IndexStatus", status(index.status));
-    // Of an index that was made with its table the service never tells it, and of none that is ready.
+    // DynamoDB omits this for indexes that are active or were created with their table.
     if index.backfilling {
         o.bool("Backfilling", !index.allocating);
     }
@@ -276,7 +279,8 @@ fn projection(o: &mut Object<'_>, schema: &IndexSchema) {
         );
         if let Projection::Include(names) = &schema.projection {
             let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
-            // By name, as the service has them. A local index's stay as they were sent: Terraform replaces the table if they come in another order.
+            // DynamoDB sorts the names for global indexes. Local indexes keep the order of the
+            // request, because Terraform replaces the table if that order changes.
             if !schema.is_local() {
                 names.sort_unstable();
             }
@@ -328,7 +332,7 @@ fn stream(o: &mut Object<'_>, table: &Table, region: &str) {
     );
 }
 
-/// What a stream's records show, as the service names it.
+/// Returns DynamoDB's name for a stream view type.
 pub fn view(view: StreamView) -> &'static str {
     match view {
         StreamView::KeysOnly => "KEYS_ONLY",
@@ -338,7 +342,7 @@ pub fn view(view: StreamView) -> &'static str {
     }
 }
 
-/// The label of a stream: when it began, as `2026-01-31T23:59:59.999`.
+/// Returns the label of a stream, which is its creation time: `2026-01-31T23:59:59.999`.
 pub fn label(ms: u64) -> String {
     let (days, in_day) = (ms / 86_400_000, ms % 86_400_000);
     let (year, month, day) = civil(days);
@@ -351,7 +355,8 @@ pub fn label(ms: u64) -> String {
     )
 }
 
-/// Days since 1970 as a date of the Gregorian calendar (Hinnant, chrono-compatible date algorithms).
+/// Converts days since 1970 to a Gregorian (year, month, day). See Hinnant, "chrono-Compatible
+/// Low-Level Date Algorithms".
 fn civil(days: u64) -> (u64, u64, u64) {
     let z = days + 719_468;
     let era = z / 146_097;
@@ -386,7 +391,7 @@ fn units(o: &mut Object<'_>, billing: Billing, changes: Option<UnitChanges>, vie
     });
 }
 
-/// Read and write units a second; 0 for what is paid by request.
+/// Returns the provisioned read and write units per second, or zeros in on-demand mode.
 pub fn units_of(billing: Billing) -> (u64, u64) {
     match billing {
         Billing::PayPerRequest => (0, 0),
@@ -397,7 +402,7 @@ pub fn units_of(billing: Billing) -> (u64, u64) {
 fn billing(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     let changes = table.extras.part("").and_then(|part| part.units);
     units(o, table.billing, changes, view);
-    // A table that was never paid by request has no summary.
+    // A table that has never been in on-demand mode has no summary.
     let (mode, since) = match (table.billing, table.billing_changed_ms) {
         (Billing::PayPerRequest, since) => ("PAY_PER_REQUEST", since.unwrap_or(table.created_ms)),
         (Billing::Provisioned { .. }, Some(since)) => ("PROVISIONED", since),
@@ -411,7 +416,7 @@ fn billing(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     });
 }
 
-/// Exact for 280,000 years: milliseconds since 1970 fit 53 bits.
+/// Converts milliseconds to seconds. Timestamps fit into 53 bits for 280,000 years.
 fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }

@@ -1,4 +1,4 @@
-//! What a request is refused with: the service's exception types, statuses and words.
+//! Error responses, with DynamoDB's exception types, HTTP statuses and messages.
 
 use std::borrow::Cow;
 
@@ -8,18 +8,18 @@ use kv_core::api;
 use super::output;
 use super::throttle::Throttle;
 
-/// An answer that is not a success.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// The body is no JSON, or not of the operation's shape; without words if it is no JSON at all.
+    /// The body does not have the operation's shape. There is no message if it is not JSON at all.
     #[error("{}", .0.as_deref().unwrap_or("the body is not JSON"))]
     Serialization(Option<&'static str>),
-    /// As [`Error::Serialization`], for words that hold a part of the request.
+    /// Like [`Error::Serialization`], for a message that quotes part of the request.
     #[error("{0}")]
     SerializationOf(String),
     #[error("unknown operation")]
     UnknownOperation,
-    /// An operation of the service that is not offered here, by name; to clients as one that is not known.
+    /// A DynamoDB operation that ringkv does not support. Clients see `UnknownOperationException`.
     #[error("The operation {0} is not offered here")]
     NotOffered(&'static str),
     #[error("Request is missing Authentication Token")]
@@ -38,15 +38,15 @@ pub enum Error {
     ResourceNotFound(String),
     #[error("{0}")]
     ResourceInUse(String),
-    /// With the encoded item that failed the condition, if it was asked for and there is one.
+    /// Carries the encoded item that failed the condition, if it exists and was requested.
     #[error("The conditional request failed")]
     ConditionalCheckFailed { item: Option<Bytes> },
-    /// A transaction did nothing; why, by item.
+    /// A transaction was cancelled and had no effect. Carries one reason per item.
     #[error("{}", cancelled(.0))]
     TransactionCanceled(Vec<Reason>),
     #[error("{0}")]
     LimitExceeded(String),
-    /// Another exception of the service, by name.
+    /// Any other DynamoDB exception, as its name and its message.
     #[error("{1}")]
     Named(&'static str, String),
     #[error("{0}")]
@@ -55,10 +55,10 @@ pub enum Error {
     TrimmedDataAccess(String),
     #[error("{0}")]
     Throttling(String),
-    /// As [`Error::Throttling`], for the sake of a part of a table.
+    /// Like [`Error::Throttling`], but caused by a hot item or a lagging index.
     #[error("{}", .0.words())]
     Pressed(Throttle),
-    /// Nothing was done; a retry is safe.
+    /// The request had no effect and can be retried safely.
     #[error("{0}")]
     Unavailable(String),
     /// The outcome is unknown.
@@ -66,18 +66,18 @@ pub enum Error {
     Internal(String),
 }
 
-/// Why an item kept a transaction from being done.
+/// The cancellation reason for one item of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reason {
-    /// `None` for an item that did not.
+    /// The string `None` if the item did not cause the cancellation.
     pub code: &'static str,
     pub message: Option<String>,
-    /// The encoded item that failed a condition, if it was asked for.
+    /// The encoded item that failed a condition, if it was requested.
     pub item: Option<Bytes>,
 }
 
 impl Reason {
-    /// Of an item that was no reason.
+    /// Returns the reason for an item that did not cause the cancellation.
     pub fn none() -> Self {
         Reason {
             code: "None",
@@ -145,29 +145,29 @@ impl Error {
         Error::Validation(format!("1 validation error detected: {what}"))
     }
 
-    /// A parameter or value that a later version brings.
+    /// Returns the error for a parameter or value that is not supported yet.
     pub fn later(parameter: &str) -> Self {
         Error::invalid(format_args!("{parameter} is not supported yet"))
     }
 
-    /// More is asked of a node than it takes at once.
+    /// Returns the error for a node that is overloaded.
     pub fn throttled() -> Self {
         Error::Throttling("Rate of requests exceeds the allowed throughput.".into())
     }
 
-    /// What operations on items say of a table that isn't there.
+    /// Returns the error of item operations for a missing table.
     pub fn no_table() -> Self {
         Error::ResourceNotFound("Requested resource not found".into())
     }
 
-    /// What operations on tables say of a table that isn't there.
+    /// Returns the error of table operations for a missing table.
     pub fn no_table_named(name: &str) -> Self {
         Error::ResourceNotFound(format!(
             "Requested resource not found: Table: {name} not found"
         ))
     }
 
-    /// Name of the exception, also a label of metrics.
+    /// Returns the name of the exception, which is also used as a metric label.
     pub fn name(&self) -> &'static str {
         self.kind().1
     }
@@ -180,7 +180,7 @@ impl Error {
         }
     }
 
-    /// Namespace and name of the exception.
+    /// Returns the namespace and the name of the exception.
     fn kind(&self) -> (&'static str, &'static str) {
         match self {
             Error::Serialization(_) | Error::SerializationOf(_) => {
@@ -210,8 +210,8 @@ impl Error {
         }
     }
 
-    /// The body of the answer. `SerializationException`, `AccessDeniedException` and those of whole transactions alone spell their
-    /// `Message` with a capital.
+    /// Writes the response body. The member is spelled `Message` for `SerializationException`,
+    /// `AccessDeniedException` and errors of a whole transaction, and `message` otherwise.
     pub fn write(&self, out: &mut Vec<u8>) {
         let (namespace, name) = self.kind();
         output::object(out, |o| {
@@ -281,7 +281,7 @@ impl From<api::Error> for Error {
             }
             api::Error::Throttled(_) => Error::throttled(),
             api::Error::Pressed(part) => Error::Pressed(Throttle::of_batch(part)),
-            // The words are those of DynamoDB Local.
+            // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(
                 "ItemCollectionSizeLimitExceededException",
                 "Collection size exceeded".into(),

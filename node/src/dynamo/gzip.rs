@@ -1,6 +1,7 @@
-//! Compressed bodies, both ways: `Content-Encoding: gzip` of requests, `Accept-Encoding` of answers.
+//! Decompresses requests (`Content-Encoding: gzip`) and compresses responses (`Accept-Encoding`).
 //!
-//! Signature and checksum are over the bytes on the wire. What a body grows to is bounded as a body itself is.
+//! Signatures and checksums cover the bytes on the wire. The size limit of a body also applies
+//! after decompression.
 
 use std::io::{Read, Write};
 
@@ -13,27 +14,28 @@ use http::header::{self, HeaderMap};
 use super::error::Error;
 use crate::frontend::Reservation;
 
-/// So much of a body is unpacked at a time, less than a millisecond's work: others run in between.
+/// The number of bytes to decompress before yielding to other tasks. This takes less than 1 ms.
 const STEP_BYTES: usize = 256 << 10;
 /// The window and the tables of a decoder, in bytes.
 const DECODER_BYTES: usize = 80 << 10;
-/// Smaller answers go as they are, as the service's do (Alternator's `test_compressed_response`).
+/// Smaller responses are not compressed, as in DynamoDB (Alternator's `test_compressed_response`).
 const ANSWER_BYTES_MIN: usize = 4096;
 
 fn encoding(headers: &HeaderMap) -> &str {
     text(headers, header::CONTENT_ENCODING).map_or("", str::trim)
 }
 
-/// Whether a request's body is compressed, in whatever way.
+/// Returns whether the request body is compressed with any encoding.
 pub fn is_packed(headers: &HeaderMap) -> bool {
     let encoding = encoding(headers);
     !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")
 }
 
-/// A compressed body as it was before. The compressed and the plain bytes are added to `memory`.
+/// Decompresses a body. Both the compressed and the decompressed bytes are added to `memory`.
 ///
 /// # Errors
-/// It is no gzip, of another encoding, or larger than `bytes_max`; or there is no room for it.
+/// Fails if the body is not valid gzip, uses another encoding or expands beyond `bytes_max`, or if
+/// memory is exhausted.
 pub async fn inflate(
     headers: &HeaderMap,
     body: &[u8],
@@ -62,16 +64,17 @@ pub async fn inflate(
     }
 }
 
-/// The service blames itself for what it can't decompress (Alternator's `test_compressed_request`).
+/// DynamoDB returns an internal error for a body that it cannot decompress (Alternator's
+/// `test_compressed_request`).
 fn unreadable() -> Error {
     Error::Internal("Internal server error".into())
 }
 
-/// How an answer may be compressed.
+/// A content coding for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coding {
     Gzip,
-    /// In zlib's format, as RFC 9110 has it.
+    /// The zlib format, as RFC 9110 specifies.
     Deflate,
 }
 
@@ -83,7 +86,7 @@ impl Coding {
         }
     }
 
-    /// An answer's body, compressed.
+    /// Compresses a response body.
     pub fn compress(self, plain: &[u8]) -> Vec<u8> {
         let out = Vec::with_capacity(plain.len() / 2);
         // Writing to memory does not fail.
@@ -103,8 +106,8 @@ impl Coding {
     }
 }
 
-/// How an answer of so many bytes is to be compressed: the coding of the greatest weight that is named, the first of several; `*` stands
-/// for those that are not named, if it weighs more.
+/// Chooses the coding for a response of `bytes` bytes. The listed coding with the highest weight
+/// wins, and the first one wins a tie. If `*` has a higher weight, it selects an unlisted coding.
 pub fn wanted(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
     if bytes < ANSWER_BYTES_MIN {
         return None;
@@ -143,7 +146,7 @@ pub fn wanted(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
     }
 }
 
-/// The first parameter named `q`, from 0 to 1; 1 where there is none that is a number.
+/// Returns the first `q` parameter, clamped to 0..=1. Defaults to 1 if it is missing or invalid.
 fn weight<'p>(mut parameters: impl Iterator<Item = &'p str>) -> f64 {
     let value = parameters.find_map(|parameter| {
         let (name, value) = parameter.split_once('=')?;

@@ -1,8 +1,8 @@
-//! From an HTTP request to an operation, and from its answer to an HTTP response.
+//! Turns an HTTP request into an operation, and the operation's result into an HTTP response.
 //!
-//! The order in which odd requests are refused is the service's: method and content type (404, an HTML-ish body),
-//! JSON, operation, signature. Except for oversized bodies and forbidden web origins,
-//! every response has an `x-amzn-RequestId`, and the CRC-32 of its body.
+//! Requests are validated in DynamoDB's order: method and content type (404 with an XML body), JSON
+//! syntax, operation, signature. Except for oversized bodies and forbidden web origins, every
+//! response has an `x-amzn-RequestId` and the CRC-32 of its body.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,13 +32,13 @@ const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// Room that an answer begins with; most need no more.
+/// The initial capacity of a response buffer. Most responses fit into it.
 const ANSWER_BYTES: usize = 512;
 /// A response is charged by its length, so its buffer must not be much larger.
 const SLACK_BYTES_MAX: usize = 16 << 10;
 const UNKNOWN: &str = "<UnknownOperationException/>\n";
 
-/// Answers one request of a client. Never fails: what goes wrong is an answer too.
+/// Handles one request. Every failure is returned as an error response.
 pub async fn handle<D: Database>(
     server: Arc<Server<D>>,
     client: Arc<Client>,
@@ -76,7 +76,8 @@ pub async fn handle<D: Database>(
     }
     let is_last = client.is_older_than(server.config.connection_age)
         || server.config.is_stopping.load(Ordering::Relaxed);
-    // HTTP/2 says so with a frame of its own, once the listener ends and no sooner: many clients fail what they send while it is on its way.
+    // HTTP/2 connections get a GOAWAY frame instead, and only when the listener stops, because many
+    // clients fail the requests that they send while that frame is in flight.
     if is_last && parts.version <= Version::HTTP_11 {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -171,7 +172,7 @@ async fn post<D: Database>(
             server.metrics.failed(known, error.name());
             tracing::debug!(request = id.as_str(), error = error.name(), message = %error, "request refused");
             out.clear();
-            // A read that was given up leaves a large one.
+            // An aborted read can leave a large buffer behind.
             out.shrink_to(ANSWER_BYTES);
             error.write(&mut out);
             error.status()
@@ -203,7 +204,7 @@ async fn post<D: Database>(
     response
 }
 
-/// Runs an operation; its answer goes to `out`.
+/// Authenticates a request, runs its operation and writes the response to `out`.
 async fn serve<D: Database>(
     server: &Server<D>,
     client: &Client,
@@ -216,8 +217,9 @@ async fn serve<D: Database>(
 ) -> Result<(), Error> {
     let (sent, upload) = (&*body.bytes, body.charge);
     let is_packed = gzip::is_packed(&parts.headers);
-    // A running operation checks its body itself; a refused request's must be JSON first. What is compressed is not looked into before it is known who
-    // sent it: a few bytes can be work for all processors.
+    // Invalid JSON takes precedence over the errors below; an operation that runs checks its own
+    // body. A compressed body is not inspected before authentication, because a few bytes could
+    // keep all CPUs busy.
     let refuse = |error: Error| match is_packed || is_json(sent) {
         true => error,
         false => Error::Serialization(None),
@@ -244,7 +246,7 @@ async fn serve<D: Database>(
     let context = Context {
         database: &server.database,
         operation,
-        // Without keys whoever asks is the account itself.
+        // Without access keys, every caller is the account's root user.
         is_root: server.config.keys.is_empty(),
         caller: Caller {
             principal: principal.access_key,
@@ -257,7 +259,7 @@ async fn serve<D: Database>(
             .headers
             .get(header::HOST)
             .and_then(|host| host.to_str().ok())
-            // HTTP/2 has it there.
+            // HTTP/2 carries the host in the URI.
             .or_else(|| parts.uri.authority().map(Authority::as_str)),
         deadline: started + server.config.deadline,
         memory: &memory,
@@ -269,7 +271,7 @@ async fn serve<D: Database>(
     context.admit(body).await?;
     drop(upload);
     let ran = operation.run(&context, body, out).await;
-    // Refused before anything was done.
+    // A serialization error has no side effects, so the request can be retried after a repair.
     if ran != Err(Error::Serialization(None)) {
         return ran;
     }
@@ -281,12 +283,12 @@ async fn serve<D: Database>(
     operation.run(&context, &repaired, out).await
 }
 
-/// The client's own trace (W3C Trace Context).
+/// Returns the client's `traceparent` header (W3C Trace Context).
 fn traceparent(headers: &HeaderMap) -> Option<&str> {
     headers.get("traceparent")?.to_str().ok()
 }
 
-/// No body counts as JSON, as the service has it.
+/// An empty body counts as JSON, as in DynamoDB.
 fn is_json(body: &[u8]) -> bool {
     let body = input::strip_bom(body);
     body.is_empty() || serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok()
@@ -316,7 +318,7 @@ fn too_large(version: Version) -> Response<Full<Bytes>> {
     response
 }
 
-/// A response with its checksum.
+/// Builds a response with its CRC-32 header.
 fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     let crc = crc32fast::hash(&body);
     let mut response = Response::new(Full::new(body));

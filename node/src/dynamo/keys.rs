@@ -1,4 +1,4 @@
-//! Keys of items: checked against the schema, encoded as rows, and shown.
+//! Validates item keys against the schema, encodes them as row keys, and decodes them again.
 
 use bytes::Bytes;
 use kv_core::tables::Table;
@@ -13,15 +13,15 @@ use kv_model::value::Item;
 use super::error::Error;
 use super::output;
 
-/// Where an item is stored.
+/// The primary key of an item, in both of its encodings.
 #[derive(Clone, Debug)]
 pub struct Keyed {
     pub row: Bytes,
-    /// Encoded item of the key attributes alone.
+    /// An encoded item that contains only the key attributes.
     pub key: Bytes,
 }
 
-/// Names of the key attributes.
+/// Returns the names of the key attributes.
 pub fn names(schema: &TableSchema) -> Vec<&str> {
     std::iter::once(&schema.hash)
         .chain(&schema.range)
@@ -29,7 +29,7 @@ pub fn names(schema: &TableSchema) -> Vec<&str> {
         .collect()
 }
 
-/// The row of a key.
+/// Validates and encodes a primary key.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -41,7 +41,7 @@ pub fn of_key(table: &Table, key: &Item) -> Result<Keyed, Error> {
     })
 }
 
-/// The row of an item by `PutItem`, which names what is wrong.
+/// Extracts the key of a `PutItem` item. Errors name the offending attribute.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -57,7 +57,7 @@ pub fn of_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
     })
 }
 
-/// The row of an item in a batch, of which the service says less.
+/// Extracts the key of an item in a batch, for which DynamoDB's errors are less specific.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -72,14 +72,14 @@ pub fn of_batched_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
     of_item(table, whole)
 }
 
-/// Whether an attribute is part of the key of a table, or of one of its indexes.
+/// Returns whether an attribute is part of the key of the table or of any of its indexes.
 pub fn is_key(table: &Table, name: &str) -> bool {
     let own = std::iter::once(&table.schema.hash).chain(&table.schema.range);
     let of_indexes = table.indexes.iter().flat_map(|index| index.schema.keys());
     own.chain(of_indexes).any(|key| key.name == name)
 }
 
-/// Refuses an item that an index can't take.
+/// Rejects an item that violates the schema of an index.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -91,9 +91,12 @@ pub fn check_indexes(table: &Table, encoded: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Refuses an update that, whatever the item holds, gives the key of an index another type or nothing at all, or that reaches into one
-/// (dynalite recorded the types and paths from the service, paritysuite/dynamodb-conformance the empty values in `transactIndexKeys`; what
-/// depends on the item is refused where that is known, in other words). Indexes are looked at in the order of their names.
+/// Rejects an update that is invalid for every item: one that sets an index key to the wrong type
+/// or to an empty value, or that uses a nested path into a key. Indexes are checked in name order.
+/// Violations that depend on the item are detected later, with different messages.
+///
+/// dynalite recorded DynamoDB's errors for types and paths, and paritysuite/dynamodb-conformance
+/// (`transactIndexKeys`) those for empty values.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -116,7 +119,7 @@ pub fn check_index_update(table: &Table, update: &Update) -> Result<(), Error> {
     check_scalars(table, paths.iter().copied())
 }
 
-/// Refuses paths into key attributes of the table and, after those, of its indexes.
+/// Rejects nested paths into key attributes, checking the table first and then its indexes.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -124,7 +127,7 @@ pub fn check_scalars<'p>(
     table: &Table,
     paths: impl Iterator<Item = &'p Path> + Clone,
 ) -> Result<(), Error> {
-    // Most requests have no nested path and need not know the keys.
+    // Most requests have no nested path, so avoid collecting the keys.
     if !paths.clone().any(Path::is_nested) {
         return Ok(());
     }
@@ -134,14 +137,14 @@ pub fn check_scalars<'p>(
     Ok(check_scalar_keys(paths, &names(&table.schema), &keys)?)
 }
 
-/// In the order in which the service looks at them.
+/// Returns the indexes in the order in which DynamoDB checks them.
 fn indexes_by_name(table: &Table) -> Vec<&IndexSchema> {
     let mut indexes: Vec<&IndexSchema> = table.indexes.iter().map(|index| &index.schema).collect();
     indexes.sort_unstable_by_key(|index| index.name.as_str());
     indexes
 }
 
-/// Refuses an action on a key attribute of an index by what it is known to leave there.
+/// Rejects an action on an index key attribute if its result is known to be invalid.
 fn check_given(index: &IndexSchema, key: &KeyAttribute, action: &Action) -> Result<(), Error> {
     let given = given_type(action);
     if let Some(actual) = given.filter(|actual| *actual != key.kind.name()) {
@@ -162,7 +165,7 @@ fn check_given(index: &IndexSchema, key: &KeyAttribute, action: &Action) -> Resu
     Ok(())
 }
 
-/// The type of what an action leaves, where the item has no say in it.
+/// Returns the type of an action's result, unless it depends on the item.
 fn given_type(action: &Action) -> Option<&'static str> {
     match action {
         Action::Set { value, .. } => match value {
@@ -176,7 +179,7 @@ fn given_type(action: &Action) -> Option<&'static str> {
     }
 }
 
-/// Writes the key of a row as JSON; nothing if the row is no item's.
+/// Returns the primary key of a row as JSON, or `None` if the row key is not an item's.
 pub fn write_key(schema: &TableSchema, row: &[u8]) -> Option<Vec<u8>> {
     let row = RowKey::parse(row).ok()?;
     let hash = decode_tuple(row.partition_key).ok()?;

@@ -1,7 +1,7 @@
-//! Parameters from before there were expressions, read into the trees of expressions.
+//! Converts the legacy parameters that predate expressions into expression trees.
 //!
-//! The order of checks, for each attribute as it comes: values, then which members stand together, then the operator's
-//! arguments. `ConditionalOperator` comes before all of them.
+//! `ConditionalOperator` is validated first. Then each attribute is validated in request order: its
+//! values, the combination of its members, and the operator's arguments.
 
 use bytes::Bytes;
 use kv_core::api::Expression;
@@ -17,9 +17,9 @@ use super::input::{Bool, Text};
 use super::operations::Pairs;
 use super::values::{self, Layer};
 
-/// What the service answers where an expression says that an operand has an incorrect type.
+/// DynamoDB's legacy equivalent of the expression error for an incorrect operand type.
 const TYPE_MISMATCH: &str = "Type mismatch for attribute to update";
-/// Attributes of the longest key of a global index.
+/// The maximum number of key attributes of a global index.
 const KEY_CONDITIONS_MAX: usize = 8;
 
 #[derive(Deserialize)]
@@ -43,10 +43,10 @@ struct Change<'a> {
     value: Option<&'a RawValue>,
 }
 
-/// `Expected` as a condition; none if it is not there, or empty.
+/// Converts `Expected` to a condition. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn expected(
     text: Option<&RawValue>,
     operator: Option<&str>,
@@ -65,10 +65,10 @@ pub fn expected(
     Ok(legacy::join(tests, any))
 }
 
-/// `QueryFilter` or `ScanFilter` as a condition; none if it is not there, or empty.
+/// Converts `QueryFilter` or `ScanFilter` to a condition. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn filter(
     text: Option<&RawValue>,
     operator: Option<&str>,
@@ -85,10 +85,11 @@ pub fn filter(
     Ok(legacy::join(tests, any))
 }
 
-/// `KeyConditions`, of an index more than two: [`check_key_conditions`] goes on when the index is known.
+/// Converts `KeyConditions`. An index query may have more than two, so call
+/// [`check_key_conditions`] again once the index is known.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Error> {
     let tests = pairs::<Test<'_>>(Some(text))?;
     let mut clauses = Vec::with_capacity(tests.0.len());
@@ -97,7 +98,7 @@ pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Err
         let values = listed(test.attribute_value_list.as_deref(), Layer::Current)?;
         match legacy::key_condition(operator_of(test)?, values) {
             Ok(test) => clauses.push((name.to_string(), test)),
-            // What is wrong with table, index and starting key is told before that.
+            // Errors about the table, the index and the start key are reported before this one.
             Err(LegacyError::NotIndexable) => unfit.push(name.to_string()),
             Err(error) => return Err(error.into()),
         }
@@ -107,8 +108,8 @@ pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Err
     Ok(clauses)
 }
 
-/// Only keys of several attributes a part, which global indexes may have, have more conditions than two (moto's test against the service,
-/// `test_key_conditions_with_range_keys`).
+/// Checks the number of key conditions. Only the multi-attribute keys of global indexes allow more
+/// than two (moto's `test_key_conditions_with_range_keys`, verified against DynamoDB).
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -120,10 +121,10 @@ pub fn check_key_conditions(clauses: &KeyClauses, of_many: bool) -> Result<(), E
     }
 }
 
-/// `AttributeUpdates`; none if it is not there, or empty.
+/// Converts `AttributeUpdates` to an update. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn updates(text: Option<&RawValue>, layer: Layer) -> Result<Option<Update>, Error> {
     let changes = pairs::<Change<'_>>(text)?;
     let mut actions = Vec::with_capacity(changes.0.len());
@@ -137,7 +138,7 @@ pub fn updates(text: Option<&RawValue>, layer: Layer) -> Result<Option<Update>, 
     Ok((!actions.is_empty()).then(|| Update::new(actions)))
 }
 
-/// A tree's text with placeholders of its own, as it travels.
+/// Converts the generated text and placeholders of a tree to an expression for the database.
 pub fn wire(source: Source) -> Expression {
     let values = match source.values.is_empty() {
         true => Bytes::new(),
@@ -150,7 +151,7 @@ pub fn wire(source: Source) -> Expression {
     }
 }
 
-/// The error of an update in the words for requests without expressions.
+/// Translates an update error to the message that DynamoDB uses for legacy parameters.
 pub fn reworded(error: Error) -> Error {
     use kv_model::expression::ApplyError;
     match error {
@@ -168,7 +169,7 @@ fn pairs<'a, T: Deserialize<'a>>(text: Option<&'a RawValue>) -> Result<Pairs<'a,
     serde_json::from_str(text.get()).map_err(|_| Error::Serialization(None))
 }
 
-/// Whether one test that holds is enough.
+/// Returns whether the conditions are joined with `OR`.
 fn joined_by_any(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
     match (operator, tests) {
         (None, _) => Ok(false),
@@ -223,7 +224,7 @@ fn listed(values: Option<&[&RawValue]>, layer: Layer) -> Result<Vec<AttributeVal
         .collect()
 }
 
-/// The constraints have checked that it is there, and is one.
+/// Input validation has already checked that the operator is present and valid.
 fn operator_of(test: &Test<'_>) -> Result<Operator, Error> {
     let name = test.comparison_operator.as_deref().unwrap_or_default();
     Operator::from_name(name)

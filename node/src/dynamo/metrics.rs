@@ -1,4 +1,4 @@
-//! Counters and latencies of the API, by operation.
+//! Request counters and latency histograms per operation.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::operations::Operation;
 
-/// Upper bounds of latency buckets, seconds.
+/// The upper bounds of the latency buckets, in seconds.
 const BUCKETS: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 10.0,
 ];
@@ -27,17 +27,17 @@ struct ErrorLabels {
     error: &'static str,
 }
 
-/// Handles of all metrics of the API; cheap to use from every task.
+/// Handles for all API metrics. They are cheap to use from any task.
 #[derive(Debug)]
 pub struct Metrics {
-    /// By [`Operation`], resolved once.
+    /// Indexed by [`Operation`], which avoids a label lookup per request.
     operations: Vec<(Counter, Histogram)>,
     errors: Family<ErrorLabels, Counter>,
     pub(crate) connections: Gauge,
     in_flight: Gauge,
 }
 
-/// Takes a request out of the gauge, however it ends.
+/// Decrements the in-flight gauge when dropped.
 #[derive(Debug)]
 pub(crate) struct Serving<'m>(&'m Gauge);
 
@@ -48,12 +48,13 @@ impl Drop for Serving<'_> {
 }
 
 impl Metrics {
-    /// Those of the DynamoDB API (`dynamo_…`).
+    /// Registers the metrics of the DynamoDB API (`dynamo_…`).
     pub fn new(registry: &mut Registry) -> Self {
         Self::of(registry.sub_registry_with_prefix("dynamo"))
     }
 
-    /// Those of the native API (`kv_…`), by the operations that its calls become.
+    /// Registers the metrics of the gRPC API (`kv_…`), labelled with the equivalent DynamoDB
+    /// operations.
     pub fn native(registry: &mut Registry) -> Self {
         Self::of(registry.sub_registry_with_prefix("kv"))
     }
@@ -99,13 +100,13 @@ impl Metrics {
         }
     }
 
-    /// A request is being served, until what is returned is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(crate) fn serving(&self) -> Serving<'_> {
         self.in_flight.inc();
         Serving(&self.in_flight)
     }
 
-    /// Counts a request that was answered after `elapsed`.
+    /// Records a completed request and its latency.
     pub(crate) fn served(&self, operation: Operation, elapsed: Duration) {
         if let Some((count, latency)) = self.operations.get(operation as usize) {
             count.inc();
@@ -113,7 +114,7 @@ impl Metrics {
         }
     }
 
-    /// Counts an exception; `operation` is none if the request named no known one.
+    /// Counts an error. `operation` is `None` if the request did not name a known operation.
     pub(crate) fn failed(&self, operation: Option<Operation>, error: &'static str) {
         let operation = operation.map_or("none", Operation::name);
         self.errors

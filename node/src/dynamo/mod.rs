@@ -1,13 +1,25 @@
 //! The DynamoDB HTTP API.
 //!
 //! ```text
-//!  connection ─► http: body, headers ─► auth: SigV4 ─► input: shape, constraints ─► operations/*: the service's checks,
-//!                                                                                       │  the table's policy, then the Database
-//!                         response ◄── output: JSON straight into its buffer ◄──────────┘
+//!  connection ─► http ─► auth ─► input ─► operations ─► policy ─► Database
+//!                                             │
+//!    response ◄─ http ◄─────── output ◄───────┘
 //! ```
-//! Words, types and the order of checks are the service's, so that clients and their tests can't tell the difference.
-//! Where some were seen stands beside them; `ack-api-quirks` is a catalogue of answers that were tried out on the service in October 2026
-//! (`docs/api-quirks` in aws-controllers-k8s/dynamodb-controller).
+//!
+//! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
+//! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
+//! - `input`, `values`, `keys`: decoding and validation of request bodies.
+//! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
+//! - `operations`: the implementation of each operation.
+//! - `output`, `describe`, `capacity`: JSON responses, table descriptions and consumed capacity.
+//! - `error`, `throttle`: error responses.
+//! - `memory`, `metrics`: memory estimates and metrics per request.
+//!
+//! Error types, error messages and the order of checks match DynamoDB, so that clients and their
+//! tests cannot tell the difference. Comments cite where a behaviour was observed. `ack-api-quirks`
+//! is a catalogue of DynamoDB responses recorded in October 2026 (`docs/api-quirks` in
+//! aws-controllers-k8s/dynamodb-controller).
+//!
 //! [`crate::frontend`] limits the connections and the memory that clients may use.
 
 mod auth;
@@ -51,43 +63,44 @@ pub use metrics::Metrics;
 pub use operations::{Operation, check_update_item};
 pub(crate) use request_id::{Ids, RequestId};
 
-/// The region in ARNs if a request names none.
+/// The region in ARNs if a request does not specify one.
 pub const DEFAULT_REGION: &str = "us-east-1";
 
-/// How the API is served.
+/// The configuration of the DynamoDB API server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Keys that may sign; with none any signature passes.
+    /// The access keys that may sign requests. If the list is empty, any signature is accepted.
     pub keys: Vec<AccessKey>,
     /// Web origins that may send requests, such as `http://localhost:3000`, or `*` for all. If the
     /// list is empty, all origins are allowed with access keys, and none without.
     pub cors_origins: Vec<String>,
-    /// Account of requests when there are no keys: 12 digits.
+    /// The 12-digit account ID of requests when no keys are configured.
     pub default_account: String,
-    /// Region in ARNs where a request's signature names none.
+    /// The region in ARNs if a request's signature does not specify one.
     pub region: String,
-    /// Without keys: whether each access key and region has tables of its own.
+    /// Whether each pair of access key and region has its own tables. Applies only without keys.
     pub apart: bool,
-    /// How long a request may take in the cluster.
+    /// The maximum time that the cluster may spend on a request.
     pub deadline: Duration,
-    /// How long a connection may be silent before and between requests, headers included.
+    /// The maximum wait for the headers of the first or the next request on a connection.
     pub idle_timeout: Duration,
-    /// How long a body may take to arrive.
+    /// The maximum time to receive a request body.
     pub body_timeout: Duration,
-    /// How long a client may read nothing of the answers that wait for it; up to twice as long.
+    /// How long a client may leave pending responses unread. Detection can take twice as long.
     pub unread_timeout: Duration,
-    /// After so long, at most twice that, a connection over HTTP/1 ends behind an answer. Clients keep theirs for as long as they may, and what spreads
-    /// load over nodes, as a Service of Kubernetes does, looks at new connections alone: without an end to them nodes that are new, or have restarted,
-    /// would get nothing to do.
+    /// After one to two times this age, an HTTP/1 connection is closed following its next response.
+    /// Clients keep connections open indefinitely, and load balancers such as a Kubernetes Service
+    /// distribute only new connections. Without this limit, new and restarted nodes would get no
+    /// traffic.
     pub connection_age: Duration,
-    /// How long open requests may go on after shutdown began.
+    /// How long in-flight requests may continue after shutdown has started.
     pub drain_timeout: Duration,
-    /// More than these are answered with `ThrottlingException`.
+    /// The maximum number of concurrent requests. Further ones get a `ThrottlingException`.
     pub in_flight_max: usize,
     pub limits: Arc<Limits>,
-    /// Set once the node is about to stop: answers then ask clients to connect anew, elsewhere.
+    /// Set when the node is about to stop. Responses then ask clients to reconnect.
     pub is_stopping: Arc<AtomicBool>,
-    /// What the dates of signatures are held against.
+    /// The clock against which signature dates are checked.
     pub clock: Arc<WallClock>,
 }
 
@@ -117,7 +130,7 @@ impl Default for Config {
 /// resizes `memory` to what it needs.
 ///
 /// # Errors
-/// What the client is answered instead.
+/// The error to return to the client.
 pub(crate) async fn run<D: Database>(
     database: &Arc<D>,
     operation: Operation,
@@ -131,7 +144,7 @@ pub(crate) async fn run<D: Database>(
         operation,
         caller,
         is_root: false,
-        // Only descriptions of tables show it.
+        // Only table descriptions use the region.
         region: "",
         endpoint: None,
         deadline,
@@ -178,7 +191,7 @@ pub async fn answer<D: Database>(
     }
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 #[derive(Debug)]
 struct Server<D> {
     database: Arc<D>,
@@ -189,7 +202,8 @@ struct Server<D> {
     ids: request_id::Ids,
 }
 
-/// Serves the API on `listener` until `shutdown`; then finishes open requests within [`Config::drain_timeout`].
+/// Serves the API on `listener` until `shutdown` is cancelled. Then waits up to
+/// [`Config::drain_timeout`] for in-flight requests.
 pub async fn serve<D: Database>(
     listener: TcpListener,
     database: Arc<D>,

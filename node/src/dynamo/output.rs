@@ -1,4 +1,4 @@
-//! Writes answers as JSON straight into their buffer.
+//! Writes JSON responses directly into their buffer.
 
 use std::io::Write as _;
 
@@ -10,7 +10,7 @@ pub struct Object<'o> {
 }
 
 impl Object<'_> {
-    /// A member whose value `write` appends.
+    /// Adds a member whose value `write` appends. `name` is not escaped.
     pub fn value(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.empty {
             self.out.push(b',');
@@ -22,7 +22,7 @@ impl Object<'_> {
         write(self.out);
     }
 
-    /// A member whose name comes from a user.
+    /// Like [`Object::value`], but escapes `name`. Use this for names that come from users.
     pub fn value_of(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.empty {
             self.out.push(b',');
@@ -47,7 +47,7 @@ impl Object<'_> {
         self.value(name, |out| integer(value, out));
     }
 
-    /// Capacity units and times: as many decimals as they need, at least one.
+    /// Adds a capacity or a timestamp, with as many decimals as needed and at least one.
     pub fn float(&mut self, name: &str, value: f64) {
         self.value(name, |out| {
             // Writing to a vector does not fail.

@@ -1,4 +1,4 @@
-//! Ids of requests: 52 upper-case letters and digits, unique in practice, not secret.
+//! Request IDs: 52 upper-case letters and digits. They are unique in practice, but predictable.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,14 +7,14 @@ use http::header::HeaderValue;
 const LENGTH: usize = 52;
 const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// Makes ids from a random seed and a counter, without a system call each.
+/// Generates IDs from a random seed and a counter, which avoids a system call per request.
 #[derive(Debug)]
 pub struct Ids {
     seed: [u64; 2],
     count: AtomicU64,
 }
 
-/// One request's id.
+/// The ID of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId([u8; LENGTH]);
 
@@ -32,7 +32,7 @@ impl Ids {
         let mut state = self.seed[0] ^ count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut id = [0; LENGTH];
         for block in id.chunks_mut(12) {
-            // 12 characters of 5 bits from each 64 bits.
+            // Each 64-bit value yields 12 characters of 5 bits.
             let mut bits = mix(state ^ self.seed[1]);
             state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             for place in block {
@@ -52,7 +52,7 @@ impl Default for Ids {
 
 impl RequestId {
     pub fn as_str(&self) -> &str {
-        // Made of ASCII letters and digits alone.
+        // The ID contains only ASCII letters and digits.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 

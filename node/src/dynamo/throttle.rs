@@ -1,8 +1,9 @@
-//! What the service says where more is written to a part of a table than it takes.
+//! DynamoDB's errors for writes that are throttled because of a hot item or a lagging index.
 //!
-//! How much a node takes is its own measure, not the units of a provisioned table; the words are those of the table's billing all the same,
-//! for by them clients know what to do. Recorded from the service in the issues of its clients, but for indexes on demand: those are the words
-//! of its reference (`TransactionCanceledException`).
+//! Throttling depends on the node's own limits, not on a table's provisioned units. The error still
+//! matches the table's billing mode, because clients decide from it how to react. The messages come
+//! from DynamoDB responses quoted in its clients' issue trackers. The exception is the message for
+//! on-demand indexes, which is from the API reference (`TransactionCanceledException`).
 
 use kv_core::api::Pressed;
 use kv_core::tables::{Billing, Table};
@@ -15,12 +16,12 @@ const ON_DEMAND_INDEX: &str = "Throughput exceeds the current capacity for one o
 const PROVISIONED: &str = "The level of configured provisioned throughput for the table was exceeded. Consider increasing your provisioning level with the UpdateTable API.";
 const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput for one or more global secondary indexes of the table was exceeded. Consider increasing your provisioning level for the under-provisioned global secondary indexes with the UpdateTable API";
 
-/// A refusal for the sake of one part of a table.
+/// The details of a throttled write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Throttle {
     part: Pressed,
     provisioned: bool,
-    /// ARN of the table or of its index, where one is known to be it.
+    /// The ARN of the throttled table or index, if known.
     resource: Option<String>,
 }
 
@@ -31,7 +32,7 @@ impl Throttle {
             .indexes
             .iter()
             .filter(|index| !index.schema.is_local());
-        // Of several the table stands for the one that is behind.
+        // With several global indexes, the lagging one is unknown, so the table is reported.
         if let (Pressed::Index, Some(only), None) = (part, global.next(), global.next()) {
             resource = format!("{resource}/index/{}", only.schema.name);
         }
@@ -42,7 +43,7 @@ impl Throttle {
         }
     }
 
-    /// One of several requests of a batch.
+    /// Returns the details without a table, as for a request in a batch.
     pub fn of_batch(part: Pressed) -> Self {
         Throttle {
             part,
@@ -55,7 +56,7 @@ impl Throttle {
         self.provisioned
     }
 
-    /// The exception's message.
+    /// Returns the exception's message.
     pub fn words(&self) -> &'static str {
         match (self.provisioned, self.part) {
             (false, Pressed::Item) => ON_DEMAND,
@@ -65,7 +66,8 @@ impl Throttle {
         }
     }
 
-    /// Writes the exception's list of reasons; its name begins in either case, by exception (botocore's service model).
+    /// Writes the list of throttling reasons. The capitalization of its name depends on the
+    /// exception (see botocore's service model).
     pub fn write_reasons(&self, o: &mut Object<'_>) {
         let member = match self.provisioned {
             true => "ThrottlingReasons",

@@ -1,4 +1,4 @@
-//! Items and values of requests.
+//! Parses the items and attribute values of requests.
 
 use kv_model::encoding::item;
 use kv_model::json::{self, Checked};
@@ -7,18 +7,20 @@ use serde_json::value::RawValue;
 
 use super::error::Error;
 
-/// The service checks values in two layers, by operation (captured by paritysuite/dynamodb-conformance, `error-messages/valueLayers`, in
-/// September and October 2026).
+/// DynamoDB validates values in one of two layers, depending on the operation, and their messages
+/// differ. Recorded by paritysuite/dynamodb-conformance (`error-messages/valueLayers`) in September
+/// and October 2026.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layer {
     /// `PutItem`, `UpdateItem`, `DeleteItem`, `GetItem`, `BatchGetItem`, `Query`.
     Current,
-    /// `BatchWriteItem`, `Scan`, transactions and statements. Its numbers are Java's `BigDecimal`.
+    /// `BatchWriteItem`, `Scan`, transactions and PartiQL. Numbers are parsed as Java's
+    /// `BigDecimal`.
     Older,
 }
 
 impl Layer {
-    /// What is wrong with a value, in the words of this layer.
+    /// Returns this layer's message for an invalid value.
     fn words(self, error: &value::Error) -> String {
         match self {
             Layer::Current => error.current_wording(),
@@ -27,18 +29,18 @@ impl Layer {
     }
 }
 
-/// Reads an item or a key.
+/// Parses an item or a key.
 ///
 /// # Errors
-/// The service's answer to the first mistake.
+/// DynamoDB's error for the first invalid value.
 pub fn parse_item(text: &RawValue, layer: Layer) -> Result<Item, Error> {
     parse::<Item>(text, layer)
 }
 
-/// Reads one value.
+/// Parses one attribute value.
 ///
 /// # Errors
-/// The service's answer to the first mistake.
+/// DynamoDB's error for the first invalid value.
 pub fn parse_value(text: &RawValue, layer: Layer) -> Result<AttributeValue, Error> {
     parse::<AttributeValue>(text, layer)
 }
@@ -51,10 +53,10 @@ where
     take(read, layer)
 }
 
-/// What was read with its request.
+/// Unwraps a value that was parsed together with its request.
 ///
 /// # Errors
-/// The service's answer to the first mistake.
+/// DynamoDB's error for the first invalid value.
 pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
     read.into_result().map_err(|error| match error {
         json::Error::Serialization(error) => Error::SerializationOf(error.to_string()),
@@ -62,8 +64,8 @@ pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
     })
 }
 
-/// Appends the JSON of an encoded item, which the database holds and thus can be read: of one that can't, an empty
-/// item is shown and the fault is logged.
+/// Appends the JSON of an encoded item. Stored items should always decode. If one does not, the
+/// error is logged and an empty item is written.
 pub fn write_json(encoded: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     if let Err(error) = item::write_json(encoded, out) {
@@ -73,19 +75,19 @@ pub fn write_json(encoded: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Brackets around each other in an item or a key whose values are nested deeper than 62 levels: two for each level, and those of the item
-/// and of its innermost value.
+/// The JSON depth of an item or key with 62 levels of nested values: two brackets per level, plus
+/// those of the item and of the innermost value.
 const LATE_NESTING: usize = 2 * 62 + 2;
 
-/// Whether values are nested so deep that the service's older layer has them, which finds that out late (recorded by
-/// paritysuite/dynamodb-conformance, `validation-ordering/deepRequests`).
+/// Returns whether values are nested so deeply that DynamoDB passes them to its older layer, which
+/// reports the error late (paritysuite/dynamodb-conformance, `validation-ordering/deepRequests`).
 ///
-/// `text` is JSON of an item or a key, `around` how many brackets there are around it.
+/// `text` is JSON that contains an item or a key, and `around` is the number of enclosing brackets.
 pub fn is_nested_late(text: &[u8], around: usize) -> bool {
     nesting(text) > LATE_NESTING + around
 }
 
-/// How deep the brackets of a JSON text are nested.
+/// Returns the maximum bracket depth of a JSON text.
 fn nesting(text: &[u8]) -> usize {
     let (mut depth, mut deepest) = (0_usize, 0);
     let (mut quoted, mut escaped) = (false, false);

@@ -69,7 +69,7 @@ impl Authority {
         }
     }
 
-    /// Identifies the caller when no keys are configured. Any claim is believed.
+    /// Identifies the caller when no keys are configured. The claimed access key is trusted.
     fn unverified(&self, claim: Option<Claim<'_>>) -> Result<Principal, Error> {
         let access_key = claim.map_or("", |claim| claim.credential);
         let account = match &self.apart {

@@ -1,14 +1,21 @@
 //! The native client API: `ringkv.kv.v1` over gRPC.
 //!
 //! ```text
-//!  connection ─► router: auth, message, memory ─► tonic ─► service: limit, deadline ─► request: the operation's JSON body
-//!                                                                                            │
-//!               message or status ◄── reply, status ◄── dynamo::operations: checks, Database ◄┘
+//!  connection ─► router ─► tonic ─► service ─► request ─► dynamo::operations ─► Database
+//!                                                                  │
+//!           message or status ◄─────── reply, status ◄─────────────┘
 //! ```
-//! A message becomes the body of the DynamoDB operation and goes through that operation whole: so no check exists twice and none
-//! can differ. The price is a few microseconds of JSON a kilobyte.
 //!
-//! Consistency and the causal context are in the messages from the first day; what needs leaderless tables is
+//! - `router`, `auth`, `memory`: authenticate a call and reserve its memory before it is decoded.
+//! - `service`: the gRPC methods, with their concurrency limit and deadlines.
+//! - `request`, `reply`, `values`: convert between protobuf messages and DynamoDB's JSON.
+//! - `status`: converts errors to gRPC statuses.
+//!
+//! Each message is converted to the JSON body of a DynamoDB operation, so both APIs share all
+//! validation and cannot diverge. The conversion costs a few microseconds per kilobyte.
+//!
+//! The messages already have fields for consistency levels and causal contexts. Features that need
+//! leaderless tables return `UNIMPLEMENTED` until such tables exist.
 //! `UNIMPLEMENTED` until there are some.
 
 mod auth;
@@ -36,35 +43,36 @@ use auth::Authority;
 pub use auth::{SCHEME, authorization};
 use router::Router;
 
-/// Largest message of a client, bytes.
+/// The largest request message, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The same of questions about health and services, which anybody may ask.
+/// The largest request to the unauthenticated health and reflection services, in bytes.
 const QUESTION_BYTES_MAX: usize = 4096;
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How the API is served.
+/// The configuration of the gRPC API server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Keys that may ask; with none anyone may.
+    /// The access keys that may sign calls. If the list is empty, all calls are accepted.
     pub keys: Vec<AccessKey>,
-    /// Account of requests when there are no keys: 12 digits.
+    /// The 12-digit account ID of calls when no keys are configured.
     pub default_account: String,
-    /// Without keys: the region of all calls, if each access key and region has tables of its own.
+    /// If set, each pair of access key and region has its own tables, and all calls use this
+    /// region. Applies only without keys.
     pub apart: Option<String>,
-    /// How long a request may take whose client says nothing (`grpc-timeout`), and a page of a scan.
+    /// The timeout of a call without `grpc-timeout`. For a scan, it applies to each page.
     pub deadline: Duration,
-    /// How long a new connection may be silent; later its client has to answer pings.
+    /// How long a new connection may stay idle. Afterwards, the client must respond to pings.
     pub opening_timeout: Duration,
-    /// How long a message may take to arrive.
+    /// The maximum time to receive a request message.
     pub message_timeout: Duration,
-    /// How long a client may read nothing of the answers that wait for it; up to twice as long.
+    /// How long a client may leave pending responses unread. Detection can take twice as long.
     pub unread_timeout: Duration,
-    /// How long open requests may go on after shutdown began.
+    /// How long in-flight calls may continue after shutdown has started.
     pub drain_timeout: Duration,
-    /// More than these are answered with `RESOURCE_EXHAUSTED`.
+    /// The maximum number of concurrent calls. Further ones get `RESOURCE_EXHAUSTED`.
     pub in_flight_max: usize,
     pub limits: Arc<Limits>,
-    /// What the dates of signatures are held against.
+    /// The clock against which signature dates are checked.
     pub clock: Arc<WallClock>,
 }
 
@@ -86,18 +94,18 @@ impl Default for Config {
     }
 }
 
-/// Why the API can't be served.
+/// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the reflection service has no descriptors")]
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
-/// Serves the API, health and reflection on `listener` until `shutdown`; then finishes open requests within
-/// [`Config::drain_timeout`].
+/// Serves the API and the health and reflection services on `listener` until `shutdown` is
+/// cancelled. Then waits up to [`Config::drain_timeout`] for in-flight calls.
 ///
 /// # Errors
-/// [`Error`].
+/// [`Error::Reflection`] if the descriptors cannot be loaded.
 pub async fn serve<D: Database>(
     listener: TcpListener,
     database: Arc<D>,

@@ -1,4 +1,4 @@
-//! Answers of the operations as messages.
+//! Converts the JSON responses of DynamoDB operations to protobuf messages.
 
 use std::collections::BTreeMap;
 
@@ -127,7 +127,7 @@ pub(super) fn page(text: &[u8]) -> Result<Page, Refusal> {
     })
 }
 
-/// What was not done is given back with what the request said beside it.
+/// Converts a batch response. Unprocessed keys are returned with their parameters from `reads`.
 pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<BatchReply, Refusal> {
     let answer: BatchAnswer = parse(text)?;
     let mut reply = BatchReply {
@@ -204,7 +204,7 @@ fn parse<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Result<T, Refusal> {
     serde_json::from_slice(text).map_err(|error| own_fault(&error))
 }
 
-/// An answer of ours that we can't read.
+/// Returns the error for a response that this node generated but cannot parse.
 fn own_fault(error: &dyn std::error::Error) -> Refusal {
     Refusal::Api(Error::Internal(error.to_string()))
 }

@@ -1,4 +1,4 @@
-//! Messages as bodies of the operations that they become.
+//! Converts protobuf requests to the JSON bodies of the equivalent DynamoDB operations.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::status::Refusal;
 use super::values::{write_item, write_value};
 use crate::dynamo::output::{self, Object, object};
 
-/// Longest causal context, bytes.
+/// The largest causal context, in bytes.
 const CONTEXT_BYTES_MAX: usize = 4096;
 
 type Body = Result<Vec<u8>, Refusal>;
@@ -93,7 +93,7 @@ pub(super) fn query(request: &QueryRequest) -> Body {
     }))
 }
 
-/// The next page of a scan.
+/// Returns the body that reads the next page of a scan.
 pub(super) fn scan(request: &ScanRequest) -> Body {
     let consistent = is_strong(request.consistency.as_ref())?;
     Ok(body(|o| {
@@ -178,7 +178,7 @@ pub(super) fn transact_write(request: &TransactWriteRequest) -> Vec<u8> {
     })
 }
 
-/// A write without an action is written so that the operation refuses it.
+/// A write without an action becomes an empty object, which the operation rejects.
 fn write_action(write: &TransactWrite, out: &mut Vec<u8>) {
     object(out, |o| {
         let Some(action) = &write.action else { return };
@@ -229,7 +229,7 @@ fn body(fill: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
     out
 }
 
-/// Whether a read is to be linearizable.
+/// Returns whether a read must be linearizable.
 fn is_strong(consistency: Option<&Consistency>) -> Result<bool, Refusal> {
     match consistency.and_then(|c| c.level.as_ref()) {
         None | Some(Level::Eventual(_)) => Ok(false),
@@ -245,7 +245,8 @@ fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(),
     check_context(context)
 }
 
-/// Nothing is concurrent on a table with a leader, so that a context says nothing new there; but it may not be anything.
+/// Checks only the size of a causal context. A table with a leader has no concurrent versions, so
+/// the content is ignored.
 fn check_context(context: &Bytes) -> Result<(), Refusal> {
     if context.len() > CONTEXT_BYTES_MAX {
         return Err(Refusal::invalid(format!(
@@ -279,7 +280,7 @@ fn text(o: &mut Object<'_>, name: &str, text: &str) {
     }
 }
 
-/// 0 is none.
+/// Writes a number, unless it is 0, which means unset.
 fn number(o: &mut Object<'_>, name: &str, number: u32) {
     if number > 0 {
         o.number(name, number.into());

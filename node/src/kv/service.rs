@@ -1,4 +1,5 @@
-//! The calls: who asks, by when, within the bound; then the operation.
+//! The gRPC methods. Each identifies its caller, applies the deadline and the concurrency limit,
+//! and runs the equivalent DynamoDB operation.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -43,7 +44,7 @@ struct Shared<D> {
     ids: Ids,
 }
 
-/// A call that was let in.
+/// An authenticated call. Its metrics and trace are recorded when it is dropped.
 struct Call<D> {
     shared: Arc<Shared<D>>,
     id: RequestId,
@@ -51,9 +52,9 @@ struct Call<D> {
     caller: Caller,
     memory: Arc<Reservation>,
     started: Instant,
-    /// What the client gave it.
+    /// The client's `grpc-timeout`.
     timeout: Option<Duration>,
-    /// Name of the exception.
+    /// The name of the exception, if the call failed.
     refused: OnceLock<&'static str>,
 }
 
@@ -112,7 +113,7 @@ impl<D> Drop for Call<D> {
 }
 
 impl<D: Database> Call<D> {
-    /// Runs the operation on a body, within the bound on those at a time.
+    /// Runs the operation on `body`, subject to the concurrency limit.
     async fn run(&self, body: &[u8]) -> Result<Vec<u8>, Refusal> {
         let shared = &self.shared;
         let Ok(_permit) = shared.in_flight.try_acquire() else {
@@ -159,7 +160,7 @@ impl<D: Database> Call<D> {
         response
     }
 
-    /// A call with one answer. Its request message must have been dropped.
+    /// Completes a unary call. Its request message must have been dropped.
     async fn unary<A>(
         &self,
         body: Result<Vec<u8>, Refusal>,
@@ -173,7 +174,7 @@ impl<D: Database> Call<D> {
     }
 }
 
-/// What is left of a scan.
+/// The state of a streaming scan between pages.
 struct Rest<D> {
     call: Call<D>,
     request: ScanRequest,
@@ -182,7 +183,8 @@ struct Rest<D> {
 }
 
 impl<D: Database> Rest<D> {
-    /// Pages until the end or a refusal, each read when the one before is on its way. So a client that takes none holds up no other call.
+    /// Streams pages until the end or an error. A page is read only after the previous one has been
+    /// taken, so a client that stops reading does not block other calls.
     fn pages(self) -> BoxStream<'static, Result<Page, Status>> {
         let next = |rest: Option<Self>| async move {
             match rest {
@@ -193,9 +195,10 @@ impl<D: Database> Rest<D> {
         stream::try_unfold(Some(self), next).boxed()
     }
 
-    /// The next page, and what is left behind it.
+    /// Returns the next page, and the remaining scan unless that page is the last.
     async fn page(mut self) -> Result<(Page, Option<Self>), Status> {
-        // What was read goes out before more is, and a client that has left is missed.
+        // Yield so that the previous page is sent, and a disconnect is noticed, before reading
+        // more.
         tokio::task::yield_now().await;
         let page = async {
             let body = request::scan(&self.request)?;
@@ -315,12 +318,12 @@ impl<D: Database> Kv for Service<D> {
     }
 }
 
-/// The client's own trace (W3C Trace Context).
+/// Returns the client's `traceparent` metadata (W3C Trace Context).
 fn traceparent(metadata: &MetadataMap) -> Option<&str> {
     metadata.get("traceparent")?.to_str().ok()
 }
 
-/// `grpc-timeout`: up to eight digits and a unit (gRPC over HTTP/2).
+/// Parses `grpc-timeout`: up to eight digits and a unit (see "gRPC over HTTP/2").
 fn timeout(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -1,16 +1,16 @@
-//! What a call is refused with: a code, the words of the DynamoDB API, and typed details (AIP-193).
+//! Converts errors to gRPC statuses: a code, DynamoDB's message, and typed details (AIP-193).
 //!
 //! | code | exceptions |
 //! | --- | --- |
 //! | `INVALID_ARGUMENT` | Validation, Serialization, IdempotentParameterMismatch |
-//! | `UNAUTHENTICATED` | those of signatures |
+//! | `UNAUTHENTICATED` | all signature errors |
 //! | `NOT_FOUND` | ResourceNotFound |
 //! | `FAILED_PRECONDITION` | ConditionalCheckFailed, ResourceInUse, ItemCollectionSizeLimitExceeded |
 //! | `ABORTED` | TransactionCanceled, TransactionConflict, TransactionInProgress |
 //! | `RESOURCE_EXHAUSTED` | Throttling: retry |
-//! | `UNAVAILABLE` | ServiceUnavailable: nothing was done, retry |
-//! | `UNKNOWN` | InternalServerError: it may have been done |
-//! | `DEADLINE_EXCEEDED` | the latter two once the client's deadline is over; the reason tells which |
+//! | `UNAVAILABLE` | ServiceUnavailable: the call had no effect; retry |
+//! | `UNKNOWN` | InternalServerError: the call may have taken effect |
+//! | `DEADLINE_EXCEEDED` | either of the last two after the client's deadline; see the reason |
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -28,18 +28,19 @@ use crate::dynamo::{Error, Reason, shortened};
 
 const DOMAIN: &str = "ringkv.dev";
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// What details hold of items: they travel in trailers, as base64, of which clients take 8 or 16 KiB and fail otherwise without saying why.
+/// The maximum total size of the items in a status, in bytes. Details are sent as base64 in the
+/// trailers, and clients fail with an obscure error if those exceed 8 or 16 KiB.
 const ITEMS_BYTES_MAX: usize = 4096;
 /// The longest message of a status, in bytes. It is sent twice in the trailers.
 const MESSAGE_BYTES_MAX: usize = 1536;
-/// Metadata of every answer.
+/// The metadata key of the request ID, which every response has.
 pub(super) const REQUEST_ID: &str = "x-request-id";
 
-/// Why a call is refused.
+/// The error of a failed call.
 #[derive(Debug)]
 pub(super) enum Refusal {
     Api(Error),
-    /// What comes later, named.
+    /// A feature that is not implemented yet, with the message for the client.
     Unimplemented(&'static str),
 }
 
@@ -54,7 +55,7 @@ impl Refusal {
         Refusal::Api(Error::validation(message))
     }
 
-    /// Name of the exception, also a label of metrics.
+    /// Returns the name of the exception, which is also used as a metric label.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Refusal::Api(error) => error.name(),
@@ -62,7 +63,7 @@ impl Refusal {
         }
     }
 
-    /// The status; `late`: the deadline of the client is over.
+    /// Converts the error to a status. `late` is whether the client's deadline has passed.
     pub(super) fn status(self, request_id: &str, late: bool) -> Status {
         let reason = self.name();
         let (code, message, why) = match self {
@@ -113,7 +114,7 @@ impl Refusal {
     }
 }
 
-/// The detail that only some exceptions have.
+/// Returns the additional detail of a failed condition or a cancelled transaction.
 fn why(error: Error) -> Option<Any> {
     match error {
         Error::ConditionalCheckFailed { item } => {

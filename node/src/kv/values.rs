@@ -1,4 +1,4 @@
-//! Values between messages, the JSON of requests, and the data model.
+//! Converts attribute values from protobuf to JSON, and from the data model to protobuf.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use prost::encoding::{self, WireType};
 
 use crate::dynamo::output::{array, object, string};
 
-/// Appends an item's JSON. Nesting is bounded by the decoder of the messages.
+/// Appends an item's JSON. The protobuf decoder has already limited the nesting depth.
 pub(super) fn write_item(item: &Item, out: &mut Vec<u8>) {
     object(out, |o| {
         for (name, value) in &item.attributes {
@@ -19,7 +19,7 @@ pub(super) fn write_item(item: &Item, out: &mut Vec<u8>) {
     });
 }
 
-/// Appends a value's JSON; one without a kind is written so that the operation refuses it.
+/// Appends a value's JSON. A value without a kind becomes `{}`, which the operation rejects.
 pub(super) fn write_value(value: &Value, out: &mut Vec<u8>) {
     let texts = |texts: &Strings, out: &mut Vec<u8>| {
         array(out, &texts.values, |text, out| string(text, out));

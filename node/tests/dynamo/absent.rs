@@ -1,4 +1,4 @@
-//! There are no backups and no destinations in Kinesis: whoever asks for them is told so in the service's words (ack-api-quirks).
+//! DynamoDB's responses for backups and Kinesis destinations that do not exist (ack-api-quirks).
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::support::Server;
 const BACKUP: &str = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash/backup/01";
 const STREAM: &str = "arn:aws:kinesis:eu-test-1:000000000000:stream/abcdefghijklmnop";
 
-/// The same in a region that there is.
+/// Returns the backup ARN in another, existing region.
 fn elsewhere() -> String {
     BACKUP.replace("eu-test-1", "us-east-1")
 }
@@ -97,7 +97,7 @@ async fn no_table_streams_to_kinesis() {
     }
     let disable = "DisableKinesisStreamingDestination";
     let update = "UpdateKinesisStreamingDestination";
-    // Each has a configuration of its own and ignores the other's.
+    // Each operation reads its own configuration and ignores the other's.
     let streaming = |table: &str, configuration: Value| {
         json!({
             "TableName": table, "StreamArn": STREAM,

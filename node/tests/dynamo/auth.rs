@@ -1,4 +1,5 @@
-//! Signatures, made here by the book ("Create a signed AWS API request", IAM user guide).
+//! SigV4 authentication. The tests sign requests independently, following "Create a signed AWS API
+//! request" in the IAM user guide.
 
 use std::sync::Arc;
 
@@ -18,15 +19,15 @@ use crate::support::{ANY_SIGNATURE, Answer, Server, target};
 
 const BODY: &str = "{}";
 
-/// A request to sign; tests change one part of it.
+/// The inputs of a signature. Each test changes one of them.
 pub struct Signing {
     pub id: &'static str,
     pub secret: &'static str,
     pub region: &'static str,
     pub service: &'static str,
-    /// Seconds that the client's clock is ahead.
+    /// How far the client's clock is ahead, in seconds.
     pub ahead: i64,
-    /// Body that is signed; another may be sent.
+    /// The body that is signed, which may differ from the one that is sent.
     pub body: &'static str,
     /// The `SignedHeaders` parameter.
     pub headers: &'static str,
@@ -84,7 +85,7 @@ impl Signing {
         hex::encode(hmac(&key, &to_sign))
     }
 
-    /// Sends it signed in the header.
+    /// Sends a `ListTables` request with the signature in the `Authorization` header.
     async fn send(&self, server: &Server) -> Answer {
         self.send_to(server, "DynamoDB_20120810.ListTables", self.body, BODY)
             .await
@@ -95,7 +96,7 @@ impl Signing {
         self.send_to(server, &target(operation), body, body).await
     }
 
-    /// Sends `sent`, signed as if it were `signed_body`.
+    /// Sends the body `sent` with the signature of `signed_body`.
     async fn send_to(
         &self,
         server: &Server,
@@ -149,7 +150,7 @@ async fn guarded() -> Server {
 #[tokio::test]
 async fn good_signatures_pass() {
     let server = guarded().await;
-    // Twice: the second finds the derived key in the cache.
+    // An offset of 0 comes twice. The second request finds the derived key in the cache.
     for ahead in [0, -600, 600, 0] {
         let answer = Signing { ahead, ..GOOD }.send(&server).await;
         assert_eq!(answer.status, 200, "{ahead} s: {}", answer.text);
@@ -246,7 +247,7 @@ async fn signatures_are_held_against_the_time_that_most_nodes_have() {
     assert_eq!(answer.status, 200, "{}", answer.text);
     let refused = GOOD.send(&server).await;
     assert!(refused.text.contains("expired"), "{}", refused.text);
-    // By which the client can set its own clock.
+    // The client can correct its clock from the Date header.
     let told = rfc2822::parse(refused.header("date")).expect("a date");
     let ahead = told.timestamp().as_second() - Timestamp::now().as_second();
     assert!((AHEAD - 20..=AHEAD + 1).contains(&ahead), "{ahead} s");

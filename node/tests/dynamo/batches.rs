@@ -1,4 +1,4 @@
-//! Batches.
+//! `BatchWriteItem` and `BatchGetItem`.
 
 use std::sync::atomic::Ordering;
 
@@ -68,7 +68,7 @@ async fn what_finds_no_room_is_given_back() {
         if answer.status == 200 {
             left = answer.json()["UnprocessedItems"].clone();
         } else {
-            // None of the batch found room.
+            // Every write in the batch was throttled.
             assert_eq!(
                 answer.json()["__type"],
                 "com.amazon.coral.availability#ThrottlingException"

@@ -1,4 +1,5 @@
-//! HTTP itself: odd requests, checksums, bounds. What is expected was recorded from the service by dynalite's tests.
+//! HTTP behaviour: malformed requests, checksums and connection limits. dynalite's tests recorded
+//! the expected responses from DynamoDB.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -32,7 +33,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::support::memory::Memory;
 use crate::support::{ANY_SIGNATURE, Server, target};
 
-/// Far more than anything here takes.
+/// A timeout that is far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(20);
 
 #[tokio::test]
@@ -453,20 +454,20 @@ async fn whoever_reads_no_answer_loses_the_connection() {
     let server = Server::start_with(config).await;
     server.hash_table().await;
     large_items(&server, 3).await;
-    // Answers of a megabyte, of which the system takes a few.
+    // Each response is a megabyte, so only a few fit into the socket buffers.
     let address = server.url.trim_start_matches("http://");
     let mut client = TcpStream::connect(address).await.expect("connected");
     let scan = written("Scan", r#"{"TableName": "hash"}"#);
     let sent = client.write_all(scan.repeat(32).as_bytes()).await;
     sent.expect("sent");
     let deadline = Instant::now() + LONG;
-    // Empty lines may stand between requests. Those to a closed connection come back as an error.
+    // Empty lines are allowed between requests. Writing one fails once the connection is closed.
     while client.write_all(b"\r\n").await.is_ok() {
         assert!(Instant::now() < deadline, "HTTP/1.1 is waited for");
         sleep(Duration::from_millis(10)).await;
     }
 
-    // Over HTTP/2 it answers pings, but never wants a byte of the answer.
+    // This HTTP/2 client responds to pings, but never opens its flow control window.
     let list = signed(&server, "ListTables", "{}");
     let answer = deaf().request(list).await.expect("the head of an answer");
     let ended = timeout(LONG, answer.into_body().collect()).await;
@@ -510,7 +511,7 @@ async fn a_scan_that_nobody_reads_holds_up_no_other_call() {
     assert_eq!(items, 16);
 }
 
-/// Each `accept` on a socket that does not listen fails, with an error that no manual names for it.
+/// On a socket that is not listening, every `accept` fails with an unexpected error.
 #[tokio::test]
 async fn no_failure_to_accept_ends_the_server() {
     let flags = SocketFlags::NONBLOCK;
@@ -572,7 +573,7 @@ async fn an_old_connection_ends_behind_an_answer_and_no_request_with_it() {
     };
     let server = Server::start_with(config).await;
     let address = server.url.trim_start_matches("http://");
-    // Who sends the next request before the answer hears that it was not taken.
+    // A pipelined request is not served, which the client learns from `Connection: close`.
     let mut client = TcpStream::connect(address).await.expect("connected");
     let requests = written("ListTables", "{}").repeat(2);
     client.write_all(requests.as_bytes()).await.expect("sent");
@@ -582,7 +583,7 @@ async fn an_old_connection_ends_behind_an_answer_and_no_request_with_it() {
     assert_eq!(answers.matches("HTTP/1.1 200").count(), 1, "{answers}");
     assert!(answers.contains("connection: close\r\n"), "{answers}");
 
-    // HTTP/2 has no answer after which a client knows to send nothing.
+    // An HTTP/2 response cannot tell the client to stop sending, so the connection stays open.
     let stream = TcpStream::connect(address).await.expect("connected");
     let spoken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (mut client, connection) = spoken.expect("HTTP/2");
@@ -594,7 +595,7 @@ async fn an_old_connection_ends_behind_an_answer_and_no_request_with_it() {
     }
 }
 
-/// If one ends under calls, a client written with tonic loses the next.
+/// If the connection were closed during calls, a tonic client would fail its next call.
 #[tokio::test]
 async fn no_age_ends_a_connection_over_grpc() {
     let server = Server::start().await;
@@ -620,7 +621,7 @@ async fn no_age_ends_a_connection_over_grpc() {
     assert_eq!(items, 16);
 }
 
-/// The gRPC API on a free port, over the same database; it ends with what is returned.
+/// Starts the gRPC API on a free port with the same database. It stops when the guard is dropped.
 pub async fn native(server: &Server, config: kv::Config) -> (String, DropGuard) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -631,14 +632,14 @@ pub async fn native(server: &Server, config: kv::Config) -> (String, DropGuard) 
     (address, stop.drop_guard())
 }
 
-/// A gRPC client that takes so many bytes of an answer before it is read; with none so many as usual.
+/// Connects a gRPC channel with a stream window of `window` bytes, or the default if `None`.
 pub async fn channel(address: &str, window: Option<u32>) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     let endpoint = endpoint.initial_stream_window_size(window);
     endpoint.connect().await.expect("connects")
 }
 
-/// An HTTP/2 client that gets the heads of answers and never wants more.
+/// Returns an HTTP/2 client that receives response headers, but never accepts a body.
 fn deaf() -> Client<HttpConnector, Full<Bytes>> {
     Client::builder(TokioExecutor::new())
         .http2_only(true)
@@ -646,7 +647,7 @@ fn deaf() -> Client<HttpConnector, Full<Bytes>> {
         .build_http()
 }
 
-/// A request as HTTP/1.1 writes it.
+/// Returns the HTTP/1.1 text of a request.
 fn written(operation: &str, body: &str) -> String {
     format!(
         "POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-amz-json-1.0\r\nX-Amz-Target: {}\r\n\
@@ -666,7 +667,7 @@ fn signed(server: &Server, operation: &str, body: &str) -> Request<Full<Bytes>> 
         .expect("a request")
 }
 
-/// Puts items of 350 KB into `hash`, from key `0` on.
+/// Puts `count` items of 350 KB into `hash`, with keys starting at `0`.
 async fn large_items(server: &Server, count: usize) {
     for key in 0..count {
         let item = json!({"a": {"S": key.to_string()}, "x": {"S": "x".repeat(350_000)}});
@@ -681,7 +682,7 @@ fn text(text: String) -> Value {
     }
 }
 
-/// Puts an item `k` of so many bytes.
+/// Returns a request that puts the item `k` with a value of `bytes` bytes.
 fn put(bytes: usize) -> PutRequest {
     PutRequest {
         table: "hash".into(),
@@ -706,7 +707,7 @@ pub fn get(key: &str) -> GetRequest {
     }
 }
 
-/// Whether a client that says no more than this finds its connection closed.
+/// Returns whether the server closes the connection of a client that sends only `said`.
 async fn is_hung_up_on(address: &str, said: &[u8]) -> bool {
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(said).await.expect("sent");

@@ -1,6 +1,7 @@
-//! What wrong requests hear: types first, then constraints, then meaning, then the table, then the key.
-//! The words are those that dynalite's tests recorded from the service, and, where its newer layer speaks, those that
-//! paritysuite/dynamodb-conformance recorded in October 2026.
+//! The errors for invalid requests, in their order: types, constraints, semantics, table, key.
+//!
+//! dynalite's tests recorded the messages from DynamoDB. Those of its newer validation layer were
+//! recorded by paritysuite/dynamodb-conformance in October 2026.
 
 use kv_core::api::{Error, Pressed};
 use serde_json::{Value, json};
@@ -575,7 +576,7 @@ async fn the_table_comes_before_the_key() {
     server.invalid("UpdateItem", update, words).await;
 }
 
-/// A value of so many maps in each other.
+/// Returns a value of `levels` nested maps.
 fn deep(levels: usize) -> Value {
     (0..levels).fold(json!({"S": "leaf"}), |inner, _| json!({"M": {"n": inner}}))
 }
@@ -586,7 +587,7 @@ async fn bodies_may_be_nested_as_deep_as_they_like() {
     let server = Server::start().await;
     let nested = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";
     let item = |value: Value| json!({"TableName": "abc", "Item": {"a": {"S": "k"}, "d": value}});
-    // Beyond 62 levels it is the older layer that finds it, which doesn't count.
+    // Beyond 62 levels, the older layer reports the error, without an error count.
     let counted = format!("1 validation error detected: {nested}");
     for (levels, words) in [(32, &*counted), (40, &counted), (63, nested), (100, nested)] {
         server.invalid("PutItem", item(deep(levels)), words).await;
@@ -596,7 +597,7 @@ async fn bodies_may_be_nested_as_deep_as_they_like() {
     expecting["Expected"] = json!({"a": {"Value": deep(100)}, "b": {"Exists": false}});
     expecting["ConditionalOperator"] = json!("XOR");
     server.invalid("PutItem", expecting, operator).await;
-    // What is shown of a deep value is cut.
+    // A deep value is truncated in the error message.
     let put = json!({"PutRequest": {"Item": {"d": deep(100)}}});
     let named = json!({"RequestItems": {"a": [put]}});
     let (name, words) = server.refused("BatchWriteItem", named).await;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::Server;
 
-/// A byte order mark, a member given twice, and an emoji cut in two.
+/// The request has a byte order mark, a duplicate member and a lone surrogate.
 #[tokio::test]
 async fn what_strict_parsers_refuse_is_read_as_the_service_reads_it() {
     let server = Server::start().await;
@@ -154,7 +154,7 @@ async fn capacity_counts_started_units() {
             json!({"CapacityUnits": units, "TableName": "hash", "Table": {"CapacityUnits": units}})
         );
     }
-    // The larger of what was and what is counts.
+    // The larger of the old and the new item is charged.
     let delete =
         json!({"TableName": "hash", "Key": {"a": {"S": "k"}}, "ReturnConsumedCapacity": "TOTAL"});
     let answer = server.call("DeleteItem", delete).await;
@@ -166,7 +166,7 @@ async fn items_have_a_size_limit() {
     let server = Server::start().await;
     server.hash_table().await;
     let item = |bytes: usize| json!({"TableName": "hash", "Item": {"a": {"S": "k"}, "b": {"S": "x".repeat(bytes)}}});
-    // Names and values: a, k, b.
+    // The other names and values (a, k, b) take three bytes.
     server.call("PutItem", item(400 * 1024 - 3)).await;
     server
         .invalid(
@@ -189,7 +189,8 @@ async fn items_have_a_size_limit() {
 async fn an_update_is_measured_by_its_statement_too() {
     let server = Server::start().await;
     server.hash_table().await;
-    // 3, and for SET 19 and the name: more than the key and the name, which the item has besides the value.
+    // The expression counts 3 bytes, plus 19 and the name for SET. That exceeds the key and the
+    // name, which the item holds besides the value.
     let largest = 400 * 1024 - 23;
     let value = |bytes: usize| json!({"S": "x".repeat(bytes)});
     let update = |key: &str, bytes: usize| {
@@ -223,7 +224,7 @@ async fn an_update_is_measured_by_its_statement_too() {
     server.call("TransactWriteItems", transaction).await;
 }
 
-/// The service's limits on expressions are not limits of what was there before them.
+/// DynamoDB's limits on expressions do not apply to the legacy parameters.
 #[tokio::test]
 async fn an_update_without_an_expression_has_no_limit_of_one() {
     let server = Server::start().await;

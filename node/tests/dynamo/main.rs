@@ -1,4 +1,4 @@
-//! The DynamoDB API over real HTTP, on top of a database of one node in memory.
+//! Tests the DynamoDB API over real HTTP, against an in-memory database.
 
 mod absent;
 mod auth;

@@ -1,4 +1,4 @@
-//! What is not offered says so, or that it is off, once its input is right.
+//! Unsupported features: input validation, and the responses for disabled or missing resources.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ const ARN: &str = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash";
 const ELSEWHERE: &str = "arn:aws:dynamodb:eu-test-2:000000000000:table/hash";
 const FOREIGN: &str = "arn:aws:dynamodb:eu-test-1:123456789012:table/hash";
 
-/// An object with these members, too.
+/// Returns `body` with the members of `more` added.
 fn with(mut body: Value, more: Value) -> Value {
     let more = more.as_object().cloned().unwrap_or_default();
     body.as_object_mut().expect("an object").extend(more);
@@ -87,7 +87,7 @@ async fn what_is_off_or_absent_says_so() {
         .await;
 }
 
-/// It is not told to be unavailable: Terraform tries for minutes what is only that.
+/// The error must not say "unavailable", because Terraform would retry for minutes.
 #[tokio::test]
 async fn what_would_make_something_is_not_offered() {
     let server = Server::start().await;
@@ -238,7 +238,7 @@ async fn exports_are_checked_before_they_are_unavailable() {
     ] {
         server.invalid("ExportTableToPointInTime", body, &words).await;
     }
-    // The table was made at 22:13:20.5, and it is 22:13:22.
+    // The table was created at 22:13:20.5, and the current time is 22:13:22.
     for (body, words) in [
         (export(json!({"ExportTime": -1})), "Export Time is invalid"),
         (

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::Server;
 
-/// Sort keys of the items of an answer.
+/// Returns the sort keys of the items in a response.
 fn sorts(answer: &Value) -> Vec<i64> {
     let items = answer["Items"].as_array().expect("items");
     items
@@ -116,7 +116,8 @@ async fn queries_go_on_from_the_last_key() {
     server.invalid("Query", beside, words).await;
 }
 
-/// Nothing can follow the bound itself: the page names no key, and none starts behind it (aws/aws-sdk-ruby issue 2456).
+/// Nothing can follow an inclusive bound, so the page has no `LastEvaluatedKey`, and a query may
+/// not start after the bound (aws/aws-sdk-ruby issue 2456).
 #[tokio::test]
 async fn a_page_that_ends_with_an_included_bound_is_the_last() {
     let server = filled().await;
@@ -149,7 +150,7 @@ async fn a_page_that_ends_with_an_included_bound_is_the_last() {
         let words = "The provided starting key does not match the range key predicate";
         server.invalid("Query", request, words).await;
     }
-    // Neither a bound that is left out nor a single value tells of an end.
+    // An exclusive bound or an equality still yields a LastEvaluatedKey.
     for (condition, values, forward) in [
         (" AND b < :l", json!({":l": number(-1)}), true),
         (" AND b > :l", json!({":l": number(4)}), false),
@@ -210,7 +211,7 @@ async fn filters_count_what_they_drop() {
     server.invalid("Query", request, words).await;
 }
 
-/// As the service's reference has it of `ConsumedCapacity`.
+/// See `ConsumedCapacity` in DynamoDB's API reference.
 #[tokio::test]
 async fn a_table_that_is_named_by_its_arn_is_told_of_by_that() {
     let server = filled().await;
@@ -223,7 +224,7 @@ async fn a_table_that_is_named_by_its_arn_is_told_of_by_that() {
     }
 }
 
-/// Hash and sort keys of all items that pages of a scan find.
+/// Returns the hash and sort keys of the items on all pages of a scan.
 async fn scan(server: &Server, mut request: Value) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     loop {

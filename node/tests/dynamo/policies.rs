@@ -1,4 +1,4 @@
-//! Resource-based policies: kept by revision, and asked before anything is done.
+//! Resource-based policies: their revisions, and their evaluation before each operation.
 
 use kv_node::dynamo::{AccessKey, Config};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ fn statement(effect: &str, principal: Value, action: Value, resource: &str) -> V
     json!({"Effect": effect, "Principal": principal, "Action": action, "Resource": resource})
 }
 
-/// In the one form that the service keeps.
+/// Returns a policy that denies `action`, in DynamoDB's canonical form.
 fn denying(action: &str) -> String {
     format!(
         r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"Deny","Principal":"*","Action":"{action}","Resource":"{ARN}"}}]}}"#
@@ -45,7 +45,7 @@ fn put(policy: &str) -> Value {
     json!({"ResourceArn": ARN, "Policy": policy})
 }
 
-/// With keys of two accounts; the owner's has table `hash`.
+/// Starts a server with the keys of two accounts. The owner's account has the table `hash`.
 async fn guarded() -> Server {
     let key = |id: &str, account: &str| AccessKey {
         id: id.into(),
@@ -69,7 +69,7 @@ async fn guarded() -> Server {
     server
 }
 
-/// Calls an operation that succeeds.
+/// Calls an operation and expects it to succeed.
 async fn done(server: &Server, who: &Signing, operation: &str, body: Value) -> Value {
     let answer = who.call(server, operation, &body.to_string()).await;
     assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
@@ -79,7 +79,7 @@ async fn done(server: &Server, who: &Signing, operation: &str, body: Value) -> V
     }
 }
 
-/// Calls an operation that is refused; yields the exception's name and message.
+/// Calls an operation and expects it to fail. Returns the exception's name and message.
 async fn refused(server: &Server, who: &Signing, operation: &str, body: Value) -> (String, String) {
     let answer = who.call(server, operation, &body.to_string()).await;
     assert_eq!(answer.status, 400, "{operation}: {}", answer.text);
@@ -153,7 +153,8 @@ async fn a_policy_that_says_the_same_is_the_same() {
         let got = server.call("GetResourcePolicy", json!({"ResourceArn": ARN}));
         assert_eq!(got.await["Policy"], json!(canonical));
     }
-    // Without a version it is another policy than with the one that it is shown with.
+    // A policy without a version differs from one with the default version, although both are
+    // returned as the same text.
     let without = canonical.replace(r#""Version":"2012-10-17","#, "");
     let with = canonical.replace("2012", "2008");
     let mut last = made;
@@ -404,7 +405,7 @@ async fn every_operation_is_asked_by_the_action_that_it_is() {
         assert_eq!(name, "AccessDeniedException", "{operation}");
         let words = format!("is not authorized to perform: dynamodb:{action} on resource: {ARN} ");
         assert!(message.contains(&words), "{operation}: {message}");
-        // What stays allowed is not hit by a denial of another action.
+        // Denying another action does not affect the operation.
         server
             .call("PutResourcePolicy", put(&denying("dynamodb:TagResource")))
             .await;
@@ -465,7 +466,7 @@ async fn another_account_is_let_in_by_a_policy_alone() {
         refused(&server, &STRANGER, "GetItem", get.clone()).await,
         denied(because(OWNED))
     );
-    // Whether a table is there at all is not told.
+    // The error does not reveal whether the table exists.
     let absent = format!("{OWNED}x");
     assert_eq!(
         refused(
@@ -499,7 +500,7 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     )
     .await;
     assert_eq!(table["Table"]["TableArn"], OWNED);
-    // Not by its name, which means a table of the stranger's own.
+    // A plain table name refers to the caller's own account.
     let (name, _) = refused(
         &server,
         &STRANGER,
@@ -510,7 +511,7 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     assert_eq!(name, "ResourceNotFoundException");
     let (name, _) = refused(&server, &STRANGER, "Scan", json!({"TableName": OWNED})).await;
     assert_eq!(name, "AccessDeniedException");
-    // The owner's own users need no statement.
+    // Users in the owner's account need no policy statement.
     let own = json!({"TableName": "hash", "Key": key});
     done(&server, &COLLEAGUE, "GetItem", own).await;
 }
@@ -541,7 +542,7 @@ async fn what_is_the_owners_alone_no_policy_allows() {
             "{operation}"
         );
     }
-    // What may be changed from outside is the owner's table.
+    // Cross-account changes apply to the owner's table.
     let tag = json!({"ResourceArn": OWNED, "Tags": [{"Key": "k", "Value": "v"}]});
     done(&server, &STRANGER, "TagResource", tag).await;
     let listed = done(
@@ -587,7 +588,7 @@ async fn nobody_locks_himself_out_unless_he_says_so() {
     let (name, message) = refused(&server, &OWNER, "PutResourcePolicy", body).await;
     assert_eq!(name, "AccessDeniedException");
     assert!(message.ends_with("with an explicit deny in a resource-based policy"));
-    // A denial of another user locks nobody out.
+    // Denying another user does not count as a lockout.
     let colleague = json!({"AWS": "arn:aws:iam::111111111111:user/COLLEAGUE"});
     let body = json!({"ResourceArn": OWNED});
     done(&server, &OWNER, "DeleteResourcePolicy", body).await;
@@ -636,7 +637,7 @@ async fn a_stream_has_a_policy_of_its_own() {
     let stream = table.await["Table"]["LatestStreamArn"].clone();
     let arn = stream.as_str().expect("a stream").to_owned();
     let describe = json!({"StreamArn": arn});
-    // Whether it is there is not told.
+    // The error does not reveal whether the stream exists.
     for absent in [
         arn.clone(),
         arn.replace("table/hash/", "table/none/"),

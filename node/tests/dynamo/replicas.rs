@@ -1,4 +1,4 @@
-//! `UpdateTable` on replicas, which no table has: what is wrong with a request is told in the service's words.
+//! DynamoDB's errors for the global table parameters of `UpdateTable`.
 
 use serde_json::{Value, json};
 
@@ -76,7 +76,7 @@ async fn replicas_are_checked_before_they_are_refused() {
         ),
         (update(&[class]), &unknown("eu-west-1")),
         (update(&[create_in("us-east-1")]), NOT_OFFERED),
-        // One that is asked for twice is one.
+        // Duplicate actions count as one.
         (
             update(&[create_in("us-east-1"), create_in("us-east-1")]),
             NOT_OFFERED,

@@ -115,7 +115,7 @@ async fn pages_go_on_where_they_stopped_and_tokens_are_of_their_statement() {
     }
 }
 
-/// Clients of some languages write the members of a map in another order each time.
+/// Clients in some languages serialize the members of a map in a different order each time.
 #[tokio::test]
 async fn a_token_holds_however_its_parameters_are_written() {
     let server = filled().await;
@@ -159,7 +159,7 @@ async fn no_page_looks_behind_a_bound_of_the_sort_key() {
     }
 }
 
-/// `Limit` and the 1 MiB of a page are of what is looked at, by all the queries that a list of partition keys becomes.
+/// `Limit` and the 1 MiB page size apply to the scanned items of all queries of the statement.
 #[tokio::test]
 async fn a_page_ends_in_the_middle_of_a_list_of_keys() {
     let server = filled().await;
@@ -213,7 +213,7 @@ async fn writes_change_one_item_that_is_there() {
         changed.await,
         json!({"Items": [{"a": {"S": "p"}, "b": {"N": "1"}, "n": {"N": "11"}, "s": {"SS": ["x"]}}]})
     );
-    // The whole of what a condition says beside the key may stand in parentheses.
+    // The part of a condition beside the key may be enclosed in parentheses.
     for (condition, expected) in [
         ("(n = 1 OR n = 11)", vec!["11"]),
         ("(n = 1 OR NOT (n = 2 AND (n = 3 OR n = 4)))", vec!["11"]),
@@ -308,7 +308,8 @@ async fn expressions_are_judged_before_the_table_is_looked_for() {
         for table in ["range", "nowhere"] {
             let one = json!({"Statement": format!("UPDATE \"{table}\" {rest}")});
             server.invalid("ExecuteStatement", one.clone(), words).await;
-            // It is a mistake of the statement, so the answer names no table, and a transaction its place.
+            // The statement itself is invalid, so a batch response names no table, and a
+            // transaction error names the statement's index.
             let batch = server
                 .call("BatchExecuteStatement", json!({"Statements": [one]}))
                 .await;
@@ -321,7 +322,7 @@ async fn expressions_are_judged_before_the_table_is_looked_for() {
             server.invalid("ExecuteTransaction", two, &placed).await;
         }
     }
-    // What can't be read has no place.
+    // A syntax error does not name the statement's index.
     let broken = json!({"TransactStatements": [{"Statement": "DELETE FROM"}]});
     let (_, message) = server.refused("ExecuteTransaction", broken).await;
     assert!(message.starts_with("Statement wasn't"), "{message}");
@@ -408,7 +409,7 @@ async fn a_batch_answers_for_each_statement() {
         .await;
 }
 
-/// As conditional writes do (developer guide, "DynamoDB read and write operations").
+/// As for conditional writes (developer guide, "DynamoDB read and write operations").
 #[tokio::test]
 async fn a_write_that_fails_costs_what_it_found() {
     let server = filled().await;
@@ -426,7 +427,7 @@ async fn a_write_that_fails_costs_what_it_found() {
         {"Statement": "INSERT INTO \"range\" VALUE {'a': 'large', 'b': 1}"},
         {"Statement": "UPDATE \"range\" SET n = 1 WHERE a = 'p' AND b = 1 AND n = 5"},
         {"Statement": nothing},
-        // It comes to no write.
+        // This statement is rejected before it writes, so it costs nothing.
         {"Statement": "DELETE FROM \"range\" WHERE a = 'p'"},
     ], "ReturnConsumedCapacity": "TOTAL"});
     let answer = server.call("BatchExecuteStatement", batch).await;
@@ -515,7 +516,8 @@ async fn parameters_are_refused_before_their_table_is_looked_for() {
         .await;
 }
 
-/// A statement's limits are its length and the operators of its condition, not those of the expressions that it becomes.
+/// A statement is limited by its length and by the operators in its condition. The limits of
+/// expressions do not apply to those that are generated from it.
 #[tokio::test]
 async fn a_statement_may_say_more_than_an_expression() {
     let server = filled().await;
@@ -532,7 +534,7 @@ async fn a_statement_may_say_more_than_an_expression() {
     let answer = server.call("BatchExecuteStatement", batch).await;
     assert_eq!(answer["Responses"][0]["Item"]["x399"], json!({"N": "399"}));
 
-    // With the tests of the key that is 299 operators, and 301 with one more.
+    // With the key conditions, 147 terms make 299 operators, and 148 make 301.
     let tests = |count| each(count, |n| format!("z.a.b.c.d = {n}"), " OR ");
     let holds = |count| format!("a = 'p' AND b = 1 AND (n = 1 OR {})", tests(count));
     let few = "SELECT n FROM \"range\" WHERE a IN ('p', 'q') AND b = 1 AND (n = 1 OR ";
@@ -564,7 +566,7 @@ async fn a_statement_may_say_more_than_an_expression() {
     assert_eq!(numbers(&run(&server, &delete(147), json!([])).await), ["1"]);
 }
 
-/// As the service's reference has it of `IN`.
+/// See `IN` in DynamoDB's PartiQL reference.
 #[tokio::test]
 async fn a_list_of_partition_keys_comes_in_pages_of_ten() {
     let server = Server::start().await;

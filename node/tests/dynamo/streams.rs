@@ -1,4 +1,4 @@
-//! DynamoDB Streams over change logs that the tests write themselves.
+//! DynamoDB Streams, tested with change logs that the tests write directly.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use tokio::sync::Barrier;
 use crate::support::memory::{Logged, MADE_MS};
 use crate::support::{Server, create};
 
-/// A table with a stream; answers the stream's ARN.
+/// Creates a table with a stream and returns the stream's ARN.
 async fn streamed(server: &Server) -> Value {
     let mut table = create("streamed", &[("a", "S")]);
     table["StreamSpecification"] = json!({"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"});
@@ -26,7 +26,7 @@ async fn streamed(server: &Server) -> Value {
     made["TableDescription"]["LatestStreamArn"].clone()
 }
 
-/// The table's stream as a partition reads its log for it.
+/// Returns the stream's consumer state in a partition, starting at `at`.
 fn feed(at: Bytes) -> Feed {
     Feed {
         id: 1,
@@ -47,7 +47,7 @@ fn log(feed: Feed, range_version: u64) -> LogState {
     }
 }
 
-/// The table has partition 7 alone, whose log is read so.
+/// Gives the table the single partition 7, with this consumer state.
 fn is_logged(server: &Server, feed: Feed) {
     *server.database.logged.lock() = Logged {
         logs: [(7, log(feed, 1))].into(),
@@ -69,7 +69,7 @@ fn has_partitions(server: &Server, count: u64) {
     };
 }
 
-/// Writes changes to the log of partition 7: where they are, and when they were made.
+/// Appends changes to the log of partition 7. Each is a log index and a time in milliseconds.
 fn write(server: &Server, changes: impl Iterator<Item = (u64, u64)>) {
     for (index, wall_ms) in changes {
         let name = AttributeValue::S(index.to_string());
@@ -92,7 +92,7 @@ async fn oldest(server: &Server, stream: &Value, shard: &Value) -> Value {
     server.call("GetShardIterator", asked).await["ShardIterator"].clone()
 }
 
-/// Names of the items that the next records are of; the iterator moves on.
+/// Reads the next records, advances the iterator and returns the keys of their items.
 async fn records(server: &Server, iterator: &mut Value, limit: u32) -> Vec<String> {
     let asked = json!({"ShardIterator": iterator, "Limit": limit});
     let read = server.call("GetRecords", asked).await;
@@ -139,7 +139,7 @@ async fn a_split_is_told_of_with_both_parts() {
     let parents: Vec<&Value> = shards.iter().map(|shard| &shard["ParentShardId"]).collect();
     let whole = &shards[0]["ShardId"];
     assert_eq!(parents, [&Value::Null, whole, whole]);
-    // Another node told of them, and this one has yet to hear.
+    // The client learned of the shards from another node, and this node's metadata is stale.
     for shard in &shards {
         is_behind();
         oldest(&server, &stream, shard).await;
@@ -175,7 +175,7 @@ async fn who_begins_with_the_oldest_record_is_not_overtaken_by_the_end_of_the_lo
     assert_eq!(records(&server, &mut iterator, 1).await, ["6"]);
     is_logged(&server, trimmed(5));
     assert_eq!(records(&server, &mut iterator, 1).await, ["7"]);
-    // Who comes too late is told.
+    // A consumer that has fallen behind gets an error.
     is_logged(&server, trimmed(8));
     let asked = json!({"ShardIterator": iterator});
     let (kind, _) = server.refused("GetRecords", asked).await;

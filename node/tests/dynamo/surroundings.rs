@@ -1,10 +1,10 @@
-//! What surrounds tables and is kept: tags, class, contributor insights, keys of encryption.
+//! Table settings that are only stored: tags, class, Contributor Insights and encryption keys.
 
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
 
-/// The service's own key in the account of the tests; always the same.
+/// The AWS managed key of the test account, which is deterministic.
 const MANAGED_KEY: &str = "key/64eba380-294f-4c32-b65e-3bfa139c4dd2";
 const ARN: &str = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash";
 
@@ -232,7 +232,7 @@ async fn contributor_insights_are_kept_shown_and_listed() {
     let answer = server.call("UpdateContributorInsights", disabled).await;
     assert_eq!(answer["ContributorInsightsStatus"], "DISABLING");
     assert_eq!(listed(json!({})).await, [["indexed -", "indexed by_b"]]);
-    // What is kept of an index goes with it.
+    // Deleting an index also deletes its settings.
     let delete = json!({"TableName": "indexed", "GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "by_b"}}]});
     server.call("UpdateTable", delete).await;
     assert_eq!(listed(json!({})).await, [["indexed -"]]);
@@ -248,7 +248,7 @@ async fn contributor_insights_are_kept_shown_and_listed() {
         .await;
 }
 
-/// The first as paritysuite/dynamodb-conformance has it.
+/// The first case is from paritysuite/dynamodb-conformance.
 #[tokio::test]
 async fn a_key_of_encryption_is_kept_and_shown() {
     let server = Server::start().await;

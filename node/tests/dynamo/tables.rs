@@ -149,7 +149,8 @@ async fn billing_and_protection_change() {
         .await;
 }
 
-/// As a catalogue of the service's messages of October 2026 has them, the first also paritysuite/dynamodb-conformance.
+/// The messages are from a catalogue of DynamoDB's messages of October 2026. The first is also in
+/// paritysuite/dynamodb-conformance.
 #[tokio::test]
 async fn streams_are_refused_in_the_words_of_the_operation() {
     let server = Server::start().await;
@@ -381,7 +382,7 @@ async fn class_and_throughput_have_their_words() {
     );
 }
 
-/// As tried out on the service in October 2026 (ack-api-quirks, DDB-TABLE-058, -060, -061).
+/// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-058, -060, -061).
 #[tokio::test]
 async fn units_are_told_as_they_were_and_then_with_their_history() {
     let server = Server::start().await;
@@ -422,7 +423,7 @@ async fn units_are_told_as_they_were_and_then_with_their_history() {
     }
 }
 
-/// The same catalogue, DDB-TABLE-174, -359, -382, -433.
+/// Recorded in ack-api-quirks, DDB-TABLE-174, -359, -382, -433.
 #[tokio::test]
 async fn changes_of_a_table_that_go_together_and_those_that_do_not() {
     let server = Server::start().await;
@@ -506,7 +507,7 @@ fn with(mut request: Value, more: Value) -> Value {
     request
 }
 
-/// Clients go from node to node, and the next one may not have heard yet of what the last one did.
+/// A client's next request can reach a node that has not yet seen the previous change.
 #[tokio::test]
 async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
     type Change = fn(&mut Table);

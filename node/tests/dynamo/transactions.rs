@@ -55,7 +55,7 @@ async fn all_four_kinds_are_done_together() {
     );
 }
 
-/// Other operations refuse them (`errors.rs`).
+/// Other operations reject such placeholders (see `errors.rs`).
 #[tokio::test]
 async fn names_and_values_without_an_expression_are_let_pass() {
     let server = server().await;
@@ -116,7 +116,7 @@ async fn a_reason_is_given_for_each_item() {
     let (name, message) = server.refused("TransactWriteItems", wrong).await;
     assert_eq!(name, "TransactionCanceledException");
     assert!(message.ends_with("[ValidationError, None]"), "{message}");
-    // Of several that can't be right for their tables the first is told.
+    // Of several invalid items, only the first gets a reason.
     let wrong = json!({"Put": {"TableName": "hash", "Item": {"a": {"N": "1"}}}});
     let twice = json!({"TransactItems": [wrong, wrong, put("y", 1)]});
     let (_, message) = server.refused("TransactWriteItems", twice).await;
@@ -218,7 +218,7 @@ async fn what_ended_a_transaction_is_told_as_by_the_service() {
     let body = json!({"TransactItems": [put("x", 1), of_paid]}).to_string();
     let pressed = || Some(Error::Pressed(Pressed::Item));
     let named = |name: &str| format!("com.amazonaws.dynamodb.v20120810#{name}");
-    // Clients of typed languages read `Message`, as the service's model spells it.
+    // Clients in typed languages read `Message`, as DynamoDB's service model spells it.
     for (error, expected) in [
         (
             TransactError::InProgress,
@@ -435,7 +435,7 @@ async fn a_token_is_one_of_its_operation() {
     });
     for _ in 0..2 {
         server.call("TransactWriteItems", items.clone()).await;
-        // Done again, it would find its item.
+        // If the insert ran again, it would fail on the existing item.
         server.call("ExecuteTransaction", statements.clone()).await;
     }
 }
@@ -457,7 +457,7 @@ async fn a_token_that_is_too_long_is_told_of_first() {
 #[tokio::test]
 async fn what_is_read_together_has_a_size_limit() {
     let server = server().await;
-    // Names and values count by their length, and the name of the answer's member.
+    // Names and values count by their length, as does the member name in the response.
     let limit = (4 << 20) - 11 * "Item".len();
     let put = |n: usize, bytes: usize| {
         let item = json!({"a": {"S": n.to_string()}, "x": {"S": "x".repeat(bytes - 4)}});
@@ -488,7 +488,7 @@ async fn what_is_read_together_has_a_size_limit() {
     server.call("TransactGetItems", keys).await;
 }
 
-/// As the service's reference has it of `ConsumedCapacity` and `ItemResponse`.
+/// See `ConsumedCapacity` and `ItemResponse` in DynamoDB's API reference.
 #[tokio::test]
 async fn tables_are_told_of_in_the_order_of_the_request_and_nothing_of_what_is_not_asked_for() {
     let server = server().await;
@@ -502,7 +502,7 @@ async fn tables_are_told_of_in_the_order_of_the_request_and_nothing_of_what_is_n
     let tables = written["ConsumedCapacity"].as_array().expect("tables");
     let names: Vec<_> = tables.iter().map(|one| &one["TableName"]).collect();
     assert_eq!(names, ["hash", "earlier"]);
-    // Named by its ARN, a table is told of by that.
+    // The response repeats a table's ARN if the request used it.
     let arn = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash";
     let (mut read, mut write) = (get("x"), put("x", 2));
     read["Get"]["TableName"] = json!(arn);

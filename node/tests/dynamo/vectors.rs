@@ -1,5 +1,5 @@
-//! Vector indexes as requests see them: definitions, searches, what writes cost, and what is refused in the service's words (as
-//! paritysuite/dynamodb-conformance recorded them from the service in 2026).
+//! Vector indexes: definitions, searches, capacity and errors. paritysuite/dynamodb-conformance
+//! recorded the error messages from DynamoDB in 2026.
 
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ fn merge(whole: &mut Value, more: Value) {
     }
 }
 
-/// A table with these vector indexes; `tenant` and `category` are defined if `searched`.
+/// Returns a table definition with these vector indexes. `searched` adds `tenant` and `category`.
 fn table(name: &str, searched: bool, indexes: &[Value]) -> Value {
     let attributes: &[(&str, &str)] = match searched {
         true => &[("pk", "S"), ("tenant", "S"), ("category", "S")],
@@ -51,7 +51,8 @@ async fn put(server: &Server, pk: &str, numbers: &[f64], more: Value) {
     server.call("PutItem", body).await;
 }
 
-/// An index of each distance and one with a search schema, and the items of the suite's fixture.
+/// Starts a server with one index per distance function, one with a search schema, and the items of
+/// the conformance suite's fixture.
 async fn filled() -> Server {
     let server = Server::start().await;
     let indexes = [
@@ -84,7 +85,7 @@ fn search(index: &str, more: Value) -> Value {
     search
 }
 
-/// Keys and scores of a search's results.
+/// Returns the keys and scores of a search's results.
 async fn found(server: &Server, search: Value) -> Vec<(String, f64)> {
     let answer = server.call("SearchVectors", search).await;
     let results = answer["SearchResults"].as_array().expect("results").iter();
@@ -166,7 +167,7 @@ async fn projected_vectors_are_those_of_the_index() {
     assert_eq!(kept["Item"]["embedding"]["L"][1]["N"], "16777217");
 }
 
-/// An index that no item of the table would fit must not be made.
+/// An index that no item could satisfy must be rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_attribute_is_a_vector_or_a_key() {
     let server = filled().await;
@@ -189,7 +190,7 @@ async fn an_attribute_is_a_vector_or_a_key() {
     put(&server, "e", &[1.0, 0.1, 0.0], json!({})).await;
 }
 
-/// A body of many mistakes under a long name says the name once.
+/// The error must not repeat a long table name for each violation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_name_is_not_told_with_each_mistake() {
     let server = Server::start().await;
@@ -224,7 +225,7 @@ async fn conditions_narrow_a_search() {
     assert_eq!(keys(&found(&server, grouped).await), "ad");
     let nobody = of("tenant = :t", json!({":t": {"S": "t9"}}));
     assert_eq!(found(&server, nobody).await, []);
-    // Without the attribute that every search names, an item is in the other indexes alone.
+    // An item without the HASH attribute of the search schema is only in the other indexes.
     put(&server, "e", &[1.0, 0.1, 0.0], json!({})).await;
     let plain = search("cosine", json!({}));
     assert_eq!(keys(&found(&server, plain.clone()).await), "aedbc");
@@ -459,7 +460,7 @@ async fn indexes_come_and_go_one_at_a_time() {
             "One or more parameter values were invalid: Conflicting attribute definition for 'embedding'. All VectorIndexes on the same vector attribute must use the same dimensions.",
         )
         .await;
-    // Its search schema is of attributes that the table has defined already.
+    // The search schema uses attributes that the table already defines.
     server
         .call("UpdateTable", update(json!([create("fifth", searched())])))
         .await;

@@ -1,4 +1,4 @@
-//! The native API over real gRPC, on a whole node in memory.
+//! Tests the native API over real gRPC, against a complete in-memory node.
 
 mod support;
 mod tables;
@@ -446,7 +446,7 @@ async fn with_keys_calls_must_be_signed() {
         .await
         .expect_err("another secret");
     assert_eq!(reason(&refused), "InvalidSignatureException");
-    // Let in; the table belongs to the account of the key.
+    // The call is authenticated, but the key's account has no such table.
     let answer = server
         .kv
         .put(signed("s3cret"))
@@ -485,7 +485,7 @@ async fn messages_and_time_are_bounded() {
         matches!(refused.code(), Code::DeadlineExceeded | Code::Cancelled),
         "{refused:?}"
     );
-    // More than leaders allow.
+    // This timeout is longer than leaders allow.
     let mut patient = Request::new(put("k", "1"));
     patient.set_timeout(Duration::from_secs(300));
     let written = tokio::time::timeout(Duration::from_secs(30), server.kv.put(patient));

@@ -1,4 +1,4 @@
-//! A node in memory with its gRPC and HTTP APIs on free ports, two tables, and short words for messages.
+//! An in-memory node with its gRPC and HTTP APIs on free ports, and helpers that build messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// With tables `hash` (`a`, a string) and `range` (`a`, a string; `b`, a number), unless there are keys.
+    /// Starts a node. Without keys, it also creates the tables `hash` (string key `a`) and `range`
+    /// (string key `a`, number key `b`).
     pub async fn start(keys: &[(&str, &str)]) -> Server {
         let any: SocketAddr = ([127, 0, 0, 1], 0).into();
         let keys = keys.iter().map(|(id, secret)| AccessKey {
@@ -71,7 +72,7 @@ impl Server {
     }
 }
 
-/// Creates a table over HTTP and waits until it takes items.
+/// Creates a table over HTTP and waits until it is active.
 async fn create(address: SocketAddr, name: &str, keys: &[(&str, &str)]) {
     let definitions = keys
         .iter()
@@ -144,7 +145,7 @@ pub fn item(pairs: &[(&str, Value)]) -> Item {
     }
 }
 
-/// The key of a row of `hash`.
+/// Returns the key of an item in `hash`.
 pub fn key(id: &str) -> Item {
     item(&[("a", text(id))])
 }
@@ -155,7 +156,7 @@ pub fn strong() -> Consistency {
     }
 }
 
-/// A detail of a status by the name of its message.
+/// Returns the status detail with this message type.
 pub fn detail(status: &Status, name: &str) -> Option<Vec<u8>> {
     let whole = tonic_types::pb::Status::decode(status.details()).expect("details");
     let of_name = whole
@@ -165,7 +166,7 @@ pub fn detail(status: &Status, name: &str) -> Option<Vec<u8>> {
     of_name.map(|any| any.value)
 }
 
-/// The exception's name.
+/// Returns the name of the exception.
 pub fn reason(status: &Status) -> String {
     let info =
         detail(status, "google.rpc.ErrorInfo").unwrap_or_else(|| panic!("no details: {status:?}"));

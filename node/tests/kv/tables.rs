@@ -1,4 +1,4 @@
-//! Tables as the operator asks for them: those that clients see, in the API's own words.
+//! The operator's table requests, which use the DynamoDB API on the tables that clients see.
 
 use kv_node::admin::{Control, ControlError};
 use kv_proto::admin::ControlTableRequest;

@@ -1,4 +1,4 @@
-//! Transactions over gRPC: as those over HTTP, with typed reasons.
+//! Transactions over gRPC. They behave as over HTTP, but have typed cancellation reasons.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn put(id: &str, n: &str) -> TransactWrite {
     write(Action::Put(item(&[("a", text(id)), ("n", number(n))])))
 }
 
-/// With `:v`.
+/// Returns placeholders that define `:v`.
 fn values(v: &str) -> Option<Placeholders> {
     Some(Placeholders {
         values: item(&[(":v", number(v))]).attributes,
@@ -58,7 +58,7 @@ async fn send(
     answer.map(tonic::Response::into_inner)
 }
 
-/// The items of `hash` at one moment.
+/// Reads items of `hash` in one transaction.
 async fn read(server: &mut Server, ids: &[&str]) -> Vec<Option<Item>> {
     let get = |id: &&str| TransactGet {
         table: "hash".into(),
@@ -209,7 +209,7 @@ async fn what_is_invalid_is_refused_in_the_words_of_http() {
     assert_eq!(empty.code(), Code::InvalidArgument);
 }
 
-/// For each record of a transaction, whether it says when it may be forgotten.
+/// Returns, for each transaction record, whether it has an expiry time.
 fn closed_records(server: &Server) -> Vec<bool> {
     let control = &server.control;
     let view = control.mailboxes.view.load();

@@ -1,7 +1,11 @@
-//! The forms of expressions that were found right lately. A program has a few, and sends them with ever new values.
+//! A cache of recently validated expressions. Applications typically reuse a few expressions with
+//! different values.
 //!
-//! A form is all that parsing depends on: limits, texts, names, and the placeholders of values with their types. It holds no value, and nothing of a
-//! table, so it is never stale. Each thread has its own, and needs no lock: [`FORMS_MAX`] of at most [`FORM_BYTES_MAX`], with the names in them.
+//! The cache key contains everything that parsing depends on: the limits, the expression texts, the
+//! attribute names, and the value placeholders with their types. It contains no values and no table
+//! metadata, so entries never become stale. The cache is thread-local and needs no lock. It holds
+//! up to [`FORMS_MAX`] keys of at most [`FORM_BYTES_MAX`] bytes, plus the attribute names that they
+//! use.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
@@ -14,21 +18,21 @@ use super::{Sent, Uses};
 
 const FORMS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 const FORM_BYTES_MAX: usize = 2048;
-/// Most forms need no more.
+/// The initial capacity of a key. Most keys fit into it.
 const FORM_BYTES_USUAL: usize = 384;
-/// Ends each text of a form; no UTF-8 has this byte, nor the next.
+/// Terminates each string in a key. Neither this byte nor the next constant occurs in UTF-8.
 const END: u8 = 0xff;
-/// Ends each of its parts.
+/// Terminates each section of a key.
 const PART: u8 = 0xfe;
 
-/// The attributes that expressions write, or reach into.
+/// The top-level attributes that the expressions write, or read through a nested path.
 pub type Touched = Arc<[String]>;
 
-/// What follows from a form.
+/// The cached result of parsing.
 #[derive(Clone, Debug)]
 pub struct Known {
     pub touched: Touched,
-    /// Of the update, and of the condition.
+    /// The placeholder usage of the update and of the condition, in that order.
     pub uses: [Uses; 2],
 }
 
@@ -36,15 +40,15 @@ thread_local! {
     static KNOWN: RefCell<LruCache<Form, Known>> = RefCell::new(LruCache::new(FORMS_MAX));
 }
 
-/// Equal for requests that differ in nothing but their values.
+/// A cache key. It is equal for requests that differ only in their values.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Form(Vec<u8>);
 
 impl Form {
-    /// Nothing if it is too large, or one of the values is wrong.
+    /// Builds the key. Returns `None` if it would be too large or if a value is invalid.
     pub fn of(sent: &Sent<'_>, limits: Limits) -> Option<Form> {
         let mut form = Form(Vec::with_capacity(FORM_BYTES_USUAL));
-        // A map without entries is not the same as none.
+        // An empty map differs from an absent one.
         let maps = [sent.names.is_some(), sent.values.is_some()];
         form.0.push(limits as u8);
         form.0.extend(maps.map(u8::from));
@@ -73,12 +77,12 @@ impl Form {
         })
     }
 
-    /// Nothing unless it is known to be right.
+    /// Returns the cached entry, which exists only if the expressions are known to be valid.
     pub fn known(&self) -> Option<Known> {
         KNOWN.with_borrow_mut(|known| known.get(self).cloned())
     }
 
-    /// It is right with whatever values.
+    /// Records that the expressions are valid for all values of these types.
     pub fn remember(self, known: Known) {
         KNOWN.with_borrow_mut(|all| all.put(self, known));
     }

@@ -1,4 +1,7 @@
-//! The expressions of one request: which parameters go together, placeholders, and what no expression used.
+//! Parses the expressions of a request, and validates parameter combinations and placeholders.
+//!
+//! - `of_write`: the update and condition expressions of a single-item write.
+//! - `forms`: a cache that lets such writes skip parsing.
 
 mod forms;
 mod of_write;
@@ -23,12 +26,12 @@ use super::values::{self, Layer};
 
 pub use of_write::{OfWrite, Sent};
 
-/// A parameter by name, and whether the request has it.
+/// The name of a parameter, and whether the request contains it.
 pub type Given = (&'static str, bool);
 
-/// Checks which parameters are together.
+/// Validates the combination of expression parameters, legacy parameters and placeholders.
 ///
-/// `expressions` in the service's order; `legacy` likewise.
+/// `expressions` and `legacy` must be in the order in which DynamoDB lists them.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -51,8 +54,9 @@ pub fn check_parameters(
     Ok(())
 }
 
-/// As [`check_parameters`], of the operations that write one item, which say less about values without an expression
-/// (paritysuite/dynamodb-conformance, `error-messages/deleteItem`, October 2026).
+/// Like [`check_parameters`], for single-item writes. Their message for values without an
+/// expression is shorter (paritysuite/dynamodb-conformance, `error-messages/deleteItem`, October
+/// 2026).
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -71,13 +75,13 @@ pub fn check_parameters_of_write(
 
 const VALUES_ALONE: &str = "ExpressionAttributeValues can only be specified when using expressions";
 
-/// The expressions that may use values.
+/// Returns the expression parameters that may use value placeholders.
 fn valued(expressions: &[Given]) -> impl Iterator<Item = Given> {
     let all = expressions.iter().copied();
     all.filter(|(name, _)| *name != "ProjectionExpression")
 }
 
-/// Expressions stand neither beside what was there before them, nor do names stand without one.
+/// Rejects expressions mixed with legacy parameters, and attribute names without an expression.
 fn check_mixture(expressions: &[Given], legacy: &[Given], names: bool) -> Result<(), Error> {
     let given = |all: &[Given]| -> Vec<&str> {
         all.iter()
@@ -102,7 +106,7 @@ fn check_mixture(expressions: &[Given], legacy: &[Given], names: bool) -> Result
     Ok(())
 }
 
-/// The placeholders of a request while its expressions are parsed.
+/// Tracks the placeholders of a request while its expressions are parsed.
 #[derive(Debug, Default)]
 pub struct Expressions {
     placeholders: Placeholders,
@@ -111,10 +115,11 @@ pub struct Expressions {
 }
 
 impl Expressions {
-    /// Takes the maps of placeholders as they came; `layer` is that of the values, `limits` are those of the expressions.
+    /// Validates the placeholder maps of a request. `layer` applies to the values, and `limits` to
+    /// the expressions.
     ///
     /// # Errors
-    /// [`Error::Validation`], or of serialization.
+    /// [`Error::Validation`] or a serialization error.
     pub fn new(
         names: Option<Names>,
         values: Option<Values<'_>>,
@@ -128,7 +133,7 @@ impl Expressions {
             });
         }
         let names = names.map(|names| names.0);
-        // Mistakes in values are told after those in the placeholders' own names.
+        // Invalid placeholder names are reported before invalid values.
         let (values, mistakes) = values.map(|sent| take_values(sent, layer)).unzip();
         let sent_names = names.clone().unwrap_or_default();
         let encoded = values.as_ref().map(item::encode).unwrap_or_default();
@@ -167,7 +172,7 @@ impl Expressions {
         Ok(parse_projection(text, &mut self.placeholders)?)
     }
 
-    /// Refuses placeholders that no expression used.
+    /// Rejects placeholders that no expression used.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -175,7 +180,7 @@ impl Expressions {
         Ok(self.placeholders.check_all_used()?)
     }
 
-    /// An expression as it travels to where the data is.
+    /// Bundles an expression with its placeholders, for sending to the partition.
     pub fn wire(&self, text: &str) -> api::Expression {
         let uses = Uses::of(text);
         api::Expression {
@@ -192,7 +197,7 @@ impl Expressions {
     }
 }
 
-/// The kinds of placeholders that an expression has: only those travel with it.
+/// The kinds of placeholders that an expression uses. Only those maps are sent with it.
 #[derive(Clone, Copy, Debug)]
 struct Uses {
     names: bool,
@@ -208,14 +213,14 @@ impl Uses {
     }
 }
 
-/// Values by placeholder, and what is wrong with the first wrong one.
+/// Returns the values by placeholder, and the error for the first invalid one.
 fn take_values(sent: Values<'_>, layer: Layer) -> (Item, Option<Error>) {
     let mut mistake = None;
     let mut parsed = Item::new();
     for (Text(key), value) in sent.0 {
         let value = values::take(value, layer).unwrap_or_else(|error| {
             mistake.get_or_insert(match error {
-                // The current layer doesn't say where it found the value.
+                // Only the older layer names the placeholder in its message.
                 Error::Validation(message) if layer == Layer::Older => Error::Validation(format!(
                     "ExpressionAttributeValues contains invalid value: {message} for key {key}"
                 )),
@@ -228,7 +233,7 @@ fn take_values(sent: Values<'_>, layer: Layer) -> (Item, Option<Error>) {
     (parsed, mistake)
 }
 
-/// Refuses paths of a condition into key attributes.
+/// Rejects a condition with a nested path into a key attribute.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -237,16 +242,16 @@ pub fn check_condition_keys(condition: &Condition, table: &Table) -> Result<(), 
     keys::check_scalars(table, paths.iter().copied())
 }
 
-/// Which attributes a read answers with.
+/// The attributes that a read returns.
 #[derive(Debug)]
 pub struct Wanted {
     pub projection: Projection,
-    /// As it travels.
+    /// The same projection in the form that is sent to the partition.
     pub expression: api::Expression,
 }
 
 impl Wanted {
-    /// From a `ProjectionExpression`.
+    /// Parses a `ProjectionExpression`.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -258,10 +263,10 @@ impl Wanted {
         })
     }
 
-    /// From `AttributesToGet`.
+    /// Converts `AttributesToGet`.
     ///
     /// # Errors
-    /// A name is there twice.
+    /// [`Error::Validation`] if a name is duplicated.
     pub fn of_attributes(names: &[Text<'_>]) -> Result<Self, Error> {
         let mut seen = std::collections::BTreeSet::new();
         if let Some(twice) = names.iter().find(|name| !seen.insert(&***name)) {
@@ -283,7 +288,7 @@ impl Wanted {
         })
     }
 
-    /// Refuses paths into key attributes.
+    /// Rejects nested paths into key attributes.
     ///
     /// # Errors
     /// [`Error::Validation`].

@@ -1,7 +1,7 @@
-//! The update and the condition of a write of one item.
+//! The update and condition expressions of a single-item write.
 //!
-//! They are evaluated where the item is; here they are only checked. So those of a form that is known to be right are not parsed at all, unless
-//! they touch a key of their table.
+//! The partition evaluates the expressions; the gateway only validates them. Expressions that are
+//! in the cache are therefore not parsed at all, unless they touch a key attribute.
 
 use kv_core::api::Expression;
 use kv_core::partition::evaluate::placeholders;
@@ -16,7 +16,7 @@ use crate::dynamo::input::{Names, Values};
 use crate::dynamo::values::Layer;
 use crate::dynamo::{keys, legacy};
 
-/// The expressions of a request and their placeholders, as they came.
+/// The unvalidated expressions and placeholders of a request.
 #[derive(Clone, Debug)]
 pub struct Sent<'a> {
     pub update: Option<&'a str>,
@@ -25,7 +25,7 @@ pub struct Sent<'a> {
     pub values: Option<Values<'a>>,
 }
 
-/// Expressions that only their table could still refuse, as they travel.
+/// Expressions that are ready to be sent, once they have been checked against the table's keys.
 #[derive(Debug)]
 pub struct OfWrite {
     pub update: Option<Expression>,
@@ -46,11 +46,12 @@ struct Trees {
 }
 
 impl OfWrite {
-    /// Of a request's expressions; where it has none, of what its legacy parameters say. The two are never mixed, and placeholders stand beside
-    /// expressions alone ([`check_parameters_of_write`](super::check_parameters_of_write)).
+    /// Validates a request's expressions, or uses its legacy parameters if it has none. The caller
+    /// has checked that the two are not mixed and that placeholders occur only with expressions
+    /// ([`check_parameters_of_write`](super::check_parameters_of_write)).
     ///
     /// # Errors
-    /// [`Error::Validation`], or of serialization.
+    /// [`Error::Validation`] or a serialization error.
     pub fn new(
         sent: Sent<'_>,
         (update, condition): (Option<Update>, Option<Condition>),
@@ -127,7 +128,7 @@ impl OfWrite {
         }
     }
 
-    /// Refuses what can't be done to the keys of `table` and of its indexes.
+    /// Rejects invalid uses of the key attributes of `table` and of its indexes.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -160,7 +161,7 @@ impl OfWrite {
     }
 }
 
-/// Placeholders for an expression that may not need them; copied only if the next one needs them too.
+/// Takes a placeholder map if the expression needs it. Clones only if the next one needs it too.
 fn share<T: Clone + Default>(all: &mut T, is_needed: bool, is_needed_again: bool) -> T {
     match (is_needed, is_needed_again) {
         (false, _) => T::default(),
@@ -170,7 +171,7 @@ fn share<T: Clone + Default>(all: &mut T, is_needed: bool, is_needed_again: bool
 }
 
 impl Trees {
-    /// All that [`Trees::check_keys`] could refuse, if it were a key.
+    /// Returns the attributes that [`Trees::check_keys`] could reject if they were keys.
     fn touched(&self) -> Touched {
         let written = self.update.iter().flat_map(Update::paths);
         let read = self.update.iter().flat_map(Update::all_paths);

@@ -1,4 +1,5 @@
-//! ARNs of tables, and of backups, exports and imports, of which there are none here: what the service says of them.
+//! Parses ARNs, and returns DynamoDB's errors for the ARNs of backups, exports and imports, none of
+//! which exist in ringkv.
 
 use super::Context;
 use super::replicas::REGIONS;
@@ -12,7 +13,7 @@ pub struct Arn<'a> {
     service: &'a str,
     region: &'a str,
     account: &'a str,
-    /// `table/NAME`, and what is below it.
+    /// `table/NAME`, optionally followed by a subresource.
     pub resource: &'a str,
 }
 
@@ -28,7 +29,7 @@ impl<'a> Arn<'a> {
         })
     }
 
-    /// What has the ARN of a table, and below it a name of this kind.
+    /// Parses an ARN whose resource has the form `table/NAME/{kind}/ID`.
     fn below_table(text: &'a str, kind: &str) -> Option<Self> {
         let arn = Arn::parse(text)?;
         let parts: Vec<&str> = arn.resource.split('/').collect();
@@ -39,7 +40,7 @@ impl<'a> Arn<'a> {
         is_right.then_some(arn)
     }
 
-    /// Whether it is of the region that is asked, if that has a name.
+    /// Returns whether the ARN is in `region`. An empty `region` matches every ARN.
     pub fn is_of(&self, region: &str) -> bool {
         region.is_empty() || self.region == region
     }
@@ -49,10 +50,11 @@ impl<'a> Arn<'a> {
     }
 }
 
-/// Checks the ARN of a backup, which may have any region that there is (ack-api-quirks, DDB-BACKUP-012, DDB-TABLE-442).
+/// Validates a backup ARN, which may be in any existing region (ack-api-quirks, DDB-BACKUP-012,
+/// DDB-TABLE-442).
 ///
 /// # Errors
-/// It names none, or one that the caller may not see.
+/// Fails if the ARN is not a backup's, or if the caller may not access it.
 pub fn check_backup<'t, D: Database>(
     context: &Context<'_, D>,
     text: &'t str,
@@ -71,11 +73,11 @@ pub fn check_backup<'t, D: Database>(
     }
 }
 
-/// Checks the ARN behind which a list of backups goes on, whether that one is there or not (ack-api-quirks, DDB-BACKUP-012, -014,
-/// DDB-TABLE-442).
+/// Validates `ExclusiveStartBackupArn`. The backup need not exist (ack-api-quirks, DDB-BACKUP-012,
+/// -014, DDB-TABLE-442).
 ///
 /// # Errors
-/// It names no backup, or one of another region.
+/// Fails if the ARN is not a backup's, or if it is in another region.
 pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
     match Arn::below_table(text, "backup") {
         None => Err(Error::validation("Invalid Backup ARN")),
@@ -86,7 +88,8 @@ pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
     }
 }
 
-/// Why there is no export of an ARN. The service tells of it twice (ack-api-quirks, DDB-EXPORT-006).
+/// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,
+/// DDB-EXPORT-006).
 pub fn no_export<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
     let why = match Arn::below_table(text, "export") {
         None => return Error::validation("Invalid Export ARN"),
@@ -100,7 +103,7 @@ pub fn no_export<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
     )
 }
 
-/// Why there is no import of an ARN.
+/// Returns the error for an import ARN.
 pub fn no_import<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
     match Arn::below_table(text, "import") {
         None => Error::validation("Invalid Import ARN"),
@@ -112,7 +115,7 @@ pub fn no_import<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
     }
 }
 
-/// To whoever names another account's.
+/// Returns the error for an ARN of another account.
 pub fn denied() -> Error {
     Error::AccessDenied("Access is denied".into())
 }

@@ -1,4 +1,4 @@
-//! What the batch operations share: maps by table as they come, and many requests at once.
+//! Shared code of the batch operations: ordered maps by table, and concurrent execution.
 
 use std::fmt;
 use std::future::Future;
@@ -11,7 +11,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
 
-/// A JSON object as pairs, in the order of the text.
+/// A JSON object as a list of pairs, in document order.
 #[derive(Debug)]
 pub struct Pairs<'a, T>(pub Vec<(Text<'a>, T)>);
 
@@ -40,31 +40,32 @@ impl<'de: 'a, 'a, T: Deserialize<'de>> Deserialize<'de> for Pairs<'a, T> {
     }
 }
 
-/// What became of one request of a batch.
+/// The outcome of one request in a batch.
 #[derive(Debug)]
 pub enum Outcome<T> {
     Done(T),
-    /// It may be sent again: nothing happened.
+    /// The request had no effect and may be sent again.
     Unprocessed,
 }
 
-/// Runs all requests at once, at most as many as a batch has, begun in their order; yields their outcomes in it.
+/// Runs the requests of one batch concurrently, starting them in order. Returns their outcomes in
+/// the same order.
 ///
 /// # Errors
-/// The first that is neither done nor can be left unprocessed. If none was done for lack of capacity, the batch as a
-/// whole is refused, as the service does.
+/// The first error that cannot be reported as unprocessed. If no request succeeded because capacity
+/// was lacking, the whole batch is rejected, as in DynamoDB.
 pub async fn run_all<T, F>(requests: Vec<F>) -> Result<Vec<Outcome<T>>, Error>
 where
     F: Future<Output = Result<T, api::Error>>,
 {
-    // On one task, so that they set out in their order: those of one partition happen in it.
+    // A single task starts the requests in order, so each partition applies them in order.
     outcomes_of(join_all(requests).await)
 }
 
-/// Sorts the results of a batch into those that are done and those that are unprocessed.
+/// Classifies the results of a batch as done or unprocessed.
 ///
 /// # Errors
-/// As [`run_all`].
+/// See [`run_all`].
 pub fn outcomes_of<T>(
     results: impl IntoIterator<Item = Result<T, api::Error>>,
 ) -> Result<Vec<Outcome<T>>, Error> {
@@ -77,7 +78,7 @@ pub fn outcomes_of<T>(
                 done += 1;
                 Outcome::Done(value)
             }
-            // No lack of capacity, and over in a moment: no batch is refused for it.
+            // A conflict is brief and unrelated to capacity, so it never fails the whole batch.
             Err(api::Error::Conflict { .. }) => Outcome::Unprocessed,
             Err(
                 error @ (api::Error::Throttled(_)

@@ -1,4 +1,4 @@
-//! `BatchGetItem`: up to 100 items of several tables, up to 16 MiB of them.
+//! `BatchGetItem`: reads up to 100 items and 16 MiB from several tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::dynamo::values::{self, Layer};
 use crate::frontend::Reservation;
 
 const KEYS_MAX: usize = 100;
-/// What one answer holds at most; the rest is left unprocessed.
+/// The maximum total size of the returned items. Further keys are left unprocessed.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// After this much JSON, the other keys are left unprocessed too. 16 MiB of binary values fit.
 const JSON_BYTES_MAX: usize = 22 << 20;
@@ -54,9 +54,9 @@ struct KeysAndAttributes<'a> {
     attributes_to_get: Option<Vec<Text<'a>>>,
 }
 
-/// One table's part of a request, checked.
+/// The validated part of a request for one table.
 struct Part<'r, 'a> {
-    /// As it was sent: an ARN is answered with itself.
+    /// The table name or ARN as it was sent. The response repeats it.
     name: &'r str,
     sent: &'r KeysAndAttributes<'a>,
     keys: Vec<Item>,
@@ -64,7 +64,7 @@ struct Part<'r, 'a> {
     consistency: Consistency,
 }
 
-/// One table's part of an answer.
+/// The part of a response for one table.
 #[derive(Default)]
 struct Answered {
     /// The index of the key, the item and its capacity units.
@@ -94,7 +94,7 @@ pub async fn run<D: Database>(
             let (deadline, memory) = (context.deadline, context.memory.clone());
             gets.push(async move {
                 let got = database.get(&caller, get, deadline).await?;
-                // The item, and about as much for its JSON. Without it the key stays unprocessed.
+                // Reserve the item and about as much for its JSON, or leave the key unprocessed.
                 let bytes = 2 * got.item.as_ref().map_or(0, Bytes::len);
                 match memory.try_grow(bytes) {
                     Ok(()) => Ok(got),
@@ -124,7 +124,7 @@ pub async fn run<D: Database>(
     answer(context.memory, &parts, answered, report, out)
 }
 
-/// The checks that need no table.
+/// Runs the checks that do not need the tables.
 fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
     check_mixture(request)?;
     let mut count = 0;
@@ -173,8 +173,8 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
     Ok(parts)
 }
 
-/// Expressions and what was there before them are not mixed, even if each table has but one of them (paritysuite/dynamodb-conformance,
-/// `error-messages/batchGetItem`).
+/// Rejects a mix of expressions and legacy parameters, even across different tables
+/// (paritysuite/dynamodb-conformance, `error-messages/batchGetItem`).
 fn check_mixture(request: &Request<'_>) -> Result<(), Error> {
     let sent = || request.request_items.0.iter().map(|(_, sent)| sent);
     let expression = sent().any(|sent| sent.projection_expression.is_some());
@@ -197,7 +197,7 @@ fn rows(part: &Part<'_, '_>, table: &Table) -> Result<Vec<Bytes>, Error> {
         .collect()
 }
 
-/// Sorts outcomes by table, up to the size of an answer.
+/// Groups the outcomes by table, up to the size limit of a response.
 fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<Answered> {
     let mut outcomes = outcomes.into_iter();
     let mut bytes = 0;
@@ -273,7 +273,7 @@ fn answer(
     items.finish()
 }
 
-/// Gives back the part of a request that was not served, as it came.
+/// Writes the unprocessed part of a request as it was sent.
 fn write_unprocessed(o: &mut Object<'_>, sent: &KeysAndAttributes<'_>, unprocessed: &[usize]) {
     let keys = unprocessed.iter().filter_map(|index| sent.keys.get(*index));
     o.array("Keys", keys, |key, out| {

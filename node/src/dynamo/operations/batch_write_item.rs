@@ -1,4 +1,5 @@
-//! `BatchWriteItem`: up to 25 puts and deletes over several tables. Each is atomic, the batch is not.
+//! `BatchWriteItem`: up to 25 puts and deletes in several tables. Each write is atomic, but the
+//! batch is not.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -61,9 +62,9 @@ enum Change {
     Delete(Item),
 }
 
-/// One table's part of a request, checked.
+/// The validated part of a request for one table.
 struct Part<'r, 'a> {
-    /// As it was sent: an ARN is answered with itself.
+    /// The table name or ARN as it was sent. The response repeats it.
     name: &'r str,
     sent: &'r [&'a RawValue],
     changes: Vec<Change>,
@@ -76,7 +77,7 @@ pub async fn run<D: Database>(
 ) -> Result<(), Error> {
     let request: Request<'_> = read(&BATCH_WRITE_ITEM, body)?;
     let parts = check(&request)?;
-    // All is checked before anything is written.
+    // Validate all writes before executing any.
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let asked = request.return_item_collection_metrics.as_deref();
     let mut writes = Vec::new();
@@ -100,7 +101,7 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
-/// The checks that need no table.
+/// Runs the checks that do not need the tables.
 fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
     let mut count = 0;
     let mut parts = Vec::new();

@@ -1,6 +1,7 @@
-//! How many items a table and its indexes have: the sum of what the leaders of their partitions count.
+//! Computes the item counts and sizes of a table and its indexes from their partition leaders.
 //!
-//! The service's own figures are up to six hours old. So a partition that can't be asked at once is left out rather than waited for.
+//! DynamoDB's own figures are up to six hours old, so a partition that does not respond promptly is
+//! left out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +15,12 @@ use tokio::task::JoinSet;
 use super::{Context, streams};
 use crate::database::Database;
 
-/// Partitions that are asked at a time.
+/// The maximum number of partitions that are queried concurrently.
 pub(super) const ASKED_MAX: usize = 32;
-/// How long the answers may take in all.
+/// The total time to wait for the partitions.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The table with its counts as of now.
+/// Returns the table with its current counts.
 pub(super) async fn counted<D: Database>(
     context: &Context<'_, D>,
     table: &Arc<Table>,
@@ -52,7 +53,7 @@ pub(super) async fn counted<D: Database>(
     Arc::new(counted)
 }
 
-/// Sums by keyspace and index within it.
+/// Returns the totals per keyspace and index number.
 async fn sums<D: Database>(
     context: &Context<'_, D>,
     keyspaces: &[u64],

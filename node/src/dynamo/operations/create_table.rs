@@ -18,14 +18,14 @@ use crate::dynamo::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
 use crate::dynamo::policy::{Document, Kind, canonical};
 use crate::dynamo::{describe, output};
 
-/// What the service allows at most, units a second.
+/// DynamoDB's maximum provisioned throughput, in units per second.
 const UNITS_MAX: i64 = 1_000_000_000_000;
-/// What one partition of the service serves, units a second.
+/// The throughput of one DynamoDB partition, in units per second.
 const PARTITION_READ_UNITS: u64 = 3000;
 const PARTITION_WRITE_UNITS: u64 = 1000;
-/// What is said of a key of two attributes that are not both defined.
+/// The error message for a two-attribute key with an undefined attribute.
 pub(super) const UNDEFINED: &str = "Invalid KeySchema: Some index key attribute have no definition";
-/// Most partitions that a new table asks for.
+/// The maximum initial number of partitions that a table requests.
 const PARTITIONS_MAX: u64 = 128;
 
 #[derive(Deserialize)]
@@ -81,7 +81,7 @@ pub(super) struct KeyElement<'a> {
     pub key_type: Text<'a>,
 }
 
-/// Units a second.
+/// Provisioned throughput, in units per second.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Throughput {
@@ -219,7 +219,7 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
-/// The table as it was when its making began: it may be made by the time it is looked at.
+/// Returns the table in the status `CREATING`, even if its creation has already finished.
 fn begun(table: &Table) -> Table {
     let mut table = table.clone();
     table.status = TableStatus::Creating;
@@ -239,7 +239,7 @@ fn policy_of_new(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
     })
 }
 
-/// How the table is paid for.
+/// Validates the billing mode together with the provisioned throughput.
 pub(super) fn billing(
     mode: Option<&str>,
     throughput: Option<Throughput>,
@@ -250,7 +250,7 @@ pub(super) fn billing(
             "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST",
         )),
         (_, Some(throughput)) => throughput.billing(),
-        // Without a mode the service means PROVISIONED.
+        // The default mode is PROVISIONED.
         (_, None) => Err(Error::invalid(
             "ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED",
         )),
@@ -258,7 +258,7 @@ pub(super) fn billing(
 }
 
 impl Throughput {
-    /// The checked units.
+    /// Validates the units and converts them to provisioned billing.
     pub(super) fn billing(self) -> Result<Billing, Error> {
         let units = |name: &str, units: Int| {
             u64::try_from(units.0)
@@ -278,7 +278,7 @@ impl Throughput {
     }
 }
 
-/// The key, in the order of the service's checks.
+/// Validates the key schema, in the order of DynamoDB's checks.
 pub(super) fn schema(
     definitions: &[Definition<'_>],
     keys: &[KeyElement<'_>],
@@ -304,7 +304,7 @@ pub(super) fn schema(
     };
     let same = keys.len() == 2 && *keys[0].attribute_name == *keys[1].attribute_name;
     let undefined = keys.iter().any(|key| kind(&key.attribute_name).is_none());
-    // The second as dynalite recorded it, of tables that are paid by request only.
+    // dynalite recorded the error for empty definitions only for on-demand tables.
     let none_defined = definitions.is_empty() && billing == Billing::PayPerRequest;
     if keys.len() == 2 && (undefined || same && definitions.len() == 1) || none_defined {
         return Err(Error::validation(UNDEFINED));
@@ -344,7 +344,7 @@ pub(super) fn schema(
             kind: kind(&key.attribute_name)?,
         })
     });
-    // The constraints have seen to it that there is one.
+    // Input validation guarantees at least one key element.
     let hash = attributes
         .next()
         .ok_or_else(|| Error::validation("Invalid KeySchema"))?;
@@ -354,7 +354,7 @@ pub(super) fn schema(
     })
 }
 
-/// Refuses what a later version brings, after the checks that the service makes of it.
+/// Rejects parameters that are not supported yet. Runs after DynamoDB's own checks.
 fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
     let given = [
         (
@@ -372,21 +372,23 @@ fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
     }
 }
 
-/// What an operation says of a stream that is asked for without its view, and of a view without a stream.
+/// An operation's error messages for an enabled stream without a view type, and for a disabled
+/// stream with one.
 pub(super) struct StreamWords {
     pub view_missing: &'static str,
     pub view_given: &'static str,
 }
 
-/// Of `CreateTable` (paritysuite/dynamodb-conformance, `error-messages/createTable`, has the second; the first is its twin in a catalogue of
-/// the service's messages of October 2026).
+/// The messages of `CreateTable`. The second is from paritysuite/dynamodb-conformance
+/// (`error-messages/createTable`), and the first from a catalogue of DynamoDB's messages of October
+/// 2026.
 const STREAM_WORDS: StreamWords = StreamWords {
     view_missing: "Table is being created with a stream enabled, UpdateViewType is required",
     view_given: "Table is being created with a stream disabled, UpdateViewType should not be specified",
 };
 
 impl Stream<'_> {
-    /// The view of a stream that is to run; none if there shall be none.
+    /// Returns the view type of an enabled stream, or `None` if the stream is disabled.
     pub(super) fn view(&self, words: &StreamWords) -> Result<Option<StreamView>, Error> {
         match (self.stream_enabled.0, self.stream_view_type.as_deref()) {
             (true, Some("KEYS_ONLY")) => Ok(Some(StreamView::KeysOnly)),
@@ -400,7 +402,8 @@ impl Stream<'_> {
     }
 }
 
-/// What is kept with the table and shown; the class gets its time where the change is made.
+/// Returns the settings that are only stored and reported. The timestamp of the table class is set
+/// when the change is applied.
 pub(super) fn extras(
     class: Option<&str>,
     on_demand: Option<OnDemand>,
@@ -417,7 +420,7 @@ pub(super) fn extras(
     }
 }
 
-/// As many partitions as the throughput asked for needs; 0 leaves it to the cluster.
+/// Returns the number of partitions that the warm throughput needs. 0 lets the cluster decide.
 fn partitions(warm: Option<&Warm>) -> u32 {
     let Some(warm) = warm else { return 0 };
     let units = |units: Option<Int>| {

@@ -1,4 +1,4 @@
-//! `DeleteItem`: deletes an item, if there is one.
+//! `DeleteItem`: deletes an item if it exists.
 
 use std::mem;
 
@@ -43,7 +43,7 @@ struct Request<'a> {
     conditional_operator: Option<Text<'a>>,
 }
 
-/// What a request says, read as far as that goes without its table.
+/// The parts of a request that can be validated without the table.
 struct Parsed {
     key: Item,
     expressions: OfWrite,
@@ -94,7 +94,7 @@ pub async fn run<D: Database>(
     answered(context, body, Surface::Api, out).await
 }
 
-/// As [`run`], of a PartiQL statement.
+/// Like [`run`], for a PartiQL statement.
 pub(super) async fn run_of_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],

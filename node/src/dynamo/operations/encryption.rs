@@ -1,7 +1,7 @@
-//! `SSESpecification`: the key under which a table is to be encrypted at rest.
+//! `SSESpecification`: the KMS key for encrypting a table at rest.
 //!
-//! What is asked for is kept and shown, no more: at rest a table's bytes are as safe as the volume that they are on. The words are those of a
-//! catalogue of the service's messages of October 2026.
+//! The setting is only stored and reported. Data at rest is protected solely by the encryption of
+//! its volume. The error messages are from a catalogue of DynamoDB's messages of October 2026.
 
 use kv_core::tables::{EncryptionChange, Table};
 use serde::Deserialize;
@@ -12,9 +12,9 @@ use crate::dynamo::auth::digits_of;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, Text};
 
-/// The service's own key in an account.
+/// The alias of the AWS managed key.
 const MANAGED: &str = "alias/aws/dynamodb";
-/// Longest name of a key, bytes; the limit of the service that keeps keys.
+/// The maximum length of a key ID in bytes, as in KMS.
 const KEY_BYTES_MAX: usize = 2048;
 
 #[derive(Deserialize)]
@@ -28,9 +28,9 @@ pub struct Encryption<'a> {
 }
 
 impl Encryption<'_> {
-    /// The key that is asked for, by ARN; none if encryption is left to the service.
+    /// Returns the ARN of the requested key, or `None` for default encryption.
     fn key(&self, region: &str, owner: &str) -> Result<Option<String>, Error> {
-        // A type alone asks for it, too.
+        // Specifying only a type also enables encryption.
         let enabled = self
             .enabled
             .map_or(self.kind.is_some(), |enabled| enabled.0);
@@ -48,7 +48,7 @@ impl Encryption<'_> {
         Err(Error::invalid(refused))
     }
 
-    /// Says at the node what a client may not expect.
+    /// Logs a warning that a customer managed key has no effect.
     fn warn(&self, table: &str) {
         if let Some(key) = self.key.as_deref() {
             tracing::warn!(
@@ -60,7 +60,8 @@ impl Encryption<'_> {
     }
 }
 
-/// A key's ARN in the account of the table's owner, of whatever names it. What another alias stands for is not known here, so it stays one.
+/// Converts a key ID, alias or ARN to an ARN in the account of the table's owner. Aliases other
+/// than the managed one cannot be resolved, so they remain aliases.
 fn arn(key: &str, region: &str, owner: &str) -> String {
     let account = digits_of(owner);
     match key {
@@ -74,7 +75,8 @@ fn arn(key: &str, region: &str, owner: &str) -> String {
     }
 }
 
-/// The service shows its own key by id, the same for all tables of an account in a region (ack-api-quirks, DDB-TABLE-027).
+/// Returns the ID of the managed key. DynamoDB reports the same ID for all tables of an account and
+/// region (ack-api-quirks, DDB-TABLE-027).
 fn managed_id(region: &str, account: &str) -> uuid::Uuid {
     let digest = Sha256::digest(format!("{region}:{account}:{MANAGED}"));
     let mut bytes = [0; 16];
@@ -82,7 +84,7 @@ fn managed_id(region: &str, account: &str) -> uuid::Uuid {
     uuid::Builder::from_random_bytes(bytes).into_uuid()
 }
 
-/// What a new table keeps.
+/// Returns the encryption setting of a new table.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -97,10 +99,10 @@ pub fn of_new<D>(
     Ok(key.map(|key| EncryptionChange { key: Some(key) }))
 }
 
-/// The change of a table that is there.
+/// Returns the encryption change for an existing table.
 ///
 /// # Errors
-/// [`Error::Validation`], also if the table is as it is to be.
+/// [`Error::Validation`], also if the setting would not change.
 pub fn of_old<D>(
     asked: Option<&Encryption<'_>>,
     context: &Context<'_, D>,

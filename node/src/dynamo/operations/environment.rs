@@ -1,4 +1,4 @@
-//! `DescribeLimits` and `DescribeEndpoints`: what clients ask about the service itself.
+//! `DescribeLimits` and `DescribeEndpoints`.
 
 use super::{Context, read};
 use crate::database::Database;
@@ -6,10 +6,10 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::NOTHING;
 use crate::dynamo::output;
 
-/// Units that the service grants an account, and a table, at first.
+/// DynamoDB's default capacity quotas per account and per table.
 const ACCOUNT_UNITS: u64 = 80_000;
 const TABLE_UNITS: u64 = 40_000;
-/// How long a client may remember its endpoint.
+/// How long a client may cache the endpoint.
 const ENDPOINT_MINUTES: u64 = 1440;
 
 pub fn limits(body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
@@ -23,7 +23,7 @@ pub fn limits(body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The endpoint is the one the client has found already.
+/// Returns the endpoint that the client is already using.
 pub fn endpoints<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],

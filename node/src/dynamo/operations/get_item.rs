@@ -1,6 +1,6 @@
-//! `GetItem`: one item by its key.
+//! `GetItem`: reads one item by its key.
 //!
-//! The hot path: without a projection the item goes from its encoding straight into the answer.
+//! This is the hot path. Without a projection, the encoded item is converted directly to JSON.
 
 use std::mem;
 
@@ -37,7 +37,7 @@ struct Request<'a> {
     attributes_to_get: Option<Vec<Text<'a>>>,
 }
 
-/// The key of a request and what it wants, checked as far as that goes without the table.
+/// Returns the key and the projection, validated as far as possible without the table.
 fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Wanted>), Error> {
     check_parameters(
         &[(
@@ -96,7 +96,7 @@ pub async fn run<D: Database>(
     items.finish()
 }
 
-/// What a `ProjectionExpression` or `AttributesToGet` asks for.
+/// Parses `ProjectionExpression` or `AttributesToGet`.
 pub(super) fn wanted(
     projection: Option<&str>,
     attributes: Option<&[Text<'_>]>,
@@ -115,7 +115,7 @@ pub(super) fn wanted(
     Ok(Some(wanted))
 }
 
-/// Size of an encoded item by the service's rules, bytes.
+/// Returns the size of an encoded item by DynamoDB's rules, in bytes.
 pub(super) fn size(encoded: &[u8]) -> u64 {
     item::size(encoded).unwrap_or(encoded.len()) as u64
 }

@@ -1,5 +1,6 @@
-//! Contributor insights: whether they are wanted of a table or of an index is kept and shown. The hottest keys are counted in any case
-//! (`kv-operator local top keys`); there are no rules of CloudWatch that they would go to.
+//! Contributor Insights. The setting of each table and index is only stored and reported.
+//!
+//! The hottest keys are always tracked (`kv-operator local top keys`), but not sent to CloudWatch.
 
 use kv_core::api;
 use kv_core::tables::{ExtrasChange, Insights, Part, Table, TableChange};
@@ -11,7 +12,7 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, Text, of_generated};
 use crate::dynamo::output::{self, Object};
 
-/// Most entries of a page, and tables that are looked for at once.
+/// The default page size, and the number of tables that are listed at a time.
 const PAGE: usize = 100;
 
 #[derive(Deserialize)]
@@ -71,7 +72,7 @@ pub async fn update<D: Database>(
     let enabled = request.contributor_insights_action.as_deref() == Some("ENABLE");
     let throttled_only = match request.contributor_insights_mode.as_deref() {
         Some(mode) => mode == "THROTTLED_KEYS",
-        // Without a mode all keys are meant, whatever was before (ack-api-quirks, DDB-TABLE-092).
+        // The default mode is all keys, whatever the previous mode (ack-api-quirks, DDB-TABLE-092).
         None => !enabled && before.is_some_and(|before| before.throttled_only),
     };
     let insights = Insights {
@@ -79,7 +80,7 @@ pub async fn update<D: Database>(
         throttled_only,
         at_ms: 0,
     };
-    // Off is what they are where they were never asked for.
+    // Disabling insights that were never enabled needs no change.
     if insights.enabled || before.is_some() {
         let part = Part {
             index: index.to_owned(),
@@ -100,9 +101,9 @@ pub async fn update<D: Database>(
             .await;
         done.map_err(|error| named(error, &table.name))?;
     }
-    // Of what was never on, no mode is told.
+    // If insights were never enabled, the response has no mode.
     let told = (insights.enabled || before.is_some()).then_some(insights);
-    // What changes is told to be on its way; it is done when it is next asked for.
+    // A change is reported as in progress, although the next request sees it completed.
     let before = before.unwrap_or_default();
     let is_same = before.enabled && before.throttled_only == throttled_only;
     let status = match (is_same, insights.enabled) {
@@ -114,7 +115,7 @@ pub async fn update<D: Database>(
     Ok(())
 }
 
-/// `ListContributorInsights`: of tables and indexes where they are on, by name.
+/// `ListContributorInsights`: lists the tables and indexes with insights enabled, by name.
 pub async fn list<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
@@ -126,7 +127,7 @@ pub async fn list<D: Database>(
         .and_then(|most| usize::try_from(most.0).ok())
         .filter(|most| *most > 0)
         .unwrap_or(PAGE);
-    // The entry that the last page ended with.
+    // The last entry of the previous page.
     let after = match request.next_token.as_deref() {
         Some(token) => Some(token.split_once('/').ok_or_else(|| {
             Error::validation(format!(
@@ -143,7 +144,7 @@ pub async fn list<D: Database>(
             collect_named(context, name, after, &mut found).await?;
         }
         let mut last = after.map(|(name, _)| name.to_owned());
-        // One more than asked for tells whether there are more.
+        // One extra entry shows whether there is another page.
         while found.len() <= limit {
             let account = &context.caller.account;
             let names = context
@@ -178,10 +179,10 @@ pub async fn list<D: Database>(
     Ok(())
 }
 
-/// Table, index (or nothing) and what is on there.
+/// A table name, an index name (empty for the table itself), and their setting.
 type Found = (String, String, Insights);
 
-/// A table that went since it was listed is none.
+/// Collects the entries of a table. Skips a table that was deleted after it was listed.
 async fn collect_named<D: Database>(
     context: &Context<'_, D>,
     name: &str,
@@ -215,7 +216,7 @@ fn insights_of(table: &Table, index: &str) -> Option<Insights> {
     table.extras.part(index)?.insights
 }
 
-/// The table that a request names, which has the global index that it names.
+/// Returns the requested table, and checks that it has the requested global index.
 async fn table_of<D: Database>(
     context: &Context<'_, D>,
     request: &Request<'_>,

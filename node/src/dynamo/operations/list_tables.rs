@@ -30,7 +30,7 @@ pub async fn run<D: Database>(
         .unwrap_or(PAGE);
     let after = request.exclusive_start_table_name.as_deref();
     let account = &context.caller.account;
-    // One more than asked for tells whether there are more.
+    // One extra name shows whether there is another page.
     let mut names = context
         .database
         .tables(account, after, limit + 1, context.deadline)

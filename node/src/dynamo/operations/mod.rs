@@ -1,4 +1,15 @@
-//! The operations, a file each; and what they share.
+//! The DynamoDB operations, their dispatch, and the [`Context`] that they share.
+//!
+//! - Items: `get_item`, `put_item`, `update_item` and `delete_item`; the writes share `write`.
+//! - Ranges: `query` and `scan`, which share `pages` and `target`; `search_vectors`.
+//! - Several items: `batch_get_item` and `batch_write_item`, which share `batch`; `transactions`.
+//! - PartiQL: `statements`.
+//! - Tables: `create_table`, `describe_table`, `update_table`, `delete_table` and `list_tables`.
+//!   They use `indexes`, `vectors`, `table_checks`, `units`, `encryption` and `counts`.
+//! - Table settings: `ttl`, `tags`, `policies` and `insights`.
+//! - DynamoDB Streams: `streams`.
+//! - Account limits and endpoints: `environment`.
+//! - Unsupported features: `not_offered`, with `recovery`, `transfers`, `replicas` and `arns`.
 
 mod arns;
 mod batch;
@@ -61,10 +72,10 @@ use super::policy::{self, Part};
 use crate::database::Database;
 use crate::frontend::Reservation;
 
-/// Names an operation of the service.
+/// Defines [`Operation`] and the conversions between operations and their names.
 macro_rules! operations {
     ($($operation:ident),* $(,)?) => {
-        /// An operation that is served.
+        /// A DynamoDB API operation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Operation {
             $($operation),*
@@ -89,7 +100,7 @@ macro_rules! operations {
     };
 }
 
-// The hot ones first: names are compared in this order.
+// Names are compared in this order, so the most frequent operations come first.
 operations! {
     GetItem,
     PutItem,
@@ -162,11 +173,11 @@ operations! {
 /// How long a description waits for the metadata leader. This outlasts an election.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The target of operations on streams.
+/// The `X-Amz-Target` prefix of DynamoDB Streams operations.
 const STREAMS: &[u8] = b"DynamoDBStreams_20120810.";
 
 impl Operation {
-    /// Whether it belongs to the service of streams.
+    /// Returns whether the operation belongs to DynamoDB Streams.
     fn is_of_streams(self) -> bool {
         matches!(
             self,
@@ -194,7 +205,7 @@ impl Operation {
         )
     }
 
-    /// Whether it reads items and changes nothing.
+    /// Returns whether the operation reads items and changes nothing.
     pub(crate) fn only_reads_items(self) -> bool {
         matches!(
             self,
@@ -208,7 +219,7 @@ impl Operation {
         )
     }
 
-    /// Whether it runs PartiQL, and so by other operations.
+    /// Returns whether the operation runs PartiQL, which is executed by other operations.
     pub(super) fn is_of_statements(self) -> bool {
         matches!(
             self,
@@ -218,7 +229,7 @@ impl Operation {
         )
     }
 
-    /// The limits of expressions while it runs: those of its statements are none of a client's.
+    /// Returns the limits for expressions. Expressions generated from PartiQL have none.
     fn limits(self) -> Limits {
         match self.is_of_statements() {
             true => Limits::None,
@@ -226,7 +237,7 @@ impl Operation {
         }
     }
 
-    /// The operation that an `X-Amz-Target` names.
+    /// Parses an `X-Amz-Target` header.
     ///
     /// # Errors
     /// [`Error::UnknownOperation`].
@@ -242,10 +253,10 @@ impl Operation {
         found.ok_or(Error::UnknownOperation)
     }
 
-    /// Runs the operation; its answer goes to `out`.
+    /// Runs the operation and writes its response to `out`.
     ///
     /// # Errors
-    /// What the client is answered instead.
+    /// The error to return to the client.
     pub(super) fn run<'a, D: Database>(
         self,
         context: &'a Context<'_, D>,
@@ -267,7 +278,8 @@ impl Operation {
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        // Each in a box of its size: one future for all would be as large as the largest, and a function of 150 KB, compiled for each caller.
+        // Each future is boxed separately. A combined future would be as large as the largest one,
+        // and would compile to a 150 KB function for each caller.
         match self {
             Operation::GetItem => get_item::run(context, body, out).boxed(),
             Operation::PutItem => put_item::run(context, body, out).boxed(),
@@ -317,14 +329,14 @@ impl Operation {
     }
 }
 
-/// What an operation works with.
+/// The state of the request that an operation serves.
 #[derive(Debug)]
 pub struct Context<'c, D> {
     pub database: &'c Arc<D>,
-    /// The one that was asked for, by whatever others it is done.
+    /// The operation that the client requested, even while other operations execute it.
     pub operation: Operation,
     pub caller: Caller,
-    /// The caller is the root of its account ([`policy`]).
+    /// Whether the caller is the root user of its account (see [`policy`]).
     pub is_root: bool,
     pub region: &'c str,
     /// The `Host` of the request.
@@ -344,7 +356,7 @@ impl<D: Database> Context<'_, D> {
         Ok(self.memory.resize(bytes).await?)
     }
 
-    /// Reads a page, or as much of it as one call may.
+    /// Reads a page, or as much of it as one database call returns.
     async fn page(&self, page: api::Page) -> Result<api::Paged, Error> {
         page.filter
             .iter()
@@ -359,7 +371,7 @@ impl<D: Database> Context<'_, D> {
             .await?)
     }
 
-    /// How tables are shown now, with all that is known of them.
+    /// Returns the default options for a complete, current table description.
     fn view(&self) -> describe::View<'_> {
         describe::View {
             region: self.region,
@@ -369,12 +381,12 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// A table whose items are wanted, for an action on them.
+    /// Looks up a table whose items can be accessed, and authorizes `action` on it.
     async fn active_table(&self, name: &str, action: &'static str) -> Result<Arc<Table>, Error> {
         self.active_part(name, None, action).await
     }
 
-    /// As [`Context::active_table`], for what is read of an index, if one is named.
+    /// Like [`Context::active_table`], but authorizes the action on `index` if one is given.
     async fn active_part(
         &self,
         name: &str,
@@ -392,7 +404,8 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// Comes before a look at a table that is to be changed: what it was before another node changed it is no reason to refuse this change.
+    /// Waits for the latest metadata. Call this before validating a table change, so that stale
+    /// metadata cannot cause a rejection.
     async fn catch_up(&self) -> Result<(), Error> {
         Ok(self.database.catch_up(self.deadline).await?)
     }
@@ -415,7 +428,7 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// A table that is itself wanted.
+    /// Looks up a table in any status, and authorizes the operation on it.
     async fn table(&self, name: &str) -> Result<Arc<Table>, Error> {
         let action = self.operation.name();
         let (part, absent) = (Part::Table, Error::no_table_named);
@@ -424,8 +437,9 @@ impl<D: Database> Context<'_, D> {
         Ok(table)
     }
 
-    /// The table of a name or an ARN, which can be another account's, for what is done to a part of it; `absent` has the words for
-    /// one that is not there. Whoever calls asks [`Context::permit`] next.
+    /// Looks up a table by name or ARN, possibly in another account, for `action` on `part`.
+    /// `absent` builds the error for a missing table. The caller must call [`Context::permit`]
+    /// next.
     async fn found(
         &self,
         name: &str,
@@ -446,7 +460,8 @@ impl<D: Database> Context<'_, D> {
         })
     }
 
-    /// As [`Context::other_account`], of a name or an ARN that an action may be asked with.
+    /// Like [`Context::other_account`], but also checks the region, and that `action` may be used
+    /// across accounts.
     fn other_owner<'n>(&self, name: &'n str, action: &str) -> Result<Option<&'n str>, Error> {
         self.check_region(name)?;
         let other = self.other_account(name);
@@ -456,7 +471,7 @@ impl<D: Database> Context<'_, D> {
         Ok(other)
     }
 
-    /// An ARN of another region names no table of this one (ack-api-quirks, DDB-TABLE-011).
+    /// Rejects an ARN of another region (ack-api-quirks, DDB-TABLE-011).
     fn check_region(&self, name: &str) -> Result<(), Error> {
         let region = name
             .strip_prefix("arn:")
@@ -469,12 +484,12 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// The account in an ARN, if it is not the caller's own.
+    /// Returns the account in an ARN, unless it is the caller's own.
     fn other_account<'n>(&self, name: &'n str) -> Option<&'n str> {
         account_of_arn(name).filter(|account| *account != digits_of(&self.caller.account))
     }
 
-    /// What only the owner of a table may do can't name another account's.
+    /// Rejects another account's ARN in an operation that only a table's owner may use.
     fn check_own(&self, name: &str) -> Result<(), Error> {
         match self.other_account(name) {
             Some(_) => self.asking(self.operation.name()).check_across_accounts(),
@@ -482,7 +497,7 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// Asks the policy of a table, if it has one or is another account's.
+    /// Evaluates the resource policy, unless the table is the caller's own and has none.
     fn permit(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
         if table.extras.policies.is_empty() && table.account == self.caller.account {
             return Ok(());
@@ -499,7 +514,7 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// What policies call an action: statements have their own, whatever they are done by.
+    /// Returns the name of an action in policies. PartiQL statements have their own action names.
     fn action(&self, action: &'static str) -> &'static str {
         match action {
             _ if !self.operation.is_of_statements() => action,
@@ -510,7 +525,7 @@ impl<D: Database> Context<'_, D> {
         }
     }
 
-    /// The caller, for a change of a table that may be another account's.
+    /// Returns the caller with the account of the table's owner, for a cross-account change.
     fn for_owner_of(&self, table: &Table) -> Caller {
         Caller {
             account: table.account.clone(),
@@ -519,7 +534,7 @@ impl<D: Database> Context<'_, D> {
     }
 }
 
-/// An error of an operation on the table `name`.
+/// Converts the error of a table operation, adding the table's name if it was not found.
 fn named(error: api::Error, name: &str) -> Error {
     match error {
         api::Error::TableNotFound(_) => Error::no_table_named(name),
@@ -527,17 +542,20 @@ fn named(error: api::Error, name: &str) -> Error {
     }
 }
 
-/// Checks a body against its table and reads it.
+/// Validates a body against the operation's input schema and deserializes it.
 fn read<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Result<T, Error> {
     input::check(input, body)?;
-    // What passed the check is of the shape; what is left are members given twice.
+    // The body has the right shape, so only duplicate members can still cause an error.
     serde_json::from_slice(body)
         .or_else(|_| input::read_last(body))
         .map_err(|_| Error::Serialization(None))
 }
 
-/// As [`read`], for a request that has its values read with it; `parse` takes all of them, and checks what else needs no table. A body is
-/// read once if it is plain ([`input::read_once`]) and right. Else it is checked first and read again, so that mistakes are told in the service's order.
+/// Like [`read`], for a request whose attribute values are deserialized with it. `parse` must take
+/// all of those values and run the remaining checks that do not need the table.
+///
+/// A simple, valid body is read in one pass ([`input::read_once`]). Any other body is validated
+/// first and then read again, so that errors are reported in DynamoDB's order.
 fn read_and<'b, T: Deserialize<'b>, P>(
     input: &'static Structure,
     body: &'b [u8],
@@ -553,7 +571,7 @@ fn read_and<'b, T: Deserialize<'b>, P>(
     Ok((request, parsed))
 }
 
-/// How fresh a read is to be.
+/// Converts `ConsistentRead` to a consistency level.
 fn consistency(consistent: Option<input::Bool>) -> api::Consistency {
     match consistent {
         Some(input::Bool(true)) => api::Consistency::Strong,

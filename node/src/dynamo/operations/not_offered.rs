@@ -1,9 +1,9 @@
-//! What surrounds tables and is not offered here: backups, point-in-time recovery, exports, imports, bulk operations, global
-//! tables, Kinesis.
+//! Unsupported features: backups, point-in-time recovery, exports, imports, bulk operations, global
+//! tables and Kinesis.
 //!
-//! The input is checked as the service checks it. Whoever lists, reads, changes or deletes such things has the service's answer
-//! for a feature that is off or for something that is not there; whoever would make one has [`Error::NotOffered`]: nothing claims
-//! to have happened.
+//! The input is validated as in DynamoDB. Requests that list, read, change or delete such resources
+//! get DynamoDB's response for a disabled feature or a missing resource. Requests that would create
+//! one get [`Error::NotOffered`], so no response falsely reports success.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -14,7 +14,7 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::{self, Text, of_generated, table_name_of};
 use crate::dynamo::output;
 
-/// All that the answers look at; the rest of the input was checked and is dropped.
+/// The members that affect the responses. The rest of the input is validated and then ignored.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Request<'a> {
@@ -33,22 +33,22 @@ struct Request<'a> {
     #[serde(borrow)]
     next_token: Option<Text<'a>>,
     replica_updates: Option<Vec<ReplicaUpdate>>,
-    /// Of backups that are listed, in seconds since 1970.
+    /// The time range of `ListBackups`, in seconds since 1970.
     time_range_lower_bound: Option<f64>,
     time_range_upper_bound: Option<f64>,
     #[serde(borrow)]
     exclusive_start_backup_arn: Option<Text<'a>>,
-    /// Of a table that is restored.
+    /// The encryption setting of a restored table.
     #[serde(rename = "SSESpecificationOverride")]
     encryption: Option<IgnoredAny>,
-    /// In Kinesis.
+    /// The ARN of a Kinesis stream.
     #[serde(borrow)]
     stream_arn: Option<Text<'a>>,
     enable_kinesis_streaming_configuration: Option<Streaming>,
     update_kinesis_streaming_configuration: Option<Streaming>,
 }
 
-/// Of a global table of the old version.
+/// A replica update of a legacy (2017.11.29) global table.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ReplicaUpdate {
@@ -56,7 +56,7 @@ struct ReplicaUpdate {
     delete: Option<IgnoredAny>,
 }
 
-/// How changes go to Kinesis.
+/// The configuration of a Kinesis streaming destination.
 #[derive(Deserialize)]
 struct Streaming {
     #[serde(rename = "ApproximateCreationDateTimePrecision")]
@@ -95,7 +95,7 @@ pub async fn run<D: Database>(
         }
         Operation::ListBackups => return list_backups(context.region, &request, out),
         Operation::DescribeKinesisStreamingDestination => {
-            // As of a table that never had one (ack-api-quirks, DDB-TABLE-299).
+            // DynamoDB's response for a table that never had one (ack-api-quirks, DDB-TABLE-299).
             let table = context.table(table).await?;
             output::object(out, |o| {
                 o.string("TableName", &table.name);
@@ -117,7 +117,7 @@ pub async fn run<D: Database>(
     Err(Error::NotOffered(operation.name()))
 }
 
-/// A member that the operation has, so that it was found if it must be there.
+/// Returns a string member, or `""`. Validation has checked that required members are present.
 fn text<'r>(member: &'r Option<Text<'_>>) -> &'r str {
     member.as_deref().unwrap_or_default()
 }
@@ -127,7 +127,8 @@ fn empty_list(member: &str, out: &mut Vec<u8>) -> Result<(), Error> {
     Ok(())
 }
 
-/// There are none, be the table there or not (ack-api-quirks, DDB-BACKUP-014, DDB-TABLE-014, -442).
+/// Returns an empty list, whether or not the table exists (ack-api-quirks, DDB-BACKUP-014,
+/// DDB-TABLE-014, -442).
 fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
     let times = request
         .time_range_lower_bound
@@ -143,8 +144,8 @@ fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Resul
     empty_list("BackupSummaries", out)
 }
 
-/// Why a destination in Kinesis is neither disabled nor updated: a mistake of the request, or else that no table has one
-/// (ack-api-quirks, DDB-TABLE-300, -301, -302).
+/// Returns the error for disabling or updating a Kinesis destination: either the request is
+/// invalid, or the table has no destination (ack-api-quirks, DDB-TABLE-300, -301, -302).
 async fn no_destination<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
@@ -174,12 +175,12 @@ async fn no_destination<D: Database>(
         true => format!(
             "{state}: KinesisStreamingDestination must be ACTIVE to perform DISABLE operation."
         ),
-        // The record of it ends within the ARN.
+        // The recorded message is truncated within the ARN.
         false => format!("{state}: No streaming destination with streamArn: {arn}"),
     }))
 }
 
-/// Nothing of the kind that a request names exists, or can.
+/// Returns the error for a resource of a kind that cannot exist in ringkv.
 fn absent<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
@@ -197,7 +198,8 @@ fn absent<D: Database>(
                 text(&request.bulk_operation_arn)
             ))
         }
-        // Of a table that has no replicas or is not there (ack-api-quirks, DDB-TABLE-187, -254, -446).
+        // DynamoDB's error for a table that has no replicas or does not exist (ack-api-quirks,
+        // DDB-TABLE-187, -254, -446).
         Operation::DescribeTableReplicaAutoScaling | Operation::UpdateTableReplicaAutoScaling => {
             Error::ResourceNotFound(no_global_table(table_name_of(text(&request.table_name))))
         }
@@ -205,7 +207,8 @@ fn absent<D: Database>(
     }
 }
 
-/// There are no backups to describe, to delete or to restore (ack-api-quirks, DDB-BACKUP-005, DDB-TABLE-273, -274).
+/// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
+/// DDB-BACKUP-005, DDB-TABLE-273, -274).
 fn absent_backup<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
@@ -229,7 +232,8 @@ fn no_global_table(name: &str) -> String {
     format!("Global table with name: '{name}' does not exist.")
 }
 
-/// There are no global tables of the old version, nor can there be (ack-api-quirks, DDB-GLOBALTABLE-002, -004, DDB-TABLE-457).
+/// Returns the error for an operation on a legacy global table, which can neither exist nor be
+/// created (ack-api-quirks, DDB-GLOBALTABLE-002, -004, DDB-TABLE-457).
 fn absent_global_table(operation: Operation, request: &Request<'_>) -> Error {
     let updates = request.replica_updates.as_deref().unwrap_or_default();
     let creates = updates.iter().any(|update| update.create.is_some());

@@ -1,7 +1,7 @@
-//! What `Query` and `Scan` share: what to select, and the walk over a range until the page is full.
+//! Shared code of `Query` and `Scan`: validates `Select`, reads a page and writes the response.
 //!
-//! A page of the service ends at `Limit` items looked at, after 1 MiB of items looked at, or at the end of the range.
-//! The cluster's own pages may end earlier, at a partition's border; the walk goes on from there.
+//! A DynamoDB page ends after `Limit` items or 1 MiB have been scanned, or at the end of the range.
+//! The cluster's pages can end earlier, at a partition boundary, so several may be combined.
 
 use std::ops::Bound;
 
@@ -18,15 +18,16 @@ use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 use crate::frontend::Reservation;
 
-/// What a page looks at at most.
+/// The maximum number of bytes that one page scans.
 pub const PAGE_BYTES: u64 = 1024 * 1024;
 
 /// The memory of an item in a page beside its content, in bytes.
 const ITEM_HANDLE_BYTES: usize = 64;
 
-/// Checks `Select` against the parameters beside it; yields whether only the count is wanted. The words of both operations were recorded by
-/// moto's tests against the service (`test_dynamodb_select`, October 2026); two of them a `Scan` says without the count of errors (ExtendDB
-/// pull request 211).
+/// Validates `Select` against the other parameters. Returns whether only the count is requested.
+///
+/// moto's `test_dynamodb_select` recorded the messages of both operations from DynamoDB in October
+/// 2026. `Scan` omits the validation error count from two of them (ExtendDB pull request 211).
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -65,25 +66,26 @@ pub fn check_select(
     }
 }
 
-/// A page that is wanted.
+/// The parameters for reading one page.
 #[derive(Debug)]
 pub struct Wish {
     pub range: Range,
     pub reverse: bool,
-    /// 0: none.
+    /// The maximum number of items to scan, or 0 for no limit.
     pub limit: u32,
-    /// What it looks at at most: [`PAGE_BYTES`], or what other pages of the same answer left of that.
+    /// The maximum number of bytes to scan: [`PAGE_BYTES`], minus what earlier pages of the same
+    /// response used.
     pub max_bytes: u64,
     pub filter: Option<Expression>,
     pub projection: Option<Expression>,
     pub count_only: bool,
     pub consistency: Consistency,
-    /// Answer with the items behind the entries of a local index.
+    /// Whether to fetch the table's item for each entry of a local index.
     pub fetch: bool,
 }
 
 impl Wish {
-    /// Leaves out what comes up to and with the row of `ExclusiveStartKey`.
+    /// Narrows the range to the rows after the row of `ExclusiveStartKey`.
     pub fn start_after(&mut self, row: Bytes) {
         if self.reverse {
             self.range.end = Bound::Excluded(row.into());
@@ -93,10 +95,10 @@ impl Wish {
     }
 }
 
-/// Walks over the range until the page is full.
+/// Reads from the range until the page is full.
 ///
 /// # Errors
-/// The cluster's.
+/// Errors from the database, or a throttling error if memory is exhausted.
 pub async fn walk<D: Database>(
     context: &Context<'_, D>,
     target: Target<'_>,
@@ -107,7 +109,7 @@ pub async fn walk<D: Database>(
     let mut whole = Paged::default();
     let limit = u64::from(wish.limit);
     let (keyspace, number) = target.place();
-    // An empty end is none: only a start can lie behind it.
+    // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
         let page = Page {
             table: keyspace,
@@ -147,7 +149,7 @@ pub async fn walk<D: Database>(
     Ok(whole)
 }
 
-/// The key just behind `key`.
+/// Returns the smallest key that is greater than `key`.
 pub(super) fn after(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -171,7 +173,7 @@ pub(super) fn end_of(bound: Bound<Vec<u8>>) -> Bytes {
     }
 }
 
-/// Writes the answer; `table` is as the request names it: an ARN is answered with itself.
+/// Writes the response. `table` is the name or ARN from the request, which the response repeats.
 pub fn answer(
     memory: &Reservation,
     page: &Paged,

@@ -1,4 +1,4 @@
-//! `PutResourcePolicy`, `GetResourcePolicy` and `DeleteResourcePolicy`: policies of tables and of their streams.
+//! `PutResourcePolicy`, `GetResourcePolicy` and `DeleteResourcePolicy`, for tables and streams.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::dynamo::input::{Bool, Text, of_generated};
 use crate::dynamo::output;
 use crate::dynamo::policy::{Document, Kind, Part, canonical, shown};
 
-/// What is expected where no policy is there yet.
+/// The `ExpectedRevisionId` which requires that no policy exists.
 const NO_POLICY: &str = "NO_POLICY";
 
 #[derive(Deserialize)]
@@ -29,15 +29,15 @@ struct Request<'a> {
     confirm_remove_self_resource_access: Option<Bool>,
 }
 
-/// What an ARN names.
+/// The table or stream that an ARN identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Resource<'a> {
     table: &'a str,
-    /// Label of its stream, if that is meant.
+    /// The stream's label, if the ARN is a stream's.
     stream: Option<&'a str>,
 }
 
-/// A table, and its stream if that is meant.
+/// The resolved table, and the stream if the ARN is a stream's.
 struct Found {
     table: Arc<Table>,
     stream: Option<Stream>,
@@ -48,14 +48,15 @@ impl Found {
         self.stream.as_ref().map_or(Part::Table, Part::Stream)
     }
 
-    /// As the policies of a table know the part.
+    /// Returns the ID under which the policy is stored: the stream's, or 0 for the table.
     fn id(&self) -> u64 {
         self.stream.as_ref().map_or(0, |stream| stream.id)
     }
 }
 
 impl<'a> Resource<'a> {
-    /// What is named in a region; where that is not known, in any. The words are the service's (ack-api-quirks, DDB-TABLE-212).
+    /// Parses an ARN in `region`, or in any region if that is empty. The error messages are
+    /// DynamoDB's (ack-api-quirks, DDB-TABLE-212).
     fn of(arn: &'a str, region: &str) -> Result<Self, Error> {
         let Some(rest) = arn.strip_prefix("arn:") else {
             return Err(Error::invalid(format_args!(
@@ -88,7 +89,7 @@ impl<'a> Resource<'a> {
 
     async fn find<D: Database>(&self, context: &Context<'_, D>, arn: &str) -> Result<Found, Error> {
         let action = context.operation.name();
-        // What stands behind the table is no part of its name.
+        // Remove the stream suffix to get the table's ARN.
         let of_table = arn.split("/stream/").next().unwrap_or(arn);
         let table = context
             .found(of_table, Part::Table, action, Error::no_table_named)
@@ -138,8 +139,8 @@ pub async fn put<D: Database>(
         ));
     }
     let expected = request.expected_revision_id.as_deref();
-    // The time itself, ms since 1970 (ack-api-quirks, DDB-TABLE-207). Two nodes may ask for the same, or one whose clock is behind for an older
-    // one: the metadata give each policy a later one than all before.
+    // A revision is the time in milliseconds since 1970 (ack-api-quirks, DDB-TABLE-207). Nodes may
+    // propose equal or older times, so the metadata group raises it above all earlier revisions.
     let revision = context.database.now_ms();
     let text = canonical(sent);
     let change = PolicyChange {
@@ -152,8 +153,8 @@ pub async fn put<D: Database>(
         revision,
     };
     let table = apply(context, &found, change, expected).await?;
-    // Where another one has followed already, this one had the revision that was asked for, or a later one of which nothing is known any
-    // more: whoever expects either is refused.
+    // If another policy has already replaced this one, its actual revision is unknown, so the
+    // proposed one is returned. A request that expects either revision is rejected anyway.
     let kept = table.extras.policy(found.id());
     let revision = kept
         .filter(|kept| kept.document == text)
@@ -197,7 +198,7 @@ pub async fn delete<D: Database>(
     };
     apply(context, &found, change, expected).await?;
     output::object(out, |o| {
-        // To delete what is not there is no mistake.
+        // Deleting a policy that does not exist is not an error.
         if let Some(gone) = found.table.extras.policy(found.id()) {
             o.string("RevisionId", &gone.revision.to_string());
         }
@@ -238,7 +239,7 @@ fn not_found(what: impl std::fmt::Display) -> Error {
     )
 }
 
-/// Another policy is there than was expected, or none.
+/// Returns the error for a revision mismatch. `current` is 0 if there is no policy.
 fn mismatch(expected: &str, table: &str, current: u64) -> Error {
     match (expected, current) {
         (_, 0) => not_found(format_args!(
@@ -253,7 +254,7 @@ fn mismatch(expected: &str, table: &str, current: u64) -> Error {
     }
 }
 
-/// A revision as clients send it back; none is as large as what stands for other texts.
+/// Parses a revision ID. Invalid text becomes `u64::MAX`, which matches no revision.
 fn revision_of(text: &str) -> u64 {
     let number = text.parse::<u64>().ok();
     number

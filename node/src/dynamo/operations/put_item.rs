@@ -1,4 +1,4 @@
-//! `PutItem`: makes or replaces an item.
+//! `PutItem`: creates or replaces an item.
 
 use std::mem;
 
@@ -44,7 +44,7 @@ struct Request<'a> {
     conditional_operator: Option<Text<'a>>,
 }
 
-/// What a request says, read as far as that goes without its table.
+/// The parts of a request that can be validated without the table.
 struct Parsed {
     new: Item,
     expressions: OfWrite,
@@ -96,7 +96,7 @@ pub async fn run<D: Database>(
     answered(context, body, Surface::Api, out).await
 }
 
-/// As [`run`], of a PartiQL statement.
+/// Like [`run`], for a PartiQL statement.
 pub(super) async fn run_of_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],

@@ -1,4 +1,4 @@
-//! `Query`: the items of one partition key, in the order of the sort key.
+//! `Query`: reads the items of one partition key in sort key order.
 
 use kv_core::api::Expression;
 use kv_model::expression::{Condition, KeyClauses, Limits};
@@ -52,7 +52,7 @@ struct Request<'a> {
     key_conditions: Option<&'a RawValue>,
 }
 
-/// The expressions of a request.
+/// The parsed expressions and start key of a request.
 struct Parsed {
     clauses: KeyClauses,
     filter: Option<(Condition, Expression)>,
@@ -69,14 +69,14 @@ pub async fn run<D: Database>(
     done.map(drop)
 }
 
-/// What a query looked at, whatever it found.
+/// The amount of data that a query scanned, before filtering.
 pub(super) struct Looked {
     pub items: u64,
     pub bytes: u64,
 }
 
-/// As [`run`], with a filter that may look at key attributes, since PartiQL knows no such difference, and up to `max_bytes`. What the filter says
-/// of the sort key bounds what is looked at.
+/// Like [`run`], for PartiQL. The filter may use key attributes, and its conditions on the sort key
+/// narrow the scanned range. Scans at most `max_bytes`.
 pub(super) async fn run_filtering_keys<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
@@ -155,7 +155,7 @@ async fn answer<D: Database>(
         count_only,
         consistency,
     };
-    // PartiQL's pages always go on.
+    // PartiQL returns a continuation key even at the last possible row.
     let last_row = match filters_keys {
         true => None,
         false => target.last_row(&condition, wish.reverse),
@@ -192,7 +192,7 @@ async fn answer<D: Database>(
     })
 }
 
-/// Checks which parameters are together.
+/// Validates the combination of parameters.
 fn check(request: &Request<'_>) -> Result<(), Error> {
     let keyed = request.key_condition_expression.is_some();
     let legacy = [
@@ -204,7 +204,7 @@ fn check(request: &Request<'_>) -> Result<(), Error> {
         ),
         ("KeyConditions", request.key_conditions.is_some()),
     ];
-    // KeyConditions may stand beside the other expressions.
+    // KeyConditions may be combined with expressions other than KeyConditionExpression.
     let clashing = if keyed { &legacy[..] } else { &legacy[..3] };
     check_parameters(
         &[
@@ -227,7 +227,7 @@ fn no_key_condition() -> Error {
     )
 }
 
-/// The words for a filter that is no expression.
+/// Translates a filter error to the message for the legacy `QueryFilter`.
 fn of_query_filter(error: kv_model::expression::Error) -> Error {
     let kv_model::expression::Error::FilterOnKey { attribute } = error else {
         return error.into();
@@ -237,7 +237,8 @@ fn of_query_filter(error: kv_model::expression::Error) -> Error {
     ))
 }
 
-/// What dynalite recorded without the words about the starting key.
+/// Returns whether DynamoDB omits the "starting key" prefix from this message, as dynalite
+/// recorded.
 fn is_of_numbers_and_sets(message: &str) -> bool {
     const BARE: [&str; 5] = [
         "converted to a numeric value",
@@ -249,7 +250,7 @@ fn is_of_numbers_and_sets(message: &str) -> bool {
     BARE.iter().any(|words| message.contains(words))
 }
 
-/// Reads an `ExclusiveStartKey`.
+/// Parses an `ExclusiveStartKey`.
 pub(super) fn start_key(text: Option<&RawValue>, layer: Layer) -> Result<Option<Item>, Error> {
     let Some(text) = text else { return Ok(None) };
     match values::parse_item(text, layer) {

@@ -1,5 +1,7 @@
-//! Recovery of tables to a point in time, which is off and stays so: `DescribeContinuousBackups`, `UpdateContinuousBackups` and
-//! `RestoreTableToPointInTime`. The words are those of a catalogue of the service's messages of October 2026.
+//! `DescribeContinuousBackups`, `UpdateContinuousBackups` and `RestoreTableToPointInTime`.
+//!
+//! Point-in-time recovery is always disabled. The error messages are from a catalogue of DynamoDB's
+//! messages of October 2026.
 
 use std::sync::Arc;
 
@@ -42,7 +44,7 @@ struct Recovery {
     recovery_period_in_days: Option<IgnoredAny>,
 }
 
-/// `UpdateContinuousBackups`, whose body was checked: what is off may be turned off.
+/// `UpdateContinuousBackups`, with a body that has been validated. Only disabling succeeds.
 pub async fn update<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
@@ -59,15 +61,16 @@ pub async fn update<D: Database>(
     }
     known(context, &request.table_name).await?;
     if enables {
-        // ContinuousBackupsUnavailableException would say that they come to be, and to try again (Terraform does, for minutes).
+        // ContinuousBackupsUnavailableException would tell clients to retry, which Terraform does
+        // for minutes.
         return Err(Error::NotOffered(Operation::UpdateContinuousBackups.name()));
     }
     describe_off(out);
     Ok(())
 }
 
-/// The description of a table that can't be restored to a point in time. The first status is the service's of every table, from its making on: it
-/// promises nothing.
+/// Writes the description of a table without point-in-time recovery. DynamoDB reports
+/// `ContinuousBackupsStatus` as `ENABLED` for every table, so that status promises nothing.
 fn describe_off(out: &mut Vec<u8>) {
     output::object(out, |o| {
         o.object("ContinuousBackupsDescription", |o| {
@@ -93,13 +96,14 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// There is one time; this comes before all else (ack-api-quirks, DDB-TABLE-100).
+    /// Checks that exactly one restore time is given. This is DynamoDB's first check
+    /// (ack-api-quirks, DDB-TABLE-100).
     fn check_time(&self) -> Result<(), Error> {
         let latest = self
             .use_latest_restorable_time
             .is_some_and(|latest| latest.0);
         let wrong = match (latest, self.restore_date_time.is_some()) {
-            // The service goes on to say what to do; the record of it ends there.
+            // DynamoDB's message continues with advice, but the recording is truncated here.
             (true, true) => {
                 "Both RestoreDateTime and UseLatestRestorableTime cannot be set for point-in-time restore request."
             }
@@ -111,7 +115,7 @@ impl Restore<'_> {
         Err(Error::validation(format!("Invalid Request: {wrong}")))
     }
 
-    /// The table that is to be restored (ack-api-quirks, DDB-TABLE-272, -442).
+    /// Looks up the table to restore (ack-api-quirks, DDB-TABLE-272, -442).
     async fn source<D: Database>(&self, context: &Context<'_, D>) -> Result<Arc<Table>, Error> {
         let name = self.source_table_name.as_deref();
         match (self.source_table_arn.as_deref(), name) {
@@ -139,7 +143,7 @@ impl Restore<'_> {
         let arn = Arn::parse(text).filter(|arn| arn.resource.starts_with("table/"));
         let arn = arn.ok_or_else(|| Error::invalid("sourceTableArn is not a valid ARN"))?;
         context.check_own(text)?;
-        // Without the ARN, unlike all others (ack-api-quirks, DDB-TABLE-447).
+        // Unlike in other operations, the message omits the ARN (ack-api-quirks, DDB-TABLE-447).
         let absent = || Error::Named("TableNotFoundException", "Table not found".into());
         if !arn.is_of(context.region) {
             return Err(match self.encryption {
@@ -154,10 +158,11 @@ impl Restore<'_> {
     }
 }
 
-/// Why a table is not restored, by a body that was checked: a mistake of the request, or else that its backups are off.
+/// Returns the error for a valid restore request: point-in-time recovery is disabled. The body must
+/// have passed input validation.
 ///
 /// # Errors
-/// Mistakes of the request.
+/// Fails if the request is invalid.
 pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<Error, Error> {
     let request: Restore<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
@@ -166,7 +171,7 @@ pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Resu
     Ok(recovery_is_off(&table))
 }
 
-/// The table that a request names, in the words of the newer operations if it is not there.
+/// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
 pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {
         Error::ResourceNotFound(_) => Error::Named(
@@ -177,14 +182,15 @@ pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<
     })
 }
 
-/// To a restore from another region that does not say how the table is to be encrypted (ack-api-quirks, DDB-TABLE-274).
+/// Returns the error for a cross-region restore without an encryption setting (ack-api-quirks,
+/// DDB-TABLE-274).
 pub fn encryption_is_missing() -> Error {
     Error::validation(
         "Invalid Request: sseSpecificationOverride must be provided for cross-region restores",
     )
 }
 
-/// To what needs continuous backups of a table.
+/// Returns the error for an operation that requires point-in-time recovery.
 pub fn recovery_is_off(table: &Table) -> Error {
     Error::Named(
         "PointInTimeRecoveryUnavailableException",

@@ -1,5 +1,6 @@
-//! What `UpdateTable` asks about replicas, of which no table here has any: the service's checks in its words, as it was tried out in
-//! October 2026 (ack-api-quirks, DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
+//! Validates the global table parameters of `UpdateTable`. No ringkv table has replicas in other
+//! regions. The checks and messages were recorded from DynamoDB in October 2026 (ack-api-quirks,
+//! DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
 
 use kv_core::tables::Billing;
 use serde::Deserialize;
@@ -11,7 +12,8 @@ use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
 
-/// The service's regions. The first twelve are in the order of its message, where the record of that ends; the others follow by name.
+/// DynamoDB's regions. The first twelve are in the order of its error message, whose recording is
+/// truncated there. The rest are sorted by name.
 pub const REGIONS: [&str; 36] = [
     "ap-south-2",
     "ap-south-1",
@@ -50,7 +52,8 @@ pub const REGIONS: [&str; 36] = [
     "us-east-2",
     "us-west-2",
 ];
-/// Those in which tables can be read consistently from each other (CloudFormation's guide, `GlobalTableWitness`).
+/// The regions that support multi-region strong consistency (CloudFormation guide,
+/// `GlobalTableWitness`).
 const STRONG_REGIONS: [&str; 10] = [
     "us-east-1",
     "us-east-2",
@@ -108,7 +111,7 @@ struct Index {
 }
 
 impl Replica<'_> {
-    /// Whether more is told of it than its region.
+    /// Returns whether any setting besides the region is specified.
     fn has_settings(&self) -> bool {
         let mut indexes = self.global_secondary_indexes.iter().flatten();
         self.key.is_some()
@@ -130,10 +133,10 @@ enum Action {
     Disassociate,
 }
 
-/// Checks what an `UpdateTable` asks about replicas; `others` tells whether it asks for any other change.
+/// Validates the replica parameters. `others` is whether the request makes any other change.
 ///
 /// # Errors
-/// Mistakes of the request, and a table that is not there.
+/// Fails if the request is invalid or the table does not exist.
 pub async fn check<D: Database>(
     context: &Context<'_, D>,
     request: &Request<'_>,
@@ -162,7 +165,7 @@ pub async fn check<D: Database>(
              request without these replicas: [{}].",
             unknown.join(", ")
         ))),
-        // No table scales by itself (DDB-TABLE-188).
+        // No table has auto scaling (DDB-TABLE-188).
         true if table.billing != Billing::PayPerRequest => Err(Error::validation(
             "Table write capacity should either be Pay-Per-Request or AutoScaled.",
         )),
@@ -171,7 +174,7 @@ pub async fn check<D: Database>(
 }
 
 impl Request<'_> {
-    /// What needs no table; yields the actions by region.
+    /// Runs the checks that do not need the table. Returns the actions with their regions.
     fn check(&self, own: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
         let consistency = self.multi_region_consistency.as_deref();
         let witnesses = self.witnesses();
@@ -198,7 +201,7 @@ impl Request<'_> {
         Ok(actions)
     }
 
-    /// What is to be done to replicas, each once.
+    /// Returns the distinct replica actions with their regions.
     fn actions(&self) -> Result<Vec<(Action, &str)>, Error> {
         let mut actions = Vec::new();
         for update in self.replica_updates.iter().flatten() {
@@ -231,7 +234,7 @@ impl Request<'_> {
         Ok(actions)
     }
 
-    /// Regions of witnesses; one without a name is none.
+    /// Returns the regions of the witnesses, ignoring those without a region name.
     fn witnesses(&self) -> Vec<&str> {
         let updates = self.global_table_witness_updates.iter().flatten();
         let witnesses = updates.flat_map(|update| update.create.iter().chain(&update.delete));
@@ -240,7 +243,8 @@ impl Request<'_> {
     }
 }
 
-/// One replica comes or goes at a time, unless a table of strong consistency comes to be.
+/// Checks that only one replica is created or deleted, unless the table becomes strongly
+/// consistent.
 fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Result<(), Error> {
     let first = actions.first().map(|(action, _)| *action);
     let is_one = matches!(first, Some(Action::Create | Action::Delete));
@@ -251,7 +255,7 @@ fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Resu
         () if consistency.is_some() && first != Some(Action::Create) => {
             "Only Replica Create actions are supported when MultiRegionConsistency parameter is provided."
         }
-        // Without a full stop, as the service has it.
+        // DynamoDB's message has no full stop.
         () if is_one && actions.len() > 1 && consistency != Some(STRONG) => {
             "Update table operation with more than one create or delete replica actions not allowed"
         }
@@ -260,7 +264,7 @@ fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Resu
     Err(Error::validation(wrong))
 }
 
-/// A table of strong consistency comes to be in two further regions at once (DDB-TABLE-257).
+/// Checks that a strongly consistent table adds exactly two regions (DDB-TABLE-257).
 fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Result<(), Error> {
     let replicas = actions.iter().map(|(_, region)| *region);
     let regions: Vec<&str> = replicas.chain(witnesses.iter().copied()).collect();
@@ -289,7 +293,7 @@ fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Re
     Err(Error::validation(wrong))
 }
 
-/// Replicas are in other regions of the service.
+/// Checks that the replicas are in existing regions other than the local one.
 fn check_regions(actions: &[(Action, &str)], own: &str) -> Result<(), Error> {
     let mut regions = actions.iter().map(|(_, region)| *region);
     if let Some(region) = regions.find(|region| *region != own && !REGIONS.contains(region)) {

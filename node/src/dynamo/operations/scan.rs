@@ -1,6 +1,7 @@
-//! `Scan`: all items of a table, or of one segment of it.
+//! `Scan`: reads all items of a table or of one segment.
 //!
-//! Segments are equal spans of tokens, so they do not overlap, leave nothing out, and stay the same when partitions split.
+//! Segments are equal ranges of placement tokens. They cover the table without overlap and are
+//! unaffected by partition splits.
 
 use kv_model::encoding::key::Range;
 use kv_model::expression::{self, Kind, Reason};
@@ -51,7 +52,7 @@ struct Request<'a> {
     conditional_operator: Option<Text<'a>>,
 }
 
-/// One of so many equal parts of a table.
+/// One of `total` equal parts of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Segment {
     index: u32,
@@ -133,7 +134,8 @@ pub async fn run<D: Database>(
     if let Some(wanted) = &wanted {
         wanted.check_keys(&table)?;
     }
-    // Unlike a query's, a filter may look at what an index does not project: unless items are fetched, none has it.
+    // Unlike in a query, the filter may use attributes that the index does not project. They count
+    // as absent unless the items are fetched.
     let fetch = target.fetches(request.select.as_deref(), wanted.as_ref())?;
     let mut wish = Wish {
         range: segment.rows(target),
@@ -183,7 +185,7 @@ pub async fn run<D: Database>(
     )
 }
 
-/// Of all expressions that are too large, the service tells the size of a scan's filter alone.
+/// Appends the size to the error for an oversized filter. DynamoDB does this only for `Scan`.
 fn with_size(error: Error, text: &str) -> Error {
     let too_large = expression::Error::Invalid {
         kind: Kind::Filter,
@@ -211,7 +213,7 @@ impl Segment {
                 )))
             }
             (Some(Int(index)), Some(Int(total))) => Ok(Segment {
-                // The constraints have bounded both.
+                // Input validation has limited the range of both values.
                 index: u32::try_from(index).unwrap_or(0),
                 total: u32::try_from(total).unwrap_or(1).max(1),
             }),
@@ -228,7 +230,7 @@ impl Segment {
     fn first_token(self, index: u32) -> u128 {
         let total = u128::from(self.total);
         let index = u128::from(index);
-        // 2^128 = whole × total + rest, and index × rest fits, for both are below 2^32.
+        // 2^128 = whole × total + rest. index × rest cannot overflow, as both are below 2^32.
         let whole = u128::MAX / total;
         let rest = u128::MAX % total + 1;
         index.wrapping_mul(whole).wrapping_add(index * rest / total)

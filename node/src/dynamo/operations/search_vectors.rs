@@ -1,12 +1,15 @@
-//! `SearchVectors`: the items whose vectors are nearest to one.
+//! `SearchVectors`: finds the items whose vectors are nearest to a search vector.
 //!
 //! ```text
-//!   request ─► strict shape ─► expressions ─► index ─► pages of its entries, one after the other ─► the TopK best so far ─► answer
+//!   request ─► shape ─► expressions ─► index ─► pages of entries ─► best TopK ─► response
 //! ```
-//! The search is exact: every entry is looked at, of one hash value where the search schema has a `HASH`, else of the whole index.
-//! The service's own is approximate and promises no less. Memory is bounded by a page and TopK entries, time by the request's deadline.
 //!
-//! The words were recorded from the service by paritysuite/dynamodb-conformance (`error-messages/searchVectors`, 2026).
+//! The search is exact, whereas DynamoDB's is approximate. It scans every entry of one hash value
+//! if the search schema has a `HASH` element, and the whole index otherwise. Memory is bounded by
+//! one page plus `TopK` entries, and time by the request's deadline.
+//!
+//! paritysuite/dynamodb-conformance recorded the error messages from DynamoDB
+//! (`error-messages/searchVectors`, 2026).
 
 use std::collections::BinaryHeap;
 use std::fmt;
@@ -36,16 +39,16 @@ use crate::dynamo::values::Layer;
 use crate::dynamo::{output, values};
 use crate::frontend::Reservation;
 
-/// Results that a search may ask for.
+/// The maximum `TopK`.
 const TOP_MAX: i32 = 100;
-/// What is found may hold so many bytes, as the answer of a `BatchGetItem` may.
+/// The maximum total size of the results, as for `BatchGetItem`.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Entries are read in pages of so many bytes.
+/// The size of the pages in which entries are read.
 const PAGE_BYTES: u64 = 1 << 20;
-/// A search counts for so many bytes at least, as a write to a vector index does.
+/// The minimum charge for a search, as for a write to a vector index.
 const SEARCH_BYTES_MIN: u64 = 1024;
 
-/// The members in the order in which the service misses them.
+/// The members are declared in the order in which DynamoDB reports missing ones.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Request<'a> {
@@ -67,7 +70,7 @@ struct Request<'a> {
     return_consumed_capacity: Option<Text<'a>>,
 }
 
-/// As many elements as a vector may have, and one more at most: the check of the shape refuses longer ones.
+/// Keeps at most one element more than a vector may have. Input validation rejects longer lists.
 fn elements<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawValue>, D::Error> {
     struct Elements;
 
@@ -94,11 +97,11 @@ fn elements<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawVal
     from.deserialize_seq(Elements)
 }
 
-/// What is searched for.
+/// A validated search.
 struct Search {
     vector: Vec<f32>,
     top: usize,
-    /// Attributes and the values that they are to have, and the same as it travels. A nested path is no attribute's name.
+    /// The equality conditions. `filter` holds the same conditions as an expression.
     equal: Vec<Equal>,
     filter: Option<Expression>,
     wanted: Option<Wanted>,
@@ -125,8 +128,8 @@ pub async fn run<D: Database>(
     answer(context.memory, nearest, bytes, schema, &search, report, out)
 }
 
-/// Reads a body, and checks it against its table. What is missing or null comes first, in the words of the service's deserializer, which
-/// are those of ours.
+/// Deserializes a body and validates it against the input schema. Missing and null members are
+/// reported first, with serde's messages, which match DynamoDB's.
 fn read<'b>(input: &'static Structure, body: &'b [u8]) -> Result<Request<'b>, Error> {
     let request = serde_json::from_slice(body);
     if let Err(error) = &request {
@@ -139,7 +142,7 @@ fn read<'b>(input: &'static Structure, body: &'b [u8]) -> Result<Request<'b>, Er
         }
     }
     input::check(input, body)?;
-    // What passed the check is of the shape; what is left are members given twice.
+    // The body has the right shape, so only duplicate members can still cause an error.
     request.map_err(|_| Error::Serialization(None))
 }
 
@@ -205,7 +208,7 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
     })
 }
 
-/// The condition is of a filter's grammar, and has a name of its own.
+/// Puts the right parameter name into an error from parsing the condition as a filter.
 fn of_search(error: Error) -> Error {
     match error {
         Error::Validation(words) => {
@@ -218,14 +221,14 @@ fn of_search(error: Error) -> Error {
     }
 }
 
-/// A path that is to have a value.
+/// An equality condition on a path. A nested path never matches a search attribute.
 struct Equal {
     path: String,
     is_nested: bool,
     value: AttributeValue,
 }
 
-/// The comparisons of a condition, which are joined by AND and ask for equality.
+/// Returns the comparisons of a condition, which must be equalities joined by `AND`.
 fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
     let wrong = |what: &str| {
         Error::validation(format!(
@@ -233,7 +236,7 @@ fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
         ))
     };
     let mut equal = Vec::new();
-    // Parentheses make an AND in an AND; in the order of the text.
+    // Parentheses produce nested ANDs. Flatten them in the order of the text.
     let mut terms = vec![condition.expr()];
     while let Some(term) = terms.pop() {
         if let Expr::And(inner) = term {
@@ -270,7 +273,7 @@ fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
     Ok(equal)
 }
 
-/// The vector index of that name, if it can be searched.
+/// Looks up a vector index, and checks that it can be searched.
 fn searchable<'t>(table: &'t Table, name: &str) -> Result<(&'t Index, &'t VectorSchema), Error> {
     let missing = || {
         Error::validation(format!(
@@ -288,7 +291,7 @@ fn searchable<'t>(table: &'t Table, name: &str) -> Result<(&'t Index, &'t Vector
     }
 }
 
-/// Fits a search to an index; yields the value of the attribute that every search names, if there is one.
+/// Validates a search against an index. Returns the value of the `HASH` element, if there is one.
 fn check<'s>(
     search: &'s Search,
     schema: &VectorSchema,
@@ -328,7 +331,7 @@ fn check_value(hash: &KeyAttribute, value: &AttributeValue) -> Result<(), Error>
     Ok(hash.check_not_empty(value)?)
 }
 
-/// The rows of the index that are looked at.
+/// Returns the index rows to scan.
 fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
     let Place::Global(keyspace) = index.schema.place else {
         return Err(Error::Internal("a vector index beside its items".into()));
@@ -347,8 +350,8 @@ fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
     })
 }
 
-/// An entry that was looked at. The greatest is the farthest; of two as far, one by what they hold, so that the answer does not hang on
-/// the order of the looks.
+/// A scanned entry, ordered from nearest to farthest. Ties are broken by content, so that the
+/// result does not depend on the scan order.
 struct Candidate {
     rank: f32,
     score: f32,
@@ -380,7 +383,7 @@ impl Eq for Candidate {}
 struct Best {
     most: usize,
     heap: BinaryHeap<Candidate>,
-    /// Of the candidates.
+    /// The total size of the candidates.
     bytes: usize,
 }
 
@@ -393,14 +396,16 @@ impl Best {
         }
     }
 
+    /// Adds an entry if it is among the nearest so far.
+    ///
     /// # Errors
-    /// [`Error::Validation`]: together they are more than an answer may hold.
+    /// [`Error::Validation`] if the candidates exceed the size limit of a response.
     fn offer(&mut self, rank: f32, score: f32, item: &Bytes) -> Result<(), Error> {
         let full = self.heap.len() >= self.most;
         if full && self.heap.peek().is_none_or(|worst| rank > worst.rank) {
             return Ok(());
         }
-        // A copy, for the bytes may be a part of a whole page's.
+        // Copy the item, because a slice would keep the buffer of the whole page alive.
         let item = Bytes::copy_from_slice(item);
         self.bytes += item.len();
         self.heap.push(Candidate { rank, score, item });
@@ -420,7 +425,7 @@ impl Best {
     }
 }
 
-/// The nearest entries in a range, nearest first, and the bytes looked at.
+/// Returns the nearest entries in a range, nearest first, and the number of bytes scanned.
 async fn nearest<D: Database>(
     context: &Context<'_, D>,
     index: &Index,
@@ -435,7 +440,7 @@ async fn nearest<D: Database>(
     let (mut bytes, mut reserved) = (0, 0);
     let mut start = pages::start_of(range.start);
     let end = pages::end_of(range.end);
-    // An empty end is none.
+    // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
         let page = Page {
             table: keyspace,
@@ -450,14 +455,14 @@ async fn nearest<D: Database>(
         bytes += page.bytes;
         for entry in &page.items {
             let value = item::get(entry, &schema.attribute).map_err(unreadable)?;
-            // Every entry has one.
+            // Every entry of a vector index has a vector.
             let Some(other) = value.as_ref().and_then(|value| schema.stored(value)) else {
                 continue;
             };
             let score = schema.distance.score(&search.vector, other);
             best.offer(schema.distance.rank(score), score, entry)?;
         }
-        // The candidates, and later their copies without the vectors.
+        // Reserve the candidates, and the later copies of them without the vectors.
         context
             .memory
             .try_grow(2 * best.bytes.saturating_sub(reserved))?;
@@ -500,7 +505,7 @@ fn answer(
         });
         if report != Report::None {
             o.object("ConsumedCapacity", |o| {
-                // Exact: far below 2^53 bytes.
+                // The conversion is exact, because the size is far below 2^53 bytes.
                 let bytes = bytes.max(SEARCH_BYTES_MIN) as f64;
                 o.float("VectorSearchRequestBytes", bytes);
             });
@@ -509,7 +514,7 @@ fn answer(
     items.finish()
 }
 
-/// What a result shows of an entry: without the vector, unless it is asked for.
+/// Projects an entry for the response. The vector is included only if it was requested.
 fn shown(entry: &Bytes, schema: &VectorSchema, wanted: Option<&Wanted>) -> Result<Bytes, Error> {
     let mut item = item::decode(entry).map_err(unreadable)?;
     let stored = item.remove(&schema.attribute);
@@ -533,7 +538,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Whatever comes in whatever order, the best are those of a sort.
+        /// For any input in any order, the heap keeps the same entries as a full sort.
         #[test]
         fn the_best_are_those_of_a_sort(
             vectors in prop::collection::vec(prop::collection::vec(-2i8..=2, 3), 0..60),

@@ -1,4 +1,5 @@
-//! `ExecuteStatement` and `BatchExecuteStatement`: PartiQL, done by the operations that it is planned into.
+//! `ExecuteStatement` and `BatchExecuteStatement`. Each PartiQL statement is planned into the
+//! equivalent item operation, query or scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,8 @@ use crate::dynamo::partiql::{self, Path, Select, Statement, Step, limits};
 use crate::dynamo::values::{self, Layer};
 use crate::frontend::Reservation;
 
-/// A page of what a list of partition keys names ends with so many items, between two of its keys (the service's reference of PartiQL's `IN`).
+/// A `SELECT` over a list of partition keys ends its page between two keys once it has this many
+/// items (DynamoDB's reference for PartiQL's `IN`).
 const LISTED_PAGE: usize = 10;
 /// A batch shows no further items of failed conditions after this many bytes of JSON.
 const FAILED_ITEMS_BYTES_MAX: usize = 16 << 20;
@@ -59,7 +61,7 @@ struct BatchRequest<'a> {
     return_consumed_capacity: Option<Text<'a>>,
 }
 
-/// What the operations answer with, as far as it is passed on.
+/// The members of an inner operation's response that are passed on.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Answer<'a> {
@@ -75,14 +77,14 @@ struct Answer<'a> {
     consumed_capacity: Option<&'a RawValue>,
 }
 
-/// Where a `SELECT` goes on.
+/// The content of a `NextToken`: the point at which a `SELECT` resumes.
 #[derive(Default, Deserialize, Serialize)]
 struct Token {
-    /// Of the statement and its parameters.
+    /// The hash of the statement and its parameters.
     hash: String,
-    /// Which of the queries.
+    /// The index of the current query.
     query: usize,
-    /// JSON of the last key there.
+    /// That query's last evaluated key, as JSON.
     key: Option<Box<RawValue>>,
 }
 
@@ -95,7 +97,8 @@ impl Request<'_> {
         Ok(statement)
     }
 
-    /// Of the statement and the values of its parameters: clients write the members of a map in any order.
+    /// Hashes the statement and its parameters. The values are normalized first, because clients
+    /// serialize the members of a map in any order.
     fn hash(&self) -> Result<String, Error> {
         let mut hash = Sha256::new();
         hash.update(self.statement.as_bytes());
@@ -174,7 +177,7 @@ pub(super) async fn keys<D: Database>(
     Ok(Keys { hash, range })
 }
 
-/// Keys of what a `SELECT` reads.
+/// Returns the key attributes of the table or index that a `SELECT` reads.
 async fn keys_of<D: Database>(
     context: &Context<'_, D>,
     select: &Select,
@@ -184,7 +187,7 @@ async fn keys_of<D: Database>(
         true => Consistency::Strong,
         false => Consistency::Eventual,
     };
-    // Whatever a SELECT is done by, its action is its own.
+    // Every read action is authorized as PartiQLSelect, so GetItem stands for all of them.
     let keys = keys(
         context,
         &select.table,
@@ -193,7 +196,7 @@ async fn keys_of<D: Database>(
         consistency,
     )
     .await?;
-    // Recorded from the service by paritysuite/dynamodb-conformance, October 2026.
+    // Recorded from DynamoDB by paritysuite/dynamodb-conformance, October 2026.
     if keys.hash.len() > 1 || keys.range.len() > 1 {
         return Err(Error::validation(
             "PartiQL statements cannot be executed on tables with multi-attribute HASH keys or multi-attribute RANGE keys.",
@@ -205,7 +208,7 @@ async fn keys_of<D: Database>(
     }
 }
 
-/// A statement has no expressions and placeholders, so errors name none.
+/// Removes the names of generated expressions and placeholders from an error message.
 pub(super) fn in_statement(error: Error) -> Error {
     const NAMES: [&str; 4] = ["Filter", "KeyCondition", "Condition", "Update"];
     let Error::Validation(message) = error else {
@@ -230,7 +233,7 @@ async fn execute_select<D: Database>(
 ) -> Result<(), Error> {
     let keys = keys_of(context, select, request.wish().consistent).await?;
     let mut token = request.token()?;
-    // What all its queries together may still look at.
+    // The remaining item and byte limits, shared by all queries of the statement.
     let (mut limit, mut bytes) = (request.wish().limit, PAGE_BYTES);
     let mut items = Vec::new();
     let mut capacity = Capacity::default();
@@ -307,7 +310,7 @@ async fn execute_select<D: Database>(
     Ok(())
 }
 
-/// The sum of what several queries of a statement took.
+/// The total consumed capacity of several inner operations.
 #[derive(Default)]
 struct Capacity(Option<serde_json::Value>);
 
@@ -342,7 +345,7 @@ fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
     }
 }
 
-/// The body of the request that a statement that writes becomes.
+/// Plans a write statement and returns the body of the equivalent request.
 async fn planned_write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
@@ -356,7 +359,7 @@ async fn planned_write<D: Database>(
         Consistency::Eventual,
     )
     .await?;
-    // What a failed condition found says what the write costs, and whether a DELETE failed at all.
+    // The item of a failed condition determines the cost, and whether a DELETE failed at all.
     let must_know = matches!(statement, Statement::Delete { .. })
         || Report::parse(wish.capacity) != Report::None;
     let asking = RequestOptions {
@@ -384,7 +387,8 @@ async fn planned_write<D: Database>(
     }
 }
 
-/// Runs a statement that writes by the body that it was planned into. One whose condition fails answers with what that costs.
+/// Runs the planned body of a write statement. If its condition fails, the consumed capacity is
+/// still written to `out`.
 async fn write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
@@ -412,7 +416,7 @@ async fn write<D: Database>(
             "DuplicateItemException",
             "Duplicate primary key exists in table".into(),
         )),
-        // What is not there fails no condition: it is as it should be.
+        // Deleting an item that does not exist succeeds regardless of the condition.
         (Statement::Delete { .. }, None) => Ok(()),
         (_, item) => Err(Error::ConditionalCheckFailed {
             item: item.filter(|_| wish.on_failure == Some("ALL_OLD")),
@@ -435,7 +439,7 @@ fn answer(inner: &[u8]) -> Result<Answer<'_>, Error> {
     serde_json::from_slice(inner).map_err(internal)
 }
 
-/// What a `SELECT` shows of an item. What lies inside of an attribute is shown under its own name.
+/// Applies the projection of a `SELECT`. Nested values become top-level attributes.
 fn projected(
     memory: &Reservation,
     paths: Option<&[Path]>,
@@ -526,7 +530,7 @@ pub async fn batch<D: Database>(
                 caller,
                 is_root,
                 region: &region,
-                // Only `DescribeEndpoints` shows it.
+                // Only `DescribeEndpoints` uses it.
                 endpoint: None,
                 deadline,
                 memory: &memory,
@@ -579,8 +583,8 @@ pub async fn batch<D: Database>(
     Ok(())
 }
 
-/// An item is part of a batch at most once, as of any batch (DynamoDB Local 2.6 refuses another). What is wrong with a statement is told with
-/// its own answer.
+/// Rejects a batch that contains an item twice, as DynamoDB Local 2.6 does. Invalid statements are
+/// skipped here, because each gets its own error in the response.
 async fn check_distinct<D: Database>(
     context: &Context<'_, D>,
     statements: &[Result<Statement, Error>],
@@ -607,24 +611,24 @@ async fn check_distinct<D: Database>(
     Ok(())
 }
 
-/// What a statement of a batch brought.
+/// The result of a successful statement in a batch.
 struct Done {
-    /// JSON.
+    /// The returned item, as JSON.
     item: Option<String>,
     capacity: Option<Box<RawValue>>,
 }
 
-/// Why a statement of a batch brought nothing.
+/// The error of a failed statement in a batch.
 struct Refusal {
     error: Error,
-    /// It is one of the statement itself, whatever is stored: its answer names no table.
+    /// Whether the statement itself is invalid. If so, its response has no table name.
     of_statement: bool,
-    /// What it cost to find that out.
+    /// The capacity that the failed statement consumed.
     capacity: Option<Box<RawValue>>,
 }
 
 impl Refusal {
-    /// Of a statement that was not run.
+    /// Wraps an error from parsing or planning, before the statement has run.
     fn of_plan(error: Error) -> Self {
         Refusal {
             of_statement: matches!(error, Error::Validation(_)),
@@ -706,14 +710,14 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
                 }
             }),
         }
-        // A statement that can't be read names none.
+        // A statement that could not be parsed has no table name.
         if !table.is_empty() && !matches!(outcome, Err(refusal) if refusal.of_statement) {
             o.string("TableName", table);
         }
     });
 }
 
-/// The body of the `GetItem` that a `SELECT` of a batch becomes.
+/// Plans a `SELECT` in a batch and returns the body of the equivalent `GetItem`.
 async fn planned_get<D: Database>(
     context: &Context<'_, D>,
     select: &Select,
@@ -727,7 +731,7 @@ async fn planned_get<D: Database>(
     })
 }
 
-/// The code of an error within a batch.
+/// Returns the code of an error in a batch response.
 fn code(error: &Error) -> &'static str {
     match error {
         Error::ConditionalCheckFailed { .. } => "ConditionalCheckFailed",

@@ -1,5 +1,6 @@
-//! Checks of `CreateTable` and `UpdateTable` that concern no key: table class, throughput that is warm or bounded. The words were
-//! recorded from the service by Alternator's tests and in a catalogue of its messages of October 2026.
+//! Validates the table class, warm throughput and on-demand limits in `CreateTable` and
+//! `UpdateTable`. The error messages were recorded from DynamoDB by Alternator's tests and in a
+//! catalogue of its messages of October 2026.
 
 use kv_core::tables::{self, Billing, ExtrasChange, Part, Table};
 
@@ -8,8 +9,10 @@ use crate::dynamo::describe::warm_of;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Int;
 
+/// Validates `TableClass`.
+///
 /// # Errors
-/// [`Error::Validation`]: there is no such class.
+/// [`Error::Validation`] if the class is unknown.
 pub fn check_class(class: Option<&str>) -> Result<(), Error> {
     match class {
         None | Some("STANDARD" | "STANDARD_INFREQUENT_ACCESS") => Ok(()),
@@ -20,7 +23,8 @@ pub fn check_class(class: Option<&str>) -> Result<(), Error> {
     }
 }
 
-/// A bound is at least 1, or -1 to have none any more; and only for what is paid by request. `index` is that which they are of, if it is not the table.
+/// Validates the on-demand limits of a table, or of `index` if one is given. They require on-demand
+/// billing. A limit is at least 1, or -1 to remove it in an update.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -30,7 +34,7 @@ pub fn check_on_demand(
     index: Option<&str>,
     is_new: bool,
 ) -> Result<(), Error> {
-    // The service sets its colons and its full stop as they are here (ack-api-quirks, DDB-TABLE-128, -153).
+    // The punctuation is exactly DynamoDB's (ack-api-quirks, DDB-TABLE-128, -153).
     let (colon, when) = match is_new {
         true => (":", "table BillingMode is PROVISIONED."),
         false => (" :", "the table BillingMode is PROVISIONED"),
@@ -57,7 +61,7 @@ pub fn check_on_demand(
     Ok(())
 }
 
-/// Bounds of a table or an index: those that are asked for, and where they are not, what there were.
+/// Merges the requested on-demand limits of a table or index with the existing ones.
 pub fn bounds(asked: Option<OnDemand>, old: Option<tables::OnDemand>) -> Option<tables::OnDemand> {
     let asked = asked?;
     let old = old.unwrap_or_default();
@@ -68,7 +72,7 @@ pub fn bounds(asked: Option<OnDemand>, old: Option<tables::OnDemand>) -> Option<
     })
 }
 
-/// Bounds as they are kept: -1 takes one away.
+/// Converts limits to their stored form, in which a removed limit (-1) is 0.
 pub fn lasting(bounds: tables::OnDemand) -> tables::OnDemand {
     tables::OnDemand {
         read_max: bounds.read_max.max(0),
@@ -76,7 +80,8 @@ pub fn lasting(bounds: tables::OnDemand) -> tables::OnDemand {
     }
 }
 
-/// Bounds end with the billing that they are for, and do not come back with it (tried out on the service in go-to-k/cdkd issue 3403).
+/// Clears all on-demand limits when a table leaves on-demand mode. Switching back does not restore
+/// them (observed on DynamoDB in go-to-k/cdkd issue 3403).
 pub fn end_bounds(change: &mut ExtrasChange, table: &Table) {
     const NONE: tables::OnDemand = tables::OnDemand {
         read_max: 0,
@@ -92,9 +97,9 @@ pub fn end_bounds(change: &mut ExtrasChange, table: &Table) {
     }));
 }
 
-/// Units that are asked for and are there already, of an index or of the table.
+/// Returns the error for provisioned units that equal the current ones of the table or `index`.
 pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
-    // The service has an article more for an index at first, and none later (ack-api-quirks, DDB-TABLE-164).
+    // DynamoDB writes "the index" only at the first mention (ack-api-quirks, DDB-TABLE-164).
     let (first, part) = match index {
         Some(name) => (format!("the index {name}"), format!("index {name}")),
         None => ("the table".to_owned(), "the table".to_owned()),
@@ -107,7 +112,7 @@ pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
     ))
 }
 
-/// The direction in which less is asked for than there is.
+/// Returns `Read` or `Write` if the requested warm throughput is below `least` in that direction.
 fn lower(asked: &Warm, least: tables::Warm) -> Option<&'static str> {
     let units = [
         ("Read", asked.read_units_per_second, least.read_units),
@@ -120,7 +125,7 @@ fn lower(asked: &Warm, least: tables::Warm) -> Option<&'static str> {
     found.map(|(direction, _, _)| direction)
 }
 
-/// What is asked for, and where it is not, what there is.
+/// Returns the requested warm throughput, with missing values taken from `least`.
 fn filled(asked: &Warm, least: tables::Warm) -> tables::Warm {
     let units = |asked: Option<Int>, least: u64| {
         let asked = asked.and_then(|Int(units)| u64::try_from(units).ok());
@@ -132,10 +137,10 @@ fn filled(asked: &Warm, least: tables::Warm) -> tables::Warm {
     }
 }
 
-/// What a new table, or an index of it, is to take at once; `of` names it.
+/// Validates the warm throughput of a new table or index. `of` names it in the error message.
 ///
 /// # Errors
-/// [`Error::Validation`]: less than it takes anyway.
+/// [`Error::Validation`] if the throughput is below its initial value.
 pub fn warm_of_new(
     asked: Option<&Warm>,
     billing: Billing,
@@ -159,10 +164,11 @@ pub fn warm_of_new(
     )))
 }
 
-/// What a table, or an index of it, is to take at once from now on; `of` names it.
+/// Validates new warm throughput for an existing table or index. `of` names it in the error
+/// message.
 ///
 /// # Errors
-/// [`Error::Validation`]: less than it does.
+/// [`Error::Validation`] if the throughput would decrease.
 pub fn warm_of_old(
     asked: Option<&Warm>,
     current: tables::Warm,

@@ -13,15 +13,15 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
 use crate::dynamo::output;
 
-/// Tags of a table.
+/// The maximum number of tags per table.
 const TAGS_MAX: usize = 50;
-/// Bytes of a table's name.
+/// The minimum length of a table name, in bytes.
 const NAME_LEN_MIN: usize = 3;
-/// Characters of a tag's key.
+/// The allowed lengths of a tag key, in characters.
 const KEY_LENGTHS: RangeInclusive<usize> = 1..=128;
-/// Characters of a tag's value.
+/// The maximum length of a tag value, in characters.
 const VALUE_LEN_MAX: usize = 256;
-/// What keys must not begin with, in whatever case.
+/// The reserved key prefix. It is case-insensitive.
 const RESERVED: &str = "aws:";
 const TOO_MANY: &str = "Number of Tags exceed the current limit for the provided ResourceArn";
 
@@ -45,7 +45,8 @@ pub(super) struct Tag<'a> {
     value: Option<Text<'a>>,
 }
 
-/// Letters and digits of any script, blanks, and some signs (as tried out on the service in October 2026).
+/// Allows Unicode letters and digits, whitespace and some punctuation, as DynamoDB did in October
+/// 2026.
 fn may_be_in_tag(c: char) -> bool {
     c.is_alphanumeric() || c.is_whitespace() || "+-=._:/@".contains(c)
 }
@@ -81,10 +82,10 @@ fn check_value(value: Option<&str>) -> Result<&str, Error> {
         })
 }
 
-/// Tags of a request as they are kept.
+/// Validates the tags of a request and converts them to their stored form.
 ///
 /// # Errors
-/// [`Error::Validation`]: too many, a key twice, one that the service keeps for itself, or characters that it does not take.
+/// [`Error::Validation`] for too many tags, a duplicate or reserved key, or invalid characters.
 pub(super) fn kept(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
     if sent.len() > TAGS_MAX {
         return Err(Error::validation(TOO_MANY));
@@ -172,7 +173,7 @@ pub async fn list<D: Database>(
     Ok(())
 }
 
-/// A part of an ARN, by its number.
+/// Returns the colon-separated field of an ARN at index `number`.
 fn part_of(arn: &str, number: usize) -> Option<&str> {
     arn.split(':').nth(number)
 }

@@ -1,4 +1,4 @@
-//! What `Query` and `Scan` read: a table, or one of its indexes.
+//! The table or index that a `Query` or `Scan` reads, and the row ranges of its key conditions.
 
 use kv_core::api::Consistency;
 use kv_core::tables::{Index, Table, TableStatus};
@@ -23,7 +23,8 @@ pub struct Target<'t> {
     pub index: Option<&'t Index>,
 }
 
-/// The key condition of a query: values of all hash attributes, of leading range attributes, and a test of the one behind them.
+/// A key condition bound to the key schema: values for all hash attributes and for the leading
+/// range attributes, and an optional condition on the next range attribute.
 #[derive(Debug)]
 pub struct Bound {
     hash: Vec<AttributeValue>,
@@ -31,12 +32,12 @@ pub struct Bound {
     test: Option<RangeCondition>,
 }
 
-/// Why an index can't be read.
+/// The reason why an index cannot be read.
 enum Unread {
     Missing,
-    /// Its entries are older than what a consistent read has to see.
+    /// A strongly consistent read was requested, but the index is eventually consistent.
     Consistent,
-    /// It is searched, not read.
+    /// A vector index supports only `SearchVectors`.
     Vector,
     Creating,
 }
@@ -47,16 +48,16 @@ fn backfilling(index: &str) -> Error {
     ))
 }
 
-/// Whatever a statement asks of a vector index, the service speaks of a scan.
+/// Returns the error for scanning a vector index. DynamoDB uses it for all PartiQL statements too.
 fn no_scan() -> Error {
     Error::validation("Scan operation not supported on this index type")
 }
 
 impl<'t> Target<'t> {
-    /// As [`Self::of`], for a scan, which looks at the kind of the index first.
+    /// Like [`Self::of`], for a scan, which checks for a vector index first.
     ///
     /// # Errors
-    /// As of [`Self::of`].
+    /// See [`Self::of`].
     pub fn of_scan(
         table: &'t Table,
         index: Option<&str>,
@@ -69,10 +70,10 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// The table, or its index of that name.
+    /// Selects the table, or its index named `index`.
     ///
     /// # Errors
-    /// There is no such index, it can't be read yet, or not so.
+    /// Fails if the index does not exist, is still backfilling, or does not support this read.
     pub fn of(
         table: &'t Table,
         index: Option<&str>,
@@ -86,7 +87,7 @@ impl<'t> Target<'t> {
             Unread::Consistent => {
                 Error::validation("Consistent reads are not supported on global secondary indexes")
             }
-            // With a full stop, as the service has it.
+            // DynamoDB's message has a full stop here.
             Unread::Vector => {
                 Error::validation("Query operation not supported on this index type.")
             }
@@ -94,11 +95,11 @@ impl<'t> Target<'t> {
         })
     }
 
-    /// As [`Self::of`], in the words that the service has for statements (recorded from it by paritysuite/dynamodb-conformance,
-    /// October 2026).
+    /// Like [`Self::of`], with DynamoDB's error messages for PartiQL (recorded by
+    /// paritysuite/dynamodb-conformance, October 2026).
     ///
     /// # Errors
-    /// As of [`Self::of`].
+    /// See [`Self::of`].
     pub fn of_statement(
         table: &'t Table,
         index: Option<&str>,
@@ -143,12 +144,12 @@ impl<'t> Target<'t> {
         })
     }
 
-    /// Whether it lags behind its table.
+    /// Returns whether the target is a global index, which lags behind its table.
     pub fn is_eventual(&self) -> bool {
         self.index.is_some_and(|index| !index.schema.is_local())
     }
 
-    /// The keyspace that is read, and the number of the index in its rows.
+    /// Returns the keyspace to read, and the index number in its row keys.
     pub fn place(&self) -> (u64, u8) {
         match self.index.map(|index| index.schema.place) {
             None => (self.table.id.0, ITEM_INDEX),
@@ -171,27 +172,27 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// Whether a part of the key has several attributes.
+    /// Returns whether the hash key or the range key has several attributes.
     pub fn has_many_keys(&self) -> bool {
         self.hash().len() > 1 || self.range().len() > 1
     }
 
-    /// Names of the hash attributes and of the range attributes.
+    /// Returns the names of the hash attributes and of the range attributes.
     pub fn keys(&self) -> (Vec<String>, Vec<String>) {
         let names = |keys: &[KeyAttribute]| keys.iter().map(|key| key.name.clone()).collect();
         (names(self.hash()), names(self.range()))
     }
 
-    /// Names of the key attributes of what is read.
+    /// Returns the names of all key attributes.
     pub fn key_names(&self) -> Vec<&'t str> {
         let keys = self.hash().iter().chain(self.range());
         keys.map(|key| key.name.as_str()).collect()
     }
 
-    /// Whether items must be fetched from the table for what is asked of an index.
+    /// Returns whether an index read must fetch items from the table for the requested attributes.
     ///
     /// # Errors
-    /// A global index has not what is asked for.
+    /// Fails if a global index does not project the requested attributes.
     pub fn fetches(&self, select: Option<&str>, wanted: Option<&Wanted>) -> Result<bool, Error> {
         let Some(index) = self.index else {
             return Ok(false);
@@ -219,7 +220,8 @@ impl<'t> Target<'t> {
         Ok(all || !missing.is_empty())
     }
 
-    /// Refuses a filter on attributes that the entries of an index have not (DynamoDB Local 2.6 has the words).
+    /// Rejects a filter on attributes that the index does not project. The error message is from
+    /// DynamoDB Local 2.6.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -245,7 +247,7 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// Fits the clauses of a key condition to the key.
+    /// Binds the clauses of a key condition to the key schema.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -267,7 +269,7 @@ impl<'t> Target<'t> {
         })
     }
 
-    /// No key is empty or longer than keys may be, so none is looked for.
+    /// Rejects key values that are empty or too long.
     fn sized(&self, bound: Bound) -> Result<Bound, Error> {
         let tested = bound.test.iter().flat_map(RangeCondition::operands);
         let tested = tested.filter_map(|value| Some((self.range().get(bound.equal.len())?, value)));
@@ -295,7 +297,7 @@ impl<'t> Target<'t> {
         Ok(bound)
     }
 
-    /// The rows that a key condition describes.
+    /// Returns the rows that match a key condition.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -315,7 +317,8 @@ impl<'t> Target<'t> {
         Ok(sort_rows(keyspace, token, &partition, number, &equal, test))
     }
 
-    /// As [`Self::rows`], without those that fail a filter by their sort key: a key condition tests it once, a statement as often as it likes.
+    /// Like [`Self::rows`], narrowed by the filter's conditions on the sort key. A key condition
+    /// has at most one of those, but a PartiQL statement can have several.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -330,7 +333,7 @@ impl<'t> Target<'t> {
                 equal: Vec::new(),
                 test: Some(test),
             };
-            // What no key can be is left to the filter.
+            // A condition on an invalid key value is left to the filter.
             if let Ok(more) = self.sized(more) {
                 rows = common(rows, self.rows(&more)?);
             }
@@ -338,15 +341,15 @@ impl<'t> Target<'t> {
         Ok(rows)
     }
 
-    /// All rows with tokens from `start` up to `end`.
+    /// Returns all rows with placement tokens from `start` up to `end`.
     pub fn tokens(&self, start: u128, end: Option<u128>) -> Range {
         token_rows(self.place().0, start, end)
     }
 
-    /// The row that an `ExclusiveStartKey` names.
+    /// Returns the row of an `ExclusiveStartKey`.
     ///
     /// # Errors
-    /// It is no key of what is read.
+    /// Fails if `key` does not match the target's key schema.
     pub fn start_row(&self, key: &Item) -> Result<bytes::Bytes, Error> {
         let (id, schema) = (self.table.id.0, &self.table.schema);
         let row = match self.index {
@@ -356,7 +359,8 @@ impl<'t> Target<'t> {
         row.map_err(|_| Error::validation(self.why_no_start(key)))
     }
 
-    /// What is wrong with a starting key: its names, what is read by it, or what else names the item (recorded from the service by dynalite).
+    /// Returns the message for an invalid start key. It depends on whether the attribute names, the
+    /// target's key types or the table's key are wrong (recorded from DynamoDB by dynalite).
     fn why_no_start(&self, key: &Item) -> &'static str {
         let own: Vec<&KeyAttribute> = self.hash().iter().chain(self.range()).collect();
         let count = match self.index {
@@ -381,8 +385,11 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// The last item that a query of the table can find, where its condition includes a bound: nothing follows, so a page that ends with it
-    /// names no key to go on from, and none may start behind it (seen of the service in aws/aws-sdk-ruby issue 2456; DynamoDB Local does both).
+    /// Returns the last row that a table query can match, if its condition has an inclusive bound.
+    ///
+    /// A page that ends with this row has no `LastEvaluatedKey`, and a query may not start after
+    /// it. This was observed on DynamoDB in aws/aws-sdk-ruby issue 2456, and DynamoDB Local does
+    /// both.
     pub fn last_row(&self, bound: &Bound, reverse: bool) -> Option<bytes::Bytes> {
         if self.index.is_some() {
             return None;
@@ -394,7 +401,7 @@ impl<'t> Target<'t> {
         self.start_row(&key.collect()).ok()
     }
 
-    /// A starting key must lie within what is asked for.
+    /// Checks that a start key satisfies the key condition.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -420,7 +427,7 @@ impl<'t> Target<'t> {
         Ok(())
     }
 
-    /// The key of a row as JSON; nothing if the row is none of these.
+    /// Returns the key of a row as JSON, or `None` if the row key cannot be decoded.
     pub fn write_key(&self, row: &[u8]) -> Option<Vec<u8>> {
         let Some(index) = self.index else {
             return keys::write_key(&self.table.schema, row);
@@ -436,7 +443,7 @@ impl<'t> Target<'t> {
     }
 }
 
-/// The rows that are in both ranges, which are of one partition key and so have a first row and a last.
+/// Returns the intersection of two ranges. Both are within one partition key, and thus bounded.
 fn common(one: Range, other: Range) -> Range {
     use std::ops::Bound::{Excluded, Included};
     let starts_later =
@@ -449,17 +456,17 @@ fn common(one: Range, other: Range) -> Range {
     }
 }
 
-/// A query can't start from there.
+/// Returns the error for a start key outside the range condition.
 pub fn unfit_start() -> Error {
     Error::validation("The provided starting key does not match the range key predicate")
 }
 
 fn part(value: &AttributeValue) -> Result<Part<'_>, Error> {
-    // Bound to the key, the value has its type.
+    // Binding has already checked the value's type.
     Part::new(value).ok_or_else(|| schema::Error::Mismatch.into())
 }
 
-/// Bytes of a key attribute's value; numbers are short.
+/// Returns the length of a key value in bytes. Numbers are short and count as 0.
 fn len(value: &AttributeValue) -> usize {
     match value {
         AttributeValue::S(text) => text.len(),

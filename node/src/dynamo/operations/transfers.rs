@@ -1,5 +1,6 @@
-//! `ExportTableToPointInTime` and `ImportTable`, neither of which is done here: what the service checks first, in its words
-//! (recorded by Alternator's `test_export.py` and `test_import.py`, and in a catalogue of its messages of October 2026).
+//! Validates `ExportTableToPointInTime` and `ImportTable`, neither of which is supported. The
+//! checks and messages were recorded from DynamoDB by Alternator's `test_export.py` and
+//! `test_import.py`, and in a catalogue of its messages of October 2026.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
 
-/// An incremental export covers at least so much time.
+/// The minimum period of an incremental export.
 const EXPORT_SECONDS_MIN: f64 = 900.0;
 
 #[derive(Deserialize)]
@@ -36,7 +37,7 @@ struct Export<'a> {
     filter_specification: Option<BTreeMap<String, IgnoredAny>>,
 }
 
-/// Seconds since 1970.
+/// The period of an incremental export, in seconds since 1970.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Incremental {
@@ -45,7 +46,7 @@ struct Incremental {
 }
 
 impl Export<'_> {
-    /// The table's ARN (ack-api-quirks, DDB-EXPORT-001, -002, DDB-TABLE-457).
+    /// Parses the table's ARN (ack-api-quirks, DDB-EXPORT-001, -002, DDB-TABLE-457).
     fn arn(&self) -> Result<Arn<'_>, Error> {
         let text = &*self.table_arn;
         if text.is_empty() {
@@ -61,7 +62,7 @@ impl Export<'_> {
         }
     }
 
-    /// What else needs no table.
+    /// Runs the remaining checks that do not need the table.
     fn check(&self) -> Result<(), Error> {
         if self.prefix.as_deref() == Some("") {
             return Err(Error::validation(
@@ -76,7 +77,7 @@ impl Export<'_> {
             None if kind == Some("INCREMENTAL_EXPORT") => {
                 "Incremental Export Specification expected when export type is set as Incremental Export"
             }
-            // With these blanks (ack-api-quirks, DDB-EXPORT-003).
+            // The odd spacing is DynamoDB's (ack-api-quirks, DDB-EXPORT-003).
             Some(_) if kind == Some("FULL_EXPORT") => {
                 "When Export Type is Full Export , Incremental Export Specification should not be provided"
             }
@@ -98,7 +99,8 @@ impl Export<'_> {
         Err(Error::validation(format!("Invalid Request: {wrong}")))
     }
 
-    /// The times, as of `now`, for a table `created` then (ack-api-quirks, DDB-EXPORT-004: the order, but for what is to come).
+    /// Validates the export times against `now` and the table's creation time. The order of the
+    /// checks, except those for future times, is from ack-api-quirks, DDB-EXPORT-004.
     fn check_times(&self, now: f64, created: f64) -> Result<(), Error> {
         let wrong = |message: String| Err(Error::Named("InvalidExportTimeException", message));
         if self
@@ -132,16 +134,16 @@ impl Export<'_> {
     }
 }
 
-/// Seconds since 1970 as `2026-01-31T23:59:59Z`.
+/// Formats seconds since 1970 as `2026-01-31T23:59:59Z`.
 fn date(seconds: f64) -> String {
     let text = label((seconds * 1000.0) as u64);
     format!("{}Z", text.split('.').next().unwrap_or_default())
 }
 
-/// Why a table is not exported: a mistake of the request, or else that its backups are off.
+/// Returns the error for a valid export request: point-in-time recovery is disabled.
 ///
 /// # Errors
-/// Mistakes of the request.
+/// Fails if the request is invalid.
 pub async fn export<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<Error, Error> {
     let request: Export<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
@@ -183,7 +185,7 @@ struct FormatOptions {
     csv: Option<IgnoredAny>,
 }
 
-/// The table that is to be made.
+/// The table that an import would create.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Parameters<'a> {
@@ -204,7 +206,7 @@ struct Parameters<'a> {
 }
 
 impl Parameters<'_> {
-    /// As `CreateTable` checks them.
+    /// Runs the same checks as `CreateTable`.
     fn check(&self) -> Result<Billing, Error> {
         let mode = self.billing_mode.as_deref().unwrap_or("PROVISIONED");
         let billing = create_table::billing(Some(mode), self.provisioned_throughput)?;
@@ -226,10 +228,10 @@ impl Parameters<'_> {
     }
 }
 
-/// Checks what is to be imported, and the table that it is to make.
+/// Validates an import request, including the table that it would create.
 ///
 /// # Errors
-/// Mistakes of the request, and a table of that name.
+/// Fails if the request is invalid or the table already exists.
 pub async fn import<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(), Error> {
     let request: Import<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;

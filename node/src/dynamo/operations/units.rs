@@ -1,10 +1,11 @@
-//! What is kept of provisioned units beside themselves: when they were changed, and that what took so many once always does.
+//! Tracks the history of provisioned throughput: when it changed, and its peak, which remains as
+//! warm throughput.
 
 use kv_core::tables::{Billing, ExtrasChange, Part, Table, UnitChanges, Warm};
 
 use crate::dynamo::describe::{billing_of, units_of, warm_of};
 
-/// Adds to `extras` what follows from new units of a table and of its indexes (by name).
+/// Records in `extras` the effects of new billing for a table and for its indexes (by name).
 pub fn note(
     extras: &mut ExtrasChange,
     table: &Table,
@@ -44,8 +45,11 @@ pub fn note(
     }
 }
 
-/// When units were changed, if they are so now. What goes with the way of paying counts as lowered then, but for no time of the day; what comes
-/// with it as raised (ack-api-quirks, DDB-TABLE-183, and the example of `update-table` in the reference of the AWS CLI).
+/// Returns the updated change history, or `None` if the billing is unchanged.
+///
+/// A switch to on-demand sets the time of the last decrease, but does not count towards the daily
+/// decreases. A switch to provisioned counts as an increase (ack-api-quirks, DDB-TABLE-183, and the
+/// `update-table` example in the AWS CLI reference).
 fn changed(
     old: Billing,
     new: Billing,
@@ -64,7 +68,7 @@ fn changed(
     }
 }
 
-/// The most that was taken at once, where what is paid for now would be less.
+/// Returns the previous warm throughput if it must be stored, because the new billing implies less.
 fn kept_warm(old: Billing, new: Billing, kept: Option<Warm>) -> Option<Warm> {
     let before = warm_of(old, kept);
     (warm_of(new, kept) != warm_of(new, Some(before))).then_some(before)

@@ -1,4 +1,4 @@
-//! `UpdateItem`: changes attributes of an item, or makes it.
+//! `UpdateItem`: changes the attributes of an item, creating it if necessary.
 
 use std::mem;
 
@@ -47,7 +47,7 @@ struct Request<'a> {
     conditional_operator: Option<Text<'a>>,
 }
 
-/// What a request says, read as far as that goes without its table.
+/// The parts of a request that can be validated without the table.
 struct Parsed {
     key: Item,
     expressions: OfWrite,
@@ -99,8 +99,9 @@ pub async fn run<D: Database>(
     answered(context, body, Surface::Api, out).await
 }
 
-/// As [`run`], without a limit on the size of the expression and its values: PartiQL's `UPDATE` is measured by the item alone
-/// (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October 2026).
+/// Like [`run`], for PartiQL's `UPDATE`. Only the item's size is limited, not that of the
+/// expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October
+/// 2026).
 pub(super) async fn run_of_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
@@ -109,10 +110,10 @@ pub(super) async fn run_of_statement<D: Database>(
     answered(context, body, Surface::Statement, out).await
 }
 
-/// Reads a body and checks all of it that needs no table.
+/// Parses a body and runs all checks that do not need the table.
 ///
 /// # Errors
-/// What the client is answered instead.
+/// The error to return to the client.
 pub fn check(body: &[u8]) -> Result<(), Error> {
     parse(body, Surface::Api).map(drop)
 }
@@ -149,7 +150,7 @@ async fn answered<D: Database>(
             == Some("ALL_OLD"),
         action: Some(Action::Update(expressions.update.unwrap_or_default())),
         count_indexes: counts_indexes(&table, report),
-        // `AttributeUpdates` are measured by the item alone.
+        // With `AttributeUpdates`, only the item's size is limited.
         sized_by_statement: surface == Surface::Api && request.update_expression.is_some(),
         ..Default::default()
     };

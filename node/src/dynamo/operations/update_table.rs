@@ -16,7 +16,7 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, Text, UPDATE_TABLE};
 use crate::dynamo::output;
 
-/// In the service's words of October 2026, as a catalogue of its messages has them.
+/// The messages of `UpdateTable`, from a catalogue of DynamoDB's messages of October 2026.
 const STREAM_WORDS: StreamWords = StreamWords {
     view_missing: "If stream is being enabled then UpdateViewType is required",
     view_given: "If stream is being disabled, then UpdateViewType must not be specified",
@@ -92,14 +92,14 @@ pub async fn run<D: Database>(
         .iter()
         .any(|update| update.create.is_some() || update.delete.is_some());
     vectors::check_phase(vectors, others, &table)?;
-    // One index comes or goes at a time; what is only kept with the table changes meanwhile.
+    // Only one index can be created or deleted at a time. Passive settings may change meanwhile.
     let is_changing = table.status == TableStatus::Updating;
     if others && let Some(changing) = table.indexes.iter().find(|index| index.is_changing()) {
         let mut deleted = updates.iter().filter_map(|update| update.delete.as_ref());
         if !deleted.any(|delete| *delete.index_name == *changing.schema.name) {
             return Err(Error::LimitExceeded(indexes::ONE_AT_A_TIME.into()));
         }
-        // The service says so before it says that the table is being updated.
+        // DynamoDB reports this before it reports that the table is being updated.
         indexes::check_may_go(changing, &table)?;
     }
     if table.status != TableStatus::Active && !(is_changing && is_kept_only(&request)) {
@@ -143,7 +143,7 @@ pub async fn run<D: Database>(
         _ => Vec::new(),
     };
     parts.extend(indexes::kept_of_old(updates, &table, billed)?);
-    // A table that never had a class has the usual one, and goes on without a summary of it.
+    // Setting the default class on a table that never had one is a no-op and adds no summary.
     let class = request.table_class.as_deref();
     let class = class.filter(|class| *class != "STANDARD" || table.extras.has_class());
     let mut extras = ExtrasChange {
@@ -190,14 +190,14 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
-/// What asks for nothing is left out, as if it was not there (ack-api-quirks, DDB-TABLE-456).
+/// Treats empty throughput parameters as absent (ack-api-quirks, DDB-TABLE-456).
 fn drop_empty(request: &mut Request<'_>) {
     request.warm_throughput.take_if(|warm| warm.is_empty());
     let bounds = &mut request.on_demand_throughput;
     bounds.take_if(|bounds| bounds.is_empty());
 }
 
-/// Whether nothing is asked for but what is kept with a table and shown.
+/// Returns whether the request leaves the billing, throughput, indexes and stream unchanged.
 fn is_kept_only(request: &Request<'_>) -> bool {
     let Request {
         billing_mode,
@@ -218,9 +218,12 @@ fn is_kept_only(request: &Request<'_>) -> bool {
         && vector_index_updates.is_none()
 }
 
-/// The table as the service answers a change: as if it had only begun, with the units and the warmth that there were `before`. Also the
-/// parts that are to become warmer: indexes by name, the table without one. (As tried out on the service in October 2026, ack-api-quirks,
-/// DDB-TABLE-060, -148, -165, -178, -179, -410.)
+/// Returns the table as DynamoDB describes it in the response: as if the update had just started,
+/// with the provisioned and warm throughput from `before`. Also returns the names of the indexes
+/// whose warm throughput changes, with an empty name for the table.
+///
+/// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-060, -148, -165, -178, -179,
+/// -410).
 fn unfinished<'r>(
     request: &'r Request<'_>,
     before: &Table,
@@ -251,7 +254,7 @@ fn unfinished<'r>(
         shown.extras.class_changed_ms = before.extras.class_changed_ms;
     }
     for part in &mut shown.extras.parts {
-        // When they were lowered is told at once, how often today is not.
+        // The response has the new time of the last decrease, but the old number of decreases.
         let old = before.extras.part(&part.index).and_then(|old| old.units);
         if let Some(units) = &mut part.units {
             units.lowered = old.map_or(0, |old| old.lowered);
@@ -266,13 +269,13 @@ fn unfinished<'r>(
         shown.extras.on_demand = Some(bounds);
     }
     for index in &mut shown.indexes {
-        // The one that comes has got its place only, though it may be filled by the time it is looked at.
+        // A new index is reported as allocating, even if its backfill has already finished.
         if before.index(&index.schema.name).is_none() {
             (index.status, index.backfilling, index.allocating) =
                 (TableStatus::Creating, true, true);
         }
     }
-    // Nor is one that goes gone yet.
+    // A deleted index is reported as deleting, even if it is already gone.
     let gone = before.indexes.iter();
     let gone = gone.filter(|index| changed.index(&index.schema.name).is_none());
     shown.indexes.extend(gone.cloned().map(|index| Index {
@@ -306,7 +309,7 @@ fn unfinished<'r>(
     (shown, warm)
 }
 
-/// A stream is begun where none runs, and ended where one does.
+/// Rejects enabling a stream that is already enabled, or disabling one that is not.
 fn check_stream(table: &Table, view: Option<StreamView>) -> Result<(), Error> {
     let runs = table
         .stream()
@@ -324,7 +327,7 @@ fn check_stream(table: &Table, view: Option<StreamView>) -> Result<(), Error> {
     }
 }
 
-/// Whether something is asked for that tables here have.
+/// Returns whether the request contains a supported change.
 fn changes_something(request: &Request<'_>) -> bool {
     request.provisioned_throughput.is_some()
         || request.billing_mode.is_some()
@@ -344,7 +347,8 @@ fn changes_something(request: &Request<'_>) -> bool {
         || request.warm_throughput.is_some()
 }
 
-/// There must be something to change; how replicas agree is nothing by itself (ack-api-quirks, DDB-TABLE-257, -449).
+/// Rejects a request without a change. Consistency and witness parameters alone do not count
+/// (ack-api-quirks, DDB-TABLE-257, -449).
 fn check_something(request: &Request<'_>) -> Result<(), Error> {
     let consistency = "MultiRegionConsistency";
     let mut later = of_later(request).into_iter().filter(|(_, given)| *given);
@@ -352,7 +356,7 @@ fn check_something(request: &Request<'_>) -> Result<(), Error> {
     if changes_something(request) || later.any(|(name, _)| !alone.contains(&name)) {
         return Ok(());
     }
-    // What was asked for is not in the list.
+    // DynamoDB's message omits the parameter if the request contains it.
     let consistency = match request.multi_region_consistency {
         Some(_) => String::new(),
         None => format!("{consistency}, "),
@@ -364,8 +368,8 @@ fn check_something(request: &Request<'_>) -> Result<(), Error> {
     )))
 }
 
-/// What the service changes by itself only, and what it does not change together (ack-api-quirks, DDB-TABLE-174, -382, -433: the words, and
-/// which of them win).
+/// Rejects changes that DynamoDB does not allow in the same request. The messages and their
+/// precedence are from ack-api-quirks, DDB-TABLE-174, -382, -433.
 fn check_together(request: &Request<'_>) -> Result<(), Error> {
     let updates = request.global_secondary_index_updates.as_deref();
     let updates = updates.unwrap_or_default();
@@ -398,7 +402,7 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
             "{what} modification must be the only operation in the request"
         )));
     }
-    // Indexes may become warmer with their table.
+    // The warm throughput of indexes may change together with the table's.
     let only_warmer = updates.iter().all(indexes::Update::is_only_warmer);
     let is_provisioned = request.billing_mode.as_deref() == Some("PROVISIONED");
     let wrong = [
@@ -433,7 +437,7 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
     }
 }
 
-/// What no table here has, and whether it is asked for.
+/// Returns the unsupported parameters, and whether the request contains each.
 fn of_later(request: &Request<'_>) -> [(&'static str, bool); 5] {
     [
         ("ReplicaUpdates", request.replica_updates.is_some()),
@@ -464,7 +468,7 @@ fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
     }
 }
 
-/// The change of billing, if there is one.
+/// Validates and returns the requested billing change, if any.
 fn billing(
     table: &Table,
     mode: Option<&str>,

@@ -1,5 +1,6 @@
-//! Vector indexes in `CreateTable` and `UpdateTable`: their checks, in the service's words (recorded from it by
-//! paritysuite/dynamodb-conformance, `error-messages/vectorIndexes` and `vectorSearch/updateLifecycle`, 2026).
+//! Validates the vector indexes in `CreateTable` and `UpdateTable`. The error messages were
+//! recorded from DynamoDB by paritysuite/dynamodb-conformance (`error-messages/vectorIndexes` and
+//! `vectorSearch/updateLifecycle`, 2026).
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,10 @@ use super::indexes::{self, Definitions, Keys, Named, ONE_AT_A_TIME, ProjectionOf
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, Text};
 
-/// Attributes that may narrow the searches of an index.
+/// The maximum number of elements in a search schema.
 const SEARCH_MAX: usize = 20;
 
-/// A vector index as a request describes it.
+/// A vector index definition in a request.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Description<'a> {
@@ -48,7 +49,7 @@ struct Element<'a> {
     search_schema_element_type: Text<'a>,
 }
 
-/// One of `VectorIndexUpdates`.
+/// An element of `VectorIndexUpdates`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Update<'a> {
@@ -94,7 +95,7 @@ pub fn of_new_table(
     Ok(indexes)
 }
 
-/// The service has vector indexes on tables without provisioned units alone.
+/// Checks that the table is on-demand, which DynamoDB requires for vector indexes.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -107,7 +108,7 @@ pub fn check_billing(billing: Billing) -> Result<(), Error> {
     }
 }
 
-/// Indexes of one attribute have as many dimensions.
+/// Checks that all indexes on the same attribute have the same number of dimensions.
 fn check_alike<'v>(all: impl Iterator<Item = &'v VectorSchema>) -> Result<(), Error> {
     let mut known: Vec<&VectorSchema> = Vec::new();
     for vector in all {
@@ -123,7 +124,8 @@ fn check_alike<'v>(all: impl Iterator<Item = &'v VectorSchema>) -> Result<(), Er
     Ok(())
 }
 
-/// A checked index of a table with the hash key `hash`; `known` are attributes that the table has defined already.
+/// Validates an index for a table with the hash key `hash`. `known` are the attributes that the
+/// table already defines.
 fn new_index(
     index: &Description<'_>,
     hash: &KeyAttribute,
@@ -138,7 +140,7 @@ fn new_index(
             "Number of dimensions must be between 1 and {DIMENSIONS_MAX} inclusive."
         )));
     };
-    // The constraints let no other name through.
+    // Input validation has rejected unknown names.
     let distance = Distance::from_name(&index.distance_function).unwrap_or(Distance::Cosine);
     let vector = VectorSchema {
         attribute: index.vector_attribute.attribute_name.to_string(),
@@ -158,7 +160,7 @@ fn new_index(
     })
 }
 
-/// A vector is no key: every item that has the key would be refused.
+/// Rejects a vector attribute that is also a key, because no item could satisfy both types.
 fn check_no_key(
     vector: &VectorSchema,
     hash: &KeyAttribute,
@@ -177,7 +179,7 @@ fn check_no_key(
     Ok(())
 }
 
-/// An attribute is to be a vector and a key.
+/// Returns the error for an attribute that is used both as a vector and as a key.
 pub fn conflicting(attribute: &str) -> Error {
     Error::invalid(format_args!(
         "Conflicting attribute definition for '{attribute}'. A vector attribute can't be a key attribute."
@@ -228,7 +230,8 @@ fn search(
     Ok(search)
 }
 
-/// Checks `VectorIndexUpdates` by themselves; yields how many indexes they make or delete.
+/// Validates `VectorIndexUpdates` without the table. Returns the number of indexes that they create
+/// or delete.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -251,8 +254,9 @@ pub fn check_updates(updates: &[Update<'_>]) -> Result<usize, Error> {
     Ok(updates.len())
 }
 
-/// While a vector index is on its way no other index comes or goes, and it goes itself once it is being filled. The service says so
-/// before it says that the table is being updated.
+/// Rejects the creation or deletion of other indexes while a vector index is changing. That index
+/// itself may be deleted once its backfill has started. DynamoDB reports this before it reports
+/// that the table is being updated.
 ///
 /// # Errors
 /// [`Error::ResourceInUse`], [`Error::LimitExceeded`].
@@ -278,7 +282,7 @@ pub fn check_phase(updates: &[Update<'_>], others: bool, table: &Table) -> Resul
     }
 }
 
-/// The change of a table that checked `VectorIndexUpdates` ask for; one at most.
+/// Converts validated `VectorIndexUpdates` to at most one index creation or deletion.
 ///
 /// # Errors
 /// [`Error::Validation`], [`Error::ResourceNotFound`], [`Error::LimitExceeded`].

@@ -1,4 +1,4 @@
-//! What `PutItem`, `UpdateItem` and `DeleteItem` share.
+//! Shared code of `PutItem`, `UpdateItem` and `DeleteItem`.
 
 use kv_core::api::{self, Returns, Write, Written};
 use kv_core::tables::Table;
@@ -17,9 +17,13 @@ use crate::dynamo::output;
 use crate::dynamo::throttle::Throttle;
 use crate::dynamo::values::{Layer, is_nested_late};
 
-/// Who asks for a write. The service checks what its API sends, up to where the table is needed, in a newer layer, which counts what it finds
-/// as the check of shapes does. It came in June 2026 and by October 31 of 33 regions had it (paritysuite/dynamodb-conformance,
-/// `error-messages/{putItem,updateItem,deleteItem,valueLayers}` and its `registry/splits.json`; moto's tests against the service say the same).
+/// The origin of a write, which determines its validation and error messages.
+///
+/// DynamoDB validates direct requests in a newer layer, up to the point where it needs the table.
+/// That layer prefixes messages with an error count, as input validation does. It appeared in June
+/// 2026, and 31 of 33 regions had it by October. Sources: paritysuite/dynamodb-conformance
+/// (`error-messages/{putItem,updateItem,deleteItem,valueLayers}` and `registry/splits.json`),
+/// confirmed by moto's tests against DynamoDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Surface {
     Api,
@@ -28,7 +32,7 @@ pub(super) enum Surface {
 }
 
 impl Surface {
-    /// The layer that reads its values.
+    /// Returns the layer that validates the values.
     pub(super) fn layer(self) -> Layer {
         match self {
             Surface::Api => Layer::Current,
@@ -36,7 +40,7 @@ impl Surface {
         }
     }
 
-    /// The limits of its expressions: a statement has one of its own.
+    /// Returns the limits for expressions. A statement has its own size limit instead.
     pub(super) fn limits(self) -> Limits {
         match self {
             Surface::Api => Limits::DynamoDb,
@@ -44,7 +48,7 @@ impl Surface {
         }
     }
 
-    /// The request in a body, and what `parse` makes of it without its table ([`read_and`]).
+    /// Deserializes a request and validates it with `parse`, without the table (see [`read_and`]).
     pub(super) fn read<'b, T: Deserialize<'b>, P>(
         self,
         input: &'static Structure,
@@ -56,8 +60,8 @@ impl Surface {
         })
     }
 
-    /// What a body is refused with before the table is looked at. Bodies with values nested very deep are still the older layer's, which
-    /// doesn't count.
+    /// Adds the error count to a validation error that precedes the table lookup. Bodies with very
+    /// deeply nested values are handled by the older layer, which adds no count.
     pub(super) fn refused(self, error: Error, body: &[u8]) -> Error {
         match error {
             Error::Validation(message) if self == Surface::Api && !is_nested_late(body, 1) => {
@@ -68,7 +72,7 @@ impl Surface {
     }
 }
 
-/// A write of a whole item yields no more than the old one.
+/// Checks `ReturnValues` of a put or a delete, which can return only the old item.
 pub(super) fn check_returns_old(text: Option<&str>) -> Result<(), Error> {
     match text {
         None | Some("ALL_OLD" | "NONE") => Ok(()),
@@ -78,7 +82,7 @@ pub(super) fn check_returns_old(text: Option<&str>) -> Result<(), Error> {
     }
 }
 
-/// `ReturnValues`, checked against its enum before.
+/// Converts a `ReturnValues` that has already been validated.
 pub(super) fn returns(text: Option<&str>) -> Returns {
     match text {
         Some("ALL_OLD") => Returns::AllOld,
@@ -89,12 +93,12 @@ pub(super) fn returns(text: Option<&str>) -> Returns {
     }
 }
 
-/// Whether a write is to answer what it costs in the table's indexes.
+/// Returns whether a write must report its consumed capacity per index.
 pub(super) fn counts_indexes(table: &Table, report: Report) -> bool {
     report != Report::None && !table.indexes.is_empty()
 }
 
-/// The item collection that a write touched, of a table with local indexes.
+/// The item collection that a write modified in a table with local indexes.
 #[derive(Debug, PartialEq)]
 pub(super) struct Collection {
     name: String,
@@ -102,7 +106,7 @@ pub(super) struct Collection {
 }
 
 impl Collection {
-    /// As `ReturnItemCollectionMetrics` asks, for an encoded key.
+    /// Returns the collection of an encoded key if `ReturnItemCollectionMetrics` requests it.
     pub(super) fn of(table: &Table, key: &[u8], asked: Option<&str>) -> Option<Self> {
         if asked != Some("SIZE") || !table.has_local_indexes() {
             return None;
@@ -112,7 +116,7 @@ impl Collection {
         Some(Collection { name, value })
     }
 
-    /// Writes its metrics; `bytes` are what it is known to have.
+    /// Writes the collection's metrics. `bytes` is its known size.
     fn write(&self, bytes: u64, out: &mut Vec<u8>) {
         let gigabytes = (bytes >> 30) as f64;
         output::object(out, |o| {
@@ -127,7 +131,7 @@ impl Collection {
     }
 }
 
-/// Writes the metrics of a table's collections that one request touched, each once.
+/// Writes the metrics of each distinct collection that a request modified in one table.
 pub(super) fn write_collections<'c>(
     touched: impl Iterator<Item = (&'c Collection, u64)>,
     out: &mut Vec<u8>,
@@ -142,10 +146,10 @@ pub(super) fn write_collections<'c>(
     output::array(out, all, |(one, bytes), out| one.write(bytes, out));
 }
 
-/// Has a write done.
+/// Sends a write to the cluster.
 ///
 /// # Errors
-/// The cluster's; a throttle names what of the table it is about.
+/// Errors from the database. A throttling error names the affected table or index.
 pub(super) async fn send<D: Database>(
     context: &Context<'_, D>,
     table: &Table,
@@ -160,7 +164,7 @@ pub(super) async fn send<D: Database>(
     })
 }
 
-/// Writes the answer to a write.
+/// Writes the response to a write.
 pub(super) fn answer(
     written: &Written,
     report: Report,

@@ -1,4 +1,4 @@
-//! Units and bounds of the throughput of indexes.
+//! The provisioned throughput, on-demand limits and warm throughput of indexes.
 
 use super::*;
 
@@ -115,7 +115,7 @@ async fn units_of_indexes_come_and_go_with_those_of_their_table() {
         words.starts_with("The provisioned throughput for the index one will not change. The requested value equals the current value."),
         "{words}"
     );
-    // What is asked for beside a new index is done too.
+    // An update in the same request as an index creation is applied too.
     let third = with(
         index("three", "a", None, all()),
         json!({"ProvisionedThroughput": units(4)}),

@@ -1,4 +1,4 @@
-//! How indexes and expiry are defined, changed and described.
+//! Defining, updating and describing indexes and TTL.
 
 use super::*;
 
@@ -26,8 +26,8 @@ async fn tables_with_indexes_are_described() {
     assert!(arn.ends_with(":table/t_indexed/index/of_c"), "{arn}");
 }
 
-/// The service sorts them (ack-api-quirks, DDB-TABLE-125, tried out with a global index), and Terraform replaces a table whose local index shows
-/// others than it sent, in its order.
+/// DynamoDB sorts the projected attributes of a global index (ack-api-quirks, DDB-TABLE-125).
+/// Terraform replaces a table if a local index reports them in a different order than it sent.
 #[tokio::test]
 async fn only_a_local_index_shows_what_it_projects_in_the_order_of_the_request() {
     let server = Server::start().await;
@@ -90,7 +90,7 @@ async fn bad_indexes_are_refused() {
     }
 }
 
-/// As a catalogue of the service's messages of October 2026 has them.
+/// The messages are from a catalogue of DynamoDB's messages of October 2026.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_keys_of_several_attributes_are_refused() {
     let server = Server::start().await;
@@ -176,7 +176,7 @@ async fn changes_of_indexes_are_refused_in_the_services_words() {
     assert_eq!(name, "ResourceNotFoundException");
 }
 
-/// The words as tried out on the service in October 2026 (ack-api-quirks, DDB-TABLE-149, -161, -165, -444).
+/// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-149, -161, -165, -444).
 #[tokio::test]
 async fn an_index_goes_once() {
     let server = Server::start().await;
@@ -205,7 +205,7 @@ async fn an_index_goes_once() {
         let index = table.indexes.last_mut().expect("of_d");
         index.status = TableStatus::Active;
     });
-    // It is gone at once here, and told of all the same.
+    // The test database deletes the index immediately, but the response still lists it.
     let answer = server.call("UpdateTable", delete.clone()).await;
     let told = &answer["TableDescription"];
     assert_eq!(told["TableStatus"], "UPDATING");

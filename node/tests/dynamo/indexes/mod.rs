@@ -1,4 +1,4 @@
-//! Secondary indexes as requests see them: definitions, reads, and what is refused in the service's words.
+//! Secondary indexes: their `definitions`, `capacity`, `reads` and `writes`.
 
 mod capacity;
 mod definitions;
@@ -27,7 +27,8 @@ fn all() -> Value {
     json!({"ProjectionType": "ALL"})
 }
 
-/// Table `t`: keys a and b, local indexes on c (ALL) and on d (KEYS_ONLY), global ones on c (INCLUDE e) and on (d, c) (ALL).
+/// Returns the definition of `t_indexed`, with the key (a, b), local indexes on c (ALL) and d
+/// (KEYS_ONLY), and global indexes on c (INCLUDE e) and (d, c) (ALL).
 fn table() -> Value {
     let mut table = create(
         "t_indexed",

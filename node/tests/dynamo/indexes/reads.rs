@@ -37,7 +37,7 @@ async fn local_indexes_sort_project_and_fetch() {
     );
 }
 
-/// Else a page of small entries could stand for gigabytes of items.
+/// Otherwise, a page of small index entries could fetch gigabytes of items.
 #[tokio::test(flavor = "multi_thread")]
 async fn fetched_items_fill_a_page_too() {
     let server = filled().await;
@@ -111,7 +111,7 @@ async fn what_an_index_can_not_give_is_refused() {
             .invalid("Query", with(query("of_c", "c", "z"), more), words)
             .await;
     }
-    // Not even where the items are fetched from the table.
+    // The filter is rejected even if the items are fetched from the table.
     let words = "One or more parameter values were invalid: Secondary index by_d does not project one or more filter attributes: [f]";
     for fetched in [
         json!({"Select": "ALL_ATTRIBUTES"}),
@@ -138,14 +138,14 @@ async fn what_an_index_can_not_give_is_refused() {
         .await;
 }
 
-/// It is no mistake of a scan, as in DynamoDB Local 2.6.
+/// A scan accepts such a filter, as in DynamoDB Local 2.6.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_index_does_not_project_is_missing_for_the_filter_of_a_scan() {
     let server = filled().await;
     for (index, select, count) in [
         ("of_c", "ALL_PROJECTED_ATTRIBUTES", 0),
         ("by_d", "ALL_PROJECTED_ATTRIBUTES", 0),
-        // Items are fetched whole.
+        // This fetches the whole items.
         ("by_d", "ALL_ATTRIBUTES", 3),
     ] {
         let scan = json!({
@@ -157,7 +157,7 @@ async fn what_an_index_does_not_project_is_missing_for_the_filter_of_a_scan() {
     }
 }
 
-/// Neither of the table nor of an index, whichever of them is read.
+/// This applies to the keys of the table and of all indexes, whichever is read.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_path_leads_into_a_key() {
     let server = filled().await;
@@ -283,7 +283,7 @@ async fn a_global_key_may_have_several_attributes_a_part() {
     ] {
         server.invalid("Query", request, words).await;
     }
-    // As moto's test has it, which passes against the service.
+    // Taken from moto's test, which passes against DynamoDB.
     let conditions = |tests: &[(&str, &str, &str)]| {
         let tests = tests.iter().map(|(name, operator, value)| {
             let test =

@@ -1,8 +1,8 @@
-//! What indexes mean for writes: sizes, keys, item collections.
+//! The effects of indexes on writes: item sizes, key validation and item collections.
 
 use super::*;
 
-/// The developer guide counts an item's entries in local indexes for its 400 KB.
+/// According to the developer guide, an item's local index entries count towards its 400 KB.
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_in_local_indexes_count_for_the_size_of_an_item() {
     let server = Server::start().await;
@@ -16,7 +16,7 @@ async fn entries_in_local_indexes_count_for_the_size_of_an_item() {
             "Item": {"a": {"S": "k"}, "b": {"S": "1"}, name: {"S": "1"}, "v": {"S": "x".repeat(bytes)}},
         })
     };
-    // Names and values but that of v take seven bytes, in the index as in the table.
+    // All names and values except the value of v take seven bytes, in the index and in the table.
     let largest = 200 * 1024 - 7;
     server.call("PutItem", put("c", largest)).await;
     let words = "Item size has exceeded the maximum allowed size";
@@ -214,7 +214,7 @@ async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
     );
 }
 
-/// On one thread, which knows the expressions from the table that they were right for.
+/// Runs on one thread, whose cache holds the expressions from a table for which they were valid.
 #[tokio::test]
 async fn expressions_that_were_right_before_are_held_against_the_keys_again() {
     let server = filled().await;

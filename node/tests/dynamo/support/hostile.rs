@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::memory::Memory;
 
-/// The promise of the documentation.
+/// The documented memory limit per request.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// A thread evaluates one item at a time without a reservation. It holds a few decoded copies and
 /// the JSON of that item, so this is a multiple of the item's JSON as it was stored.
@@ -21,9 +21,9 @@ const SCRATCH_FACTOR: usize = 32;
 const SCRATCH_BYTES: usize = 256 << 10;
 /// An update may copy the values of its request until they fill an item.
 const UPDATE_BYTES: usize = 20 << 20;
-/// To show an invalid value in an error, its start is parsed into a tree.
+/// To quote an invalid value in an error, its start is parsed into a tree.
 const TREE_BYTES: usize = 3 << 19;
-/// An error may repeat so much of a request. JSON escapes make a byte up to six.
+/// The largest error response. It can quote the request, and escaping grows a byte up to sixfold.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// A node with the table `hash`, whose key is the string `a`.

@@ -1,5 +1,5 @@
-//! A database of one node in memory, on the same pure code as the real one. Its tables have two partitions, cut in the
-//! middle of the ring, so that pages end at a border.
+//! An in-memory, single-node database that uses the same pure code as the real one. Each table has
+//! two partitions, split at the middle of the ring, so that pages end at a boundary.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -36,40 +36,40 @@ use tokio::sync::Barrier;
 /// The writes of a committed transaction, and the billed size of each item.
 type Done = (Vec<Write>, Vec<u64>);
 
-/// When tables are made, wall clock, ms.
+/// The creation time of all tables, in milliseconds since 1970.
 pub const MADE_MS: u64 = 1_700_000_000_500;
 
 #[derive(Debug, Default)]
 pub struct Memory {
     rows: Mutex<Rows>,
     tables: Mutex<BTreeMap<(String, String), Arc<Table>>>,
-    /// Tables that were changed elsewhere, as they are known here until somebody asks for what is new.
+    /// This node's stale copies of tables that were changed elsewhere. Catching up clears them.
     known: Mutex<BTreeMap<(String, String), Arc<Table>>>,
     clock: AtomicU64,
-    /// Every second write finds no room.
+    /// Throttles every second write.
     pub throttles: AtomicBool,
     /// The metadata group has no leader.
     pub lacks_metadata_leader: AtomicBool,
     /// The metadata leader responds, but its changes do not reach this node.
     pub lags_behind_metadata: AtomicBool,
-    /// What every item collection is said to have.
+    /// The reported size of every item collection.
     pub collection_bytes: AtomicU64,
-    /// All writes are refused with this.
+    /// If set, all writes fail with this error.
     pub refuses: Mutex<Option<Error>>,
-    /// All transactions that write are ended with this.
+    /// If set, all write transactions fail with this error.
     pub ends_transactions: Mutex<Option<TransactError>>,
-    /// Transactions done, by token.
+    /// The committed transactions, by request token.
     tokens: Mutex<BTreeMap<String, Done>>,
-    /// Partitions as far as they have change logs.
+    /// The partitions that have change logs.
     pub logged: Mutex<Logged>,
-    /// Partitions answer what they have of their change logs only once as many are asked.
+    /// If set, change log reads wait at this barrier, which tests that they run concurrently.
     pub together: Mutex<Option<Arc<Barrier>>>,
-    /// The wall clock is so much ahead, ms.
+    /// How far the wall clock is advanced, in milliseconds.
     pub ahead_ms: AtomicU64,
 }
 
-/// What partitions keep of their change logs, by group; and which of them are known, with the range versions that are: at first, and once
-/// somebody has asked for what is new.
+/// The change log state of each partition, by group. `known` lists the (group, range version) pairs
+/// in this node's metadata. Catching up replaces them with `newest`.
 #[derive(Debug, Default)]
 pub struct Logged {
     pub logs: BTreeMap<u64, LogState>,
@@ -105,7 +105,7 @@ impl Reader for Rows {
 }
 
 impl Memory {
-    /// Writes to the change log of a partition that an item was made at a time.
+    /// Appends the creation of an item at `wall_ms` to the change log of a partition.
     pub fn log(&self, group: u64, position: &Bytes, wall_ms: u64, item: &[u8]) {
         let change = Change {
             stamp: Hybrid::from_wall(wall_ms).0,
@@ -146,13 +146,13 @@ impl Memory {
         }
     }
 
-    /// The table of this id.
+    /// Returns the table with this ID.
     fn by_id(&self, id: u64) -> Option<Arc<Table>> {
         let tables = self.tables.lock();
         tables.values().find(|table| table.id.0 == id).cloned()
     }
 
-    /// Another node changes a table, and this one has yet to hear of it.
+    /// Simulates a change by another node that has not reached this node yet.
     pub fn change_elsewhere(&self, name: &str, change: impl FnOnce(&mut Table)) {
         let key = (default_account(), name.to_owned());
         let before = self.tables.lock().get(&key).cloned();
@@ -229,7 +229,7 @@ impl Database for Memory {
         Ok(later.take(limit).cloned().collect())
     }
 
-    /// Streams go with their tables here.
+    /// This database deletes streams together with their tables.
     fn deleted_tables(&self, _: &str, _: Option<&str>) -> Vec<Arc<Table>> {
         Vec::new()
     }
@@ -488,7 +488,7 @@ impl Database for Memory {
         })
     }
 
-    /// Indexes are written with their table.
+    /// Indexes are written synchronously, so there is nothing to wait for.
     async fn settle_indexes(&self, _: u64, _: Instant) {}
 
     fn partitions(&self, _: u64) -> Vec<(u64, u64)> {

@@ -1,4 +1,7 @@
-//! A server on a free port, a client for it, and a table to play with.
+//! A test server on a free port, with a client and helpers that create tables.
+//!
+//! - `memory`: the in-memory database.
+//! - `hostile`: a generator of requests that expand in memory.
 
 pub mod hostile;
 pub mod memory;
@@ -19,7 +22,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use memory::Memory;
 
-/// Passes where no keys are configured.
+/// A signature that is accepted when no keys are configured.
 pub const ANY_SIGNATURE: &str = "AWS4-HMAC-SHA256 Credential=any/20300101/eu-test-1/dynamodb/aws4_request, SignedHeaders=host, Signature=00";
 
 pub struct Server {
@@ -30,7 +33,7 @@ pub struct Server {
     _stop: DropGuard,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
@@ -79,14 +82,14 @@ impl Server {
         }
     }
 
-    /// The metrics as they are scraped.
+    /// Returns the metrics in the Prometheus text format.
     pub fn metrics(&self) -> String {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("written");
         text
     }
 
-    /// Sends a request as it is.
+    /// Sends a request unchanged.
     pub async fn send(&self, request: Request<Full<Bytes>>) -> Answer {
         let response = self.client.request(request).await.expect("an answer");
         let (parts, body) = response.into_parts();
@@ -98,7 +101,7 @@ impl Server {
         }
     }
 
-    /// A request with these headers and this body.
+    /// Sends a request with these headers and this body.
     pub async fn raw(
         &self,
         method: Method,
@@ -116,7 +119,7 @@ impl Server {
         self.send(request.body(body).expect("a request")).await
     }
 
-    /// Calls an operation with a text.
+    /// Calls an operation with a raw body.
     pub async fn call_text(&self, operation: &str, body: &str) -> Answer {
         let target = target(operation);
         let headers = [
@@ -128,14 +131,14 @@ impl Server {
         self.raw(Method::POST, "/", &headers, body).await
     }
 
-    /// Calls an operation that succeeds.
+    /// Calls an operation and expects it to succeed.
     pub async fn call(&self, operation: &str, body: Value) -> Value {
         let answer = self.call_text(operation, &body.to_string()).await;
         assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
         answer.json()
     }
 
-    /// Calls an operation that is refused; yields the exception's name and message.
+    /// Calls an operation and expects it to fail. Returns the exception's name and message.
     pub async fn refused(&self, operation: &str, body: Value) -> (String, String) {
         let answer = self.call_text(operation, &body.to_string()).await;
         assert_ne!(answer.status, 200, "{operation} {body}: {}", answer.text);
@@ -151,7 +154,7 @@ impl Server {
         )
     }
 
-    /// Expects a `ValidationException` of these words.
+    /// Expects a `ValidationException` with this message.
     pub async fn invalid(&self, operation: &str, body: Value, message: &str) {
         let refused = self.refused(operation, body).await;
         assert_eq!(
@@ -161,20 +164,20 @@ impl Server {
         );
     }
 
-    /// Table `hash`: key `a`, a string.
+    /// Creates the table `hash`, with the string key `a`.
     pub async fn hash_table(&self) {
         self.call("CreateTable", create("hash", &[("a", "S")]))
             .await;
     }
 
-    /// Table `range`: keys `a`, a string, and `b`, a number.
+    /// Creates the table `range`, with the string hash key `a` and the number range key `b`.
     pub async fn range_table(&self) {
         self.call("CreateTable", create("range", &[("a", "S"), ("b", "N")]))
             .await;
     }
 }
 
-/// What names an operation in a request's header.
+/// Returns the `X-Amz-Target` header of an operation.
 pub fn target(operation: &str) -> String {
     let service = match operation {
         "DescribeStream" | "GetShardIterator" | "GetRecords" => "DynamoDBStreams_20120810",
@@ -183,7 +186,7 @@ pub fn target(operation: &str) -> String {
     format!("{service}.{operation}")
 }
 
-/// The input of a `CreateTable`.
+/// Returns the body of a `CreateTable` request.
 pub fn create(name: &str, keys: &[(&str, &str)]) -> Value {
     let definitions: Vec<Value> = keys
         .iter()

@@ -1,11 +1,11 @@
-//! Secondary indexes in `CreateTable` and `UpdateTable`: how requests describe them, and their checks, in the service's order.
+//! Validates the secondary indexes in `CreateTable` and `UpdateTable`, in DynamoDB's order.
 //!
-//! ```text
-//!   CreateTable ─► new_table: all indexes together ─┬─► new_index: one by itself
-//!   UpdateTable ─► updates: one that comes or goes ─┘
-//!         both  ─► throughput: units, bounds and warmth
-//! ```
-//! Vector indexes have a file of their own ([`vectors`](super::vectors)).
+//! - `new_table`: checks across all indexes of a `CreateTable`.
+//! - `updates`: index creations, deletions and updates in an `UpdateTable`.
+//! - `new_index`: checks of a single new index, used by both.
+//! - `throughput`: provisioned, on-demand and warm throughput, used by both.
+//!
+//! Vector indexes are handled in [`vectors`](super::vectors).
 
 mod new_index;
 mod new_table;
@@ -23,7 +23,7 @@ pub use new_table::of_new_table;
 pub use throughput::{check_units, kept_of_new, kept_of_old};
 pub use updates::{ONE_AT_A_TIME, change, check_known, check_may_go, check_updates};
 
-/// An index as a request describes it.
+/// An index definition in a request.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Description<'a> {
@@ -47,7 +47,7 @@ pub struct ProjectionOf<'a> {
     non_key_attributes: Option<Vec<Text<'a>>>,
 }
 
-/// One of `GlobalSecondaryIndexUpdates`.
+/// An element of `GlobalSecondaryIndexUpdates`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Update<'a> {
@@ -60,7 +60,7 @@ pub struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Whether nothing is asked for but that an index takes more at once.
+    /// Returns whether the update changes nothing but the warm throughput of an index.
     pub fn is_only_warmer(&self) -> bool {
         let update = self.update.as_ref();
         update.is_some_and(|update| {
@@ -80,7 +80,7 @@ pub struct NewUnits<'a> {
 }
 
 impl NewUnits<'_> {
-    /// Whether nothing is asked for.
+    /// Returns whether the update requests no change.
     fn is_empty(&self) -> bool {
         self.provisioned_throughput.is_none()
             && self
@@ -97,7 +97,7 @@ pub struct Named<'a> {
     pub index_name: Text<'a>,
 }
 
-/// The attributes that a request defines.
+/// The `AttributeDefinitions` of a request.
 pub struct Definitions<'d, 'a>(pub &'d [Definition<'a>]);
 
 impl Definitions<'_, '_> {
@@ -116,7 +116,7 @@ impl Definitions<'_, '_> {
     }
 }
 
-/// The table that indexes are for.
+/// The key attribute names of the indexed table.
 pub struct Keys<'k> {
     pub hash: &'k str,
     pub range: Option<&'k str>,

@@ -1,4 +1,4 @@
-//! One new index by itself, whether its table is new or not: its key, its projection, and whether it has units as its table has.
+//! Validates a single index of a new or an existing table: its key, projection and billing mode.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,11 @@ use super::super::vectors;
 use super::{Definitions, Description, Keys, ProjectionOf};
 use crate::dynamo::error::Error;
 
-/// Attributes that one part of a global index's key may have.
+/// The maximum number of attributes in the hash key or the range key of a global index.
 const PARTS_MAX: usize = 4;
 
-/// The key of an index as far as both kinds agree: attributes are defined, distinct, and hash before range.
+/// Validates the key of a local or global index: its attributes are defined and distinct, and the
+/// hash attributes come first. Returns the hash and the range attributes.
 pub(super) fn check_keys(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
@@ -60,7 +61,7 @@ pub(super) fn check_keys(
     Ok((attributes(&keys[..hashes]), attributes(ranges)))
 }
 
-/// No attribute is in a key twice.
+/// Rejects a key that contains an attribute twice.
 fn check_distinct(names: &[&str]) -> Result<(), Error> {
     let distinct: BTreeSet<&str> = names.iter().copied().collect();
     match (distinct.len() == names.len(), names.len()) {
@@ -74,7 +75,8 @@ fn check_distinct(names: &[&str]) -> Result<(), Error> {
     }
 }
 
-/// Of a key that may have several attributes a part (the words are those of a catalogue of the service's messages of October 2026).
+/// Validates a multi-attribute key. The error messages are from a catalogue of DynamoDB's messages
+/// of October 2026.
 fn check_parts(hashes: usize, ranges: usize, ordered: bool) -> Result<(), Error> {
     if !ordered {
         return Err(Error::invalid(
@@ -92,7 +94,7 @@ fn check_parts(hashes: usize, ranges: usize, ordered: bool) -> Result<(), Error>
     }
 }
 
-/// An attribute has one type in all keys of a table.
+/// Checks that each attribute has the same type in all keys of the table.
 pub(super) fn check_kinds(new: &NewIndex, table: &Table) -> Result<(), Error> {
     let known = table.defined();
     let hash = new.hash.iter().map(|key| (key, "HASH"));
@@ -107,7 +109,7 @@ pub(super) fn check_kinds(new: &NewIndex, table: &Table) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses an attribute, named with its role, that is known by another type.
+/// Rejects an attribute that is already defined with another type. `role` is `HASH` or `RANGE`.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -211,7 +213,7 @@ pub(super) fn local_index(
     })
 }
 
-/// An index for a table that is there.
+/// Validates a global index for an existing table.
 pub(super) fn global_index(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
@@ -227,7 +229,7 @@ pub(super) fn global_index(
     global_index_of(index, definitions, table, names, false)
 }
 
-/// A global index; the service has its own words for its units if the table is new.
+/// Validates a global index. DynamoDB's throughput errors differ for new and existing tables.
 pub(super) fn global_index_of(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,

@@ -1,4 +1,5 @@
-//! The indexes of a new table, all together: how many there are, and that every attribute that is defined is used.
+//! Validates the indexes of a new table together: their number, and that all defined attributes are
+//! used.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub fn of_new_table(
     billing: Billing,
 ) -> Result<Vec<NewIndex>, Error> {
     if vectors.is_none() {
-        // Before all else that may be wrong with an index but its key (ack-api-quirks, DDB-TABLE-127).
+        // Unused definitions are reported after key errors, but before other index errors
+        // (ack-api-quirks, DDB-TABLE-127).
         let described = || {
             let local = local.unwrap_or_default().iter().map(|index| (index, false));
             let global = global.unwrap_or_default().iter();
@@ -89,7 +91,8 @@ pub fn of_new_table(
     Ok(indexes)
 }
 
-/// Attributes that neither the table's key nor an index uses must not be defined; `keys` are those of the indexes.
+/// Rejects definitions that neither the table's key nor an index uses. `keys` are the attributes
+/// that the indexes use.
 fn check_all_used<'k>(
     table: &Keys<'k>,
     definitions: &Definitions<'_, '_>,
@@ -118,9 +121,10 @@ fn check_all_used<'k>(
     )))
 }
 
-/// The service lists these as a `HashSet` of Java has them: by the lower bits of their hashes (ack-api-quirks, DDB-TABLE-127).
+/// Sorts names in the iteration order of a Java `HashSet`, by the low bits of their hashes, as
+/// DynamoDB lists them (ack-api-quirks, DDB-TABLE-127).
 fn in_java_order(names: &mut [&str]) {
-    /// Of a new set, which is doubled once three quarters are full.
+    /// The initial capacity. It doubles when the set is more than three quarters full.
     const BUCKETS: usize = 16;
     let mut buckets = BUCKETS;
     while names.len() * 4 > buckets * 3 {

@@ -1,4 +1,4 @@
-//! What indexes take: units where their table has units, else bounds; and how much at once.
+//! Validates the provisioned throughput, on-demand limits and warm throughput of indexes.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,11 @@ use super::{Description, Update};
 use crate::dynamo::describe::{billing_of, warm_of};
 use crate::dynamo::error::Error;
 
-/// What new indexes are to take at once and at most, as their descriptions ask for it; kept with the table.
+/// Returns the warm throughput and the on-demand limits to store for new indexes.
 ///
 /// # Errors
-/// [`Error::Validation`]: less than they take anyway, or bounds where there are units.
+/// [`Error::Validation`] if the warm throughput is below its initial value, or if a provisioned
+/// index has on-demand limits.
 pub fn kept_of_new<'d, 'a: 'd>(
     described: impl IntoIterator<Item = &'d Description<'a>>,
     made: &[NewIndex],
@@ -38,10 +39,10 @@ pub fn kept_of_new<'d, 'a: 'd>(
     Ok(parts)
 }
 
-/// As [`kept_of_new`], of indexes that are changed; `billing` is what their table is to have.
+/// Like [`kept_of_new`], for updated indexes. `billing` is the table's mode after the update.
 ///
 /// # Errors
-/// As of [`kept_of_new`].
+/// See [`kept_of_new`].
 pub fn kept_of_old(
     updates: &[Update<'_>],
     table: &Table,
@@ -76,14 +77,15 @@ fn says_something(part: &Part) -> bool {
     part.warm.is_some() || part.on_demand.is_some()
 }
 
-/// An index whose table is paid by request is to get what it can't have, or nothing.
+/// Returns the error for an index update of an on-demand table that is empty or provisions units.
 pub(super) fn only_bounds(name: &str) -> Error {
     Error::invalid(format_args!(
         "The only Updates for index: {name} when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, WarmThroughput"
     ))
 }
 
-/// Units of an index that are asked for: its table has units too, and it has others.
+/// Validates new provisioned units of an index. The table must be provisioned, and the units must
+/// change.
 pub(super) fn new_units(
     index: &Index,
     asked: Throughput,
@@ -93,7 +95,7 @@ pub(super) fn new_units(
     let name = &index.schema.name;
     match (billing, asked.billing()?) {
         (Billing::PayPerRequest, _) => Err(only_bounds(name)),
-        // The service refuses this too (go-to-k/cdkd pull request 1642).
+        // DynamoDB rejects this too (go-to-k/cdkd pull request 1642).
         (_, same @ Billing::Provisioned { read, write }) if same == billing_of(table, index) => {
             Err(table_checks::unchanged(Some(name), read, write))
         }
@@ -101,7 +103,8 @@ pub(super) fn new_units(
     }
 }
 
-/// A table that comes to have units needs them for all its global indexes, too (in the words of awslabs/dynein issue 228).
+/// Checks that a switch to provisioned billing specifies units for all global indexes. The error
+/// message is from awslabs/dynein issue 228.
 ///
 /// # Errors
 /// [`Error::Validation`].

@@ -1,4 +1,4 @@
-//! `GlobalSecondaryIndexUpdates`: an index that comes to a table that is there or goes from it, and new units of others.
+//! `GlobalSecondaryIndexUpdates`: creates, deletes and updates the indexes of an existing table.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use super::{Definitions, Update};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
 
-/// The words for a second index that comes or goes.
+/// The error message for creating or deleting more than one index at a time.
 pub const ONE_AT_A_TIME: &str = "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";
 
-/// Checks `GlobalSecondaryIndexUpdates` and `VectorIndexUpdates` against themselves.
+/// Validates `GlobalSecondaryIndexUpdates` and `VectorIndexUpdates` without the table.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -51,7 +51,7 @@ pub fn check_updates(updates: &[Update<'_>], vectors: &[vectors::Update<'_>]) ->
                 ));
             }
         }
-        // Before it is known whether the index is there, or its table (ack-api-quirks, DDB-TABLE-457).
+        // This error precedes those for a missing index or table (ack-api-quirks, DDB-TABLE-457).
         if let Some(update) = &update.update
             && update.warm_throughput.as_ref().is_some_and(Warm::is_empty)
         {
@@ -68,7 +68,7 @@ pub fn check_updates(updates: &[Update<'_>], vectors: &[vectors::Update<'_>]) ->
     Ok(())
 }
 
-/// The global index that is to be changed.
+/// Looks up the global index to change. `change` is the verb for the error message.
 fn global<'t>(table: &'t Table, name: &str, change: &str) -> Result<&'t Index, Error> {
     match table.index(name) {
         Some(index) if index.schema.is_local() || index.is_vector() => Err(Error::validation(
@@ -82,7 +82,8 @@ fn global<'t>(table: &'t Table, name: &str, change: &str) -> Result<&'t Index, E
     }
 }
 
-/// An index may be deleted while it is filled, but not before (API reference, `Backfilling`), and once (ack-api-quirks, DDB-TABLE-149, -444).
+/// Checks that an index may be deleted. That is possible during its backfill but not before (API
+/// reference, `Backfilling`), and only once (ack-api-quirks, DDB-TABLE-149, -444).
 ///
 /// # Errors
 /// [`Error::ResourceInUse`].
@@ -102,10 +103,11 @@ pub fn check_may_go(index: &Index, table: &Table) -> Result<(), Error> {
     }
 }
 
-/// New units of indexes, by name.
+/// New provisioned units by index name.
 type Units = Vec<(String, Billing)>;
 
-/// The change of a table that checked `GlobalSecondaryIndexUpdates` ask for: an index that comes or goes, and new units of others.
+/// Converts validated `GlobalSecondaryIndexUpdates` to at most one index creation or deletion, and
+/// new units for other indexes.
 ///
 /// # Errors
 /// [`Error::Validation`], [`Error::ResourceNotFound`].
@@ -161,7 +163,8 @@ pub fn change(
     Ok((change, units))
 }
 
-/// New units are for an index that is there; the service has other words for this than for one that is to be deleted.
+/// Checks that all updated indexes exist. DynamoDB reports this separately from a missing index in
+/// a deletion.
 ///
 /// # Errors
 /// [`Error::ResourceNotFound`].

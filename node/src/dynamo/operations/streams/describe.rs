@@ -28,7 +28,7 @@ struct Request<'a> {
     shard_filter: Option<ShardFilter<'a>>,
 }
 
-/// Only the children of a shard are wanted.
+/// Restricts the result to the children of a shard.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ShardFilter<'a> {
@@ -36,7 +36,8 @@ struct ShardFilter<'a> {
     shard_id: Option<Text<'a>>,
 }
 
-/// While a table is made or changed, its stream is too; unless an index of the table is what takes the time, and all partitions log for the stream.
+/// Returns the status of a stream. The latest stream is in transition while its table is being
+/// created or updated, unless the delay is due to an index and all partitions log for the stream.
 fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, LogState>) -> &'static str {
     let is_latest = table.stream().is_some_and(|latest| latest.id == stream.id);
     let changes = matches!(table.status, TableStatus::Creating | TableStatus::Updating);
@@ -81,7 +82,7 @@ pub async fn run<D: Database>(
     if let Some(after) = request.exclusive_start_shard_id.as_deref() {
         match ShardId::parse(after) {
             Some(after) => shards.retain(|shard| shard.id > after),
-            // What is no shard's id has its place among them as a text.
+            // A malformed shard ID is compared as a string.
             None => shards.retain(|shard| shard.id.to_string().as_str() > after),
         }
     }

@@ -1,4 +1,4 @@
-//! `GetShardIterator`, and what an iterator is: where to read on in a shard, opaque to clients, for 15 minutes.
+//! `GetShardIterator` and shard iterators: opaque positions in a shard, valid for 15 minutes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -36,12 +36,12 @@ struct Request<'a> {
     timestamp: Option<f64>,
 }
 
-/// Where to read on.
+/// A decoded shard iterator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Iterator {
     pub arn: String,
     pub shard: ShardId,
-    /// Position behind which to read; empty: from the oldest record that is there.
+    /// The position after which to read. If empty, reading starts at the oldest available record.
     pub after: Bytes,
     pub made_ms: u64,
 }
@@ -77,10 +77,10 @@ impl Iterator {
         })
     }
 
-    /// An iterator that a client sends.
+    /// Parses an iterator from a request.
     ///
     /// # Errors
-    /// It is none, or too old.
+    /// Fails if the iterator is malformed or has expired.
     pub fn parse(text: &str, now_ms: u64) -> Result<Self, Error> {
         // A forged date in the future would make an iterator valid forever.
         let found = Iterator::decode(text)
@@ -124,12 +124,12 @@ pub fn trimmed() -> Error {
     Error::TrimmedDataAccess(message.into())
 }
 
-/// As the service words it (opensearch-project/data-prepper issue 4401).
+/// Returns DynamoDB's error for an unknown shard (opensearch-project/data-prepper issue 4401).
 fn no_shard() -> Error {
     Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
 }
 
-/// The position behind which the iterator reads.
+/// Returns the position after which the requested iterator starts.
 async fn start<D: Database>(
     context: &Context<'_, D>,
     request: &Request<'_>,
@@ -179,7 +179,7 @@ async fn start<D: Database>(
                 "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
                 _ => number,
             };
-            // What was trimmed with the beginning itself is no record.
+            // If the log is trimmed only up to the start of the shard, no record has been lost.
             if after >= trimmed || trimmed <= begin {
                 return Ok(position_of(after));
             }
@@ -189,7 +189,7 @@ async fn start<D: Database>(
     }
 }
 
-/// The position before the first record of a shard that is shown and not older than `from_ms`.
+/// Returns the position before the shard's first visible record that is not older than `from_ms`.
 async fn at_time<D: Database>(
     context: &Context<'_, D>,
     found: &Found,
@@ -197,7 +197,7 @@ async fn at_time<D: Database>(
     log: &LogState,
     from_ms: u64,
 ) -> Result<Bytes, Error> {
-    // The log keeps more than is shown: who begins with its oldest record would find it gone a moment later.
+    // The log retains more than is visible, because its oldest record can be trimmed at any time.
     let from_ms = from_ms.max(context.database.now_ms().saturating_sub(STREAM_MS));
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
@@ -209,14 +209,14 @@ async fn at_time<D: Database>(
     seek(context, shard.id.group, range, from_ms).await
 }
 
-/// `Timestamp`, milliseconds since 1970.
+/// Returns the `Timestamp` parameter in milliseconds since 1970.
 fn timestamp_ms(request: &Request<'_>, now_ms: u64) -> Result<u64, Error> {
     let seconds = request.timestamp.ok_or_else(|| {
         Error::validation(
             "The Timestamp parameter is required when ShardIteratorType is AT_TIMESTAMP",
         )
     })?;
-    // What is before 1970 becomes its beginning, and the present may become the next millisecond.
+    // Times before 1970 saturate to 0. Rounding may turn the present into the next millisecond.
     let ms = (seconds * 1000.0).round() as u64;
     match ms > now_ms + 1 {
         true => Err(Error::validation("Timestamp must not be in the future")),
@@ -224,8 +224,9 @@ fn timestamp_ms(request: &Request<'_>, now_ms: u64) -> Result<u64, Error> {
     }
 }
 
-/// The position before the first change that is not older than `from_ms`, among those between two positions of one shard. Changes lie in the
-/// order of their times, so the range is halved until nothing is left of it: a row is read some 40 times.
+/// Returns the position before the first change that is not older than `from_ms`, between two
+/// positions of one shard. Changes are ordered by time, so this is a binary search, which takes
+/// about 40 single-row reads.
 async fn seek<D: Database>(
     context: &Context<'_, D>,
     group: u64,
@@ -233,7 +234,7 @@ async fn seek<D: Database>(
     from_ms: u64,
 ) -> Result<Bytes, Error> {
     let first = number_of(&began).unwrap_or(0);
-    // All before `low` are older, none from `high` on is.
+    // Invariant: all changes before `low` are older than `from_ms`, and none from `high` on is.
     let (mut low, mut high) = (first, number_of(&ended).unwrap_or(0).saturating_add(1));
     while low < high {
         let middle = low + (high - low) / 2;

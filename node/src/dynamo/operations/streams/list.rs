@@ -17,7 +17,7 @@ use crate::dynamo::input::{Int, LIST_STREAMS, Text, table_name_of};
 use crate::dynamo::output;
 
 const LIMIT: usize = 100;
-/// Tables looked at for one answer.
+/// The maximum number of tables that one request examines.
 const TABLES_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
@@ -73,13 +73,14 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
-/// The newest comes first, as in the example of the service's reference: programs take the first of a table for the one that runs.
+/// Returns the sort key of a stream. The newest comes first, as in the example in DynamoDB's
+/// reference, because applications assume that a table's first stream is the active one.
 fn place_of(arn: &str) -> (Reverse<&str>, &str) {
     let (table, label) = arn.rsplit_once("/stream/").unwrap_or_default();
     (Reverse(label), table)
 }
 
-/// The caller's tables by id, with those that were deleted; only those of a name, if one is given.
+/// Returns the caller's tables by ID, including deleted ones, optionally filtered by name.
 async fn tables<D: Database>(
     context: &Context<'_, D>,
     name: Option<&str>,
@@ -100,7 +101,7 @@ async fn tables<D: Database>(
             Err(error) => return Err(error.into()),
         }
     }
-    // Behind the others: one that is deleted meanwhile is found twice rather than never.
+    // Read the deleted tables last, so that a concurrent deletion cannot hide a table.
     tables.extend(database.deleted_tables(account, name));
     let by_id = tables.into_iter().map(|table| (table.id.0, table));
     Ok(by_id.collect())

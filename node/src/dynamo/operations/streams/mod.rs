@@ -1,11 +1,14 @@
-//! DynamoDB Streams: what changed in a table over the last 24 hours, as `dynamodbstreams` clients read it.
+//! DynamoDB Streams: the changes to a table during the last 24 hours.
 //!
-//! ```text
-//!   stream   a life of `StreamSpecification`, named by its ARN; it can be read for a day after its end, also where that was its table's
-//!   shard    (partition, range version); a split closes it, and its two children name it as their parent
-//!   record   a change of the partition's log: range version, log index and ordinal make its sequence number
-//! ```
-//! An iterator says where to read on in a shard; it lives for 15 minutes. Changes of an item are in one shard at a time, in order.
+//! - A *stream* covers one period during which `StreamSpecification` is enabled, and has its own
+//!   ARN. It remains readable for a day after it is disabled or its table is deleted.
+//! - A *shard* is one range version of one partition. A split closes the shard and opens two
+//!   children. The changes to an item are in order, and in one shard at a time.
+//! - A *record* is a change in the partition's change log. Its sequence number consists of the
+//!   range version, the log index and an ordinal.
+//! - An *iterator* is a position in a shard. It is valid for 15 minutes.
+//!
+//! `list`, `describe`, `iterator` and `records` implement the operations; `record` formats records.
 
 mod describe;
 mod iterator;
@@ -36,22 +39,23 @@ pub use iterator::run as iterator;
 pub use list::run as list;
 pub use records::run as records;
 
-/// Where a position begins in a change's key: behind the group.
+/// The offset of the position in a change log key, after the group ID.
 const POSITION_AT: usize = 8;
 
-/// A part of a stream. Parents sort before their children.
+/// The ID of a shard. Parents sort before their children.
 ///
-/// As at the service the id begins with the time at which the shard was made: the Kinesis client and Flink read it there, and keep what
-/// they have read by shard alone, so a table's next stream needs ids of its own.
+/// As in DynamoDB, the ID starts with the shard's creation time, which the Kinesis Client Library
+/// and Flink parse. They also store checkpoints by shard ID alone, so each stream of a table needs
+/// distinct IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId {
-    /// Wall clock, ms since 1970.
+    /// The creation time, in milliseconds since 1970.
     pub made_ms: u64,
     pub group: u64,
     pub version: u64,
 }
 
-/// Digits of the range version at the end of an id.
+/// The number of hex digits of the range version at the end of an ID.
 const VERSION_DIGITS: usize = 8;
 
 impl std::fmt::Display for ShardId {
@@ -81,12 +85,12 @@ impl ShardId {
     }
 }
 
-/// A shard with where it begins and ends.
+/// A shard with its parent and its bounds.
 #[derive(Clone, Debug)]
 pub struct Shard {
     pub id: ShardId,
     pub parent: Option<ShardId>,
-    /// Positions in the partition's change log.
+    /// The start position in the partition's change log. `ended` is the end of a closed shard.
     pub began: Bytes,
     pub ended: Option<Bytes>,
 }
@@ -99,7 +103,8 @@ pub struct Found {
     pub arn: String,
 }
 
-/// Position in a change log (range version, log index, ordinal) as a number that grows with it, and back.
+/// Converts a change log position (range version, log index, ordinal) to a number, preserving
+/// order. [`position_of`] is the inverse.
 pub fn number_of(position: &[u8]) -> Option<u128> {
     let version = u64::from_be_bytes(position.get(..8)?.try_into().ok()?);
     let index = u64::from_be_bytes(position.get(8..16)?.try_into().ok()?);
@@ -116,7 +121,7 @@ pub fn position_of(number: u128) -> Bytes {
     out.into()
 }
 
-/// A sequence number as clients see it: at least 21 digits.
+/// Formats a position as a sequence number of at least 21 digits.
 pub fn sequence(position: &[u8]) -> String {
     format!("{:021}", number_of(position).unwrap_or(0))
 }
@@ -127,10 +132,10 @@ fn no_stream(arn: &str) -> Error {
     ))
 }
 
-/// The stream of an ARN.
+/// Looks up and authorizes a stream by its ARN.
 async fn find<D: Database>(context: &Context<'_, D>, stream_arn: &str) -> Result<Found, Error> {
     match find_known(context, stream_arn).await {
-        // One that has just begun may have been told of by a node that heard of it earlier.
+        // The client may have learned of a new stream from a node with newer metadata.
         Err(Error::ResourceNotFound(_)) => {
             context.catch_up().await?;
             find_known(context, stream_arn).await
@@ -164,7 +169,7 @@ async fn find_known<D: Database>(
     };
     let other = context.other_owner(of_table, action)?;
     let owner = other.unwrap_or(&context.caller.account);
-    // These first: to be told that no table has a name takes a round to the metadata's leader.
+    // Check deleted tables first, because a failed lookup by name asks the metadata leader.
     let deleted = context.database.deleted_tables(owner, Some(name));
     let (stream, table) = match deleted.into_iter().find_map(with_stream) {
         Some(found) => found,
@@ -207,7 +212,7 @@ async fn has_partition<D: Database>(
     Ok(is_known())
 }
 
-/// What a partition keeps of its change log.
+/// Returns the state of a partition's change log.
 pub(super) async fn log_of<D: Database>(
     database: &D,
     caller: &Caller,
@@ -217,7 +222,7 @@ pub(super) async fn log_of<D: Database>(
     let rows = Rows {
         group,
         of: RowsOf::ChangeLog as i32,
-        // Nothing is read but how far the log is.
+        // The range is empty, because only the log state is needed.
         start: Bytes::from_static(b"\0"),
         end: Bytes::from_static(b"\0"),
         max_bytes: 1,
@@ -228,9 +233,12 @@ pub(super) async fn log_of<D: Database>(
     Ok(read.log.unwrap_or_default())
 }
 
-/// What all partitions of a table keep of their change logs, by group. One that was split says so a moment before the metadata name its other
-/// part, and before this node has heard of that: whoever were told of one child alone would take the other for none. So is one that does not answer
-/// waited for: consumers forget how far they are in shards that are not there.
+/// Returns the change log states of all partitions of a table, by group.
+///
+/// A partition reports its split shortly before this node's metadata lists the new sibling. This
+/// function waits for the metadata, because a consumer that saw only one child would miss the
+/// other. It also waits for unresponsive partitions, because consumers discard the checkpoints of
+/// shards that are not listed.
 async fn logs_of<D: Database>(
     context: &Context<'_, D>,
     table: u64,
@@ -268,7 +276,7 @@ async fn logs_of<D: Database>(
     }
 }
 
-/// The shards of one partition, oldest first.
+/// Returns the shards of one partition, oldest first.
 fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     let Some(feed) = log.feeds.iter().find(|feed| feed.id == stream.id) else {
         return Vec::new();
@@ -288,7 +296,7 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     for closed in &feed.closed {
         let version = closed.range_version;
         if version != next.0 {
-            // Those before it were forgotten.
+            // The earlier shards have expired.
             next = (version, None, position(version, 0, 0));
         }
         let id = ShardId {

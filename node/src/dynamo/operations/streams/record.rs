@@ -1,4 +1,4 @@
-//! A change as a stream record.
+//! Formats a change log entry as a stream record.
 
 use bytes::Bytes;
 use kv_core::ids::GroupId;
@@ -13,16 +13,16 @@ use super::{Found, sequence};
 use crate::dynamo::describe::view;
 use crate::dynamo::{keys, output};
 
-/// The cause of changes that expiry makes.
+/// The `cause` of a deletion by TTL.
 const EXPIRED: u32 = 1;
 
-/// The item in a record, if it is one.
+/// Returns the item in a stored record, or `None` if the record is absent or a tombstone.
 fn item_in(record: Option<&Bytes>) -> Option<&[u8]> {
     let parsed = Record::parse(record?).ok()?;
     (!parsed.tombstone).then_some(parsed.payload)
 }
 
-/// Whether clients see a change: one that left the item as it was, or deleted none, is none to them.
+/// Returns whether a change is visible to clients. Changes that leave the item as it was are not.
 pub fn shows(change: &Change) -> bool {
     item_in(change.old.as_ref()) != item_in(change.new.as_ref())
 }
@@ -89,7 +89,7 @@ pub fn write(
     });
 }
 
-/// Size of the key attributes by the service's rules, bytes.
+/// Returns the size of the key attributes by DynamoDB's rules, in bytes.
 fn key_size(change: &Change, found: &Found) -> u64 {
     let image = item_in(change.new.as_ref()).or(item_in(change.old.as_ref()));
     let names = keys::names(&found.table.schema);

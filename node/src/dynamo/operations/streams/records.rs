@@ -17,7 +17,7 @@ use crate::dynamo::input::{GET_RECORDS, Int, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 
-/// Records in an answer, and bytes of log looked at.
+/// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -69,9 +69,10 @@ pub async fn run<D: Database>(
     let log = read.log.take().unwrap_or_default();
     let mut feeds = log.feeds.iter();
     let feed = feeds.find(|feed| feed.id == found.stream.id);
-    // It was forgotten a moment ago.
+    // The stream has just expired.
     let feed = feed.ok_or_else(|| no_stream(&found.arn))?;
-    // The log may go back further than the stream: to what others read, and what is to be cut off.
+    // The log can contain changes before the stream's start, kept for other consumers or not yet
+    // trimmed.
     let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.at[..];
     let from = match iterator.after.is_empty() && read.rows.first().is_some_and(is_before) {
         true => key_after(group, &feed.at),
@@ -90,7 +91,7 @@ pub async fn run<D: Database>(
         return Err(iterator::trimmed());
     }
     let (began, ended) = (&shard.began, &shard.ended);
-    // Rows may be older than what is told with them: of a shard that has ended all must be there.
+    // The rows may have been read before the log state. A closed shard must be complete, so reread.
     let may_lack = ended.is_some() && read.last.is_none();
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
@@ -100,7 +101,7 @@ pub async fn run<D: Database>(
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
         if ended.as_ref().is_some_and(|ended| at > *ended) {
-            // The log goes on for others.
+            // The log continues for other consumers.
             is_over = true;
             break;
         }

@@ -1,4 +1,4 @@
-//! The items of a transaction: each as its own operation would have it.
+//! Validates the items of a transaction as their standalone operations would.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub struct WriteItem<'a> {
     pub update: Option<Part<'a>>,
 }
 
-/// What the four kinds of writes have, each some of it.
+/// The union of the members of `ConditionCheck`, `Put`, `Delete` and `Update`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Part<'a> {
@@ -83,7 +83,7 @@ enum Kind {
     Update,
 }
 
-/// A write whose values and expressions are right in themselves.
+/// A write that has been validated as far as possible without its table.
 pub struct ParsedWrite<'a> {
     kind: Kind,
     part: Part<'a>,
@@ -91,16 +91,16 @@ pub struct ParsedWrite<'a> {
     item: Item,
     update: Option<(Update, Expression)>,
     condition: Option<(Condition, Expression)>,
-    /// The update uses a value that is nested too deep for an item.
+    /// Whether the update uses a value that is nested too deeply for an item.
     is_too_deep: bool,
 }
 
-/// What keeps an item from its table.
+/// An error from validating an item against its table.
 #[derive(Debug)]
 pub enum Wrong {
-    /// The request is refused as a whole.
+    /// The whole request is rejected.
     Request(Error),
-    /// The transaction is cancelled, with this among the reasons.
+    /// The transaction is cancelled, with this message as the item's reason.
     Item(String),
 }
 
@@ -113,14 +113,17 @@ impl From<Error> for Wrong {
     }
 }
 
-/// An empty value of a key is a mistake of the request, whatever its table: only these words begin so.
+/// Returns whether `message` is about an empty key value, which rejects the whole request. No other
+/// message has this prefix.
 pub fn is_empty_value(message: &str) -> bool {
     message.starts_with("One or more parameter values are not valid.")
 }
 
 impl<'a> WriteItem<'a> {
+    /// Validates the write without its table.
+    ///
     /// # Errors
-    /// [`Error::Validation`], or of serialization.
+    /// [`Error::Validation`] or a serialization error.
     pub fn parse(self, limits: Limits) -> Result<ParsedWrite<'a>, Error> {
         let parts = [
             (Kind::Check, self.condition_check),
@@ -194,7 +197,7 @@ fn replace_deep_values(part: &mut Part<'_>) -> bool {
     found
 }
 
-/// The expressions of a write, checked and as they travel.
+/// The expressions of a write, each as a tree and in the form that is sent to the partition.
 struct Parsed {
     update: Option<(Update, Expression)>,
     condition: Option<(Condition, Expression)>,
@@ -218,8 +221,8 @@ impl Parsed {
             Some(text) => Some((expressions.condition(text)?, expressions.wire(text))),
             None => None,
         };
-        // Unlike other operations, a transaction lets names and values pass that no expression could use (captured from the service by
-        // ExtendDB/extenddb pull request 169).
+        // Unlike other operations, a transaction accepts placeholders without any expression
+        // (recorded from DynamoDB in ExtendDB/extenddb pull request 169).
         if update.is_some() || condition.is_some() {
             expressions.check_all_used()?;
         }
@@ -227,15 +230,16 @@ impl Parsed {
     }
 }
 
-/// Whether a key or an item is nested so deep that the service finds it out after the names and the expressions beside it (recorded by
-/// paritysuite/dynamodb-conformance, `validation-ordering/deepRequests`).
+/// Returns whether a key or item is nested so deeply that DynamoDB reports it only after errors in
+/// attribute names and expressions (paritysuite/dynamodb-conformance,
+/// `validation-ordering/deepRequests`).
 fn is_late(error: &Error, sent: &RawValue) -> bool {
     let too_deep = value::Error::TooDeep.to_string();
     matches!(error, Error::Validation(message) if *message == too_deep)
         && values::is_nested_late(sent.get().as_bytes(), 0)
 }
 
-/// Refuses an item with an attribute without a name, whatever else may be wrong with it.
+/// Rejects an item with an empty attribute name, ignoring any other errors.
 fn check_names(sent: &RawValue) -> Result<(), Error> {
     let names: BTreeMap<Text<'_>, IgnoredAny> =
         serde_json::from_str(sent.get()).map_err(|_| Error::Serialization(None))?;
@@ -250,7 +254,7 @@ impl ParsedWrite<'_> {
         &self.part.table_name
     }
 
-    /// As policies call it.
+    /// Returns the name of the action in policies.
     pub fn action(&self) -> &'static str {
         match self.kind {
             Kind::Check => "ConditionCheckItem",
@@ -261,17 +265,17 @@ impl ParsedWrite<'_> {
     }
 }
 
-/// A write as it goes to the cluster.
+/// A write that is ready to be sent to the cluster.
 #[derive(Debug)]
 pub struct PreparedWrite<'a> {
     pub table_name: Text<'a>,
     pub write: Write,
     pub collection: Option<Collection>,
-    /// What it brings along, by the service's arithmetic.
+    /// The write's contribution to the transaction size, by DynamoDB's rules.
     pub bytes: u64,
 }
 
-/// Fits a write to its table.
+/// Validates a write against its table.
 ///
 /// # Errors
 /// [`Wrong`].
@@ -308,7 +312,7 @@ pub fn prepare_write<'a>(
     if is_too_deep {
         return Err(Wrong::Item(value::Error::TooDeep.to_string()));
     }
-    // A check touches nothing.
+    // A condition check modifies no item collection.
     let metrics = metrics.filter(|_| kind != Kind::Check);
     let collection = Collection::of(table, &keyed.key, metrics);
     let values = |expression: &Expression| expression.values.len() as u64;
@@ -340,7 +344,7 @@ pub fn prepare_write<'a>(
     })
 }
 
-/// A read whose values and expressions are right in themselves.
+/// A read that has been validated as far as possible without its table.
 pub struct ParsedRead<'a> {
     table_name: Text<'a>,
     key: Item,
@@ -348,8 +352,10 @@ pub struct ParsedRead<'a> {
 }
 
 impl<'a> ReadItem<'a> {
+    /// Validates the read without its table.
+    ///
     /// # Errors
-    /// [`Error::Validation`], or of serialization.
+    /// [`Error::Validation`] or a serialization error.
     pub fn parse(self, limits: Limits) -> Result<ParsedRead<'a>, Error> {
         let ReadPart {
             table_name,
@@ -374,7 +380,7 @@ impl ParsedRead<'_> {
     }
 }
 
-/// A read as it goes to the cluster.
+/// A read that is ready to be sent to the cluster.
 #[derive(Debug)]
 pub struct PreparedRead<'a> {
     pub table_name: Text<'a>,
@@ -382,7 +388,7 @@ pub struct PreparedRead<'a> {
     pub wanted: Option<Wanted>,
 }
 
-/// Fits a read to its table.
+/// Validates a read against its table.
 ///
 /// # Errors
 /// [`Wrong`].

@@ -1,9 +1,13 @@
-//! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`: all of it at one moment, or nothing.
+//! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`, which are atomic and
+//! isolated.
 //!
 //! ```text
-//!   body ─► items, each checked as its own request would be ─► Write or Get of each ─► Database::transact ─► answer
-//!             │ mistakes of the request: ValidationException       │ mistakes against the table: a reason of the cancellation
+//!   body ─► parse each item ─► check it against its table ─► Database::transact ─► response
+//!             │ ValidationException   │ cancellation reason
 //! ```
+//!
+//! - `items`: validates the individual reads and writes.
+//! - `statements`: plans PartiQL statements into such items.
 
 mod items;
 mod statements;
@@ -33,9 +37,9 @@ use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::throttle::Throttle;
 
-/// Items of a transaction and what is written to them are not larger than this together, bytes.
+/// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
-/// A transactional read or write costs twice as much as another.
+/// A transactional read or write costs twice as much as a normal one.
 const FACTOR: f64 = 2.0;
 
 #[derive(Deserialize)]
@@ -81,7 +85,7 @@ pub async fn write<D: Database>(
     .await
 }
 
-/// Runs the writes; answers with what they cost, behind what `lead` writes.
+/// Runs a write transaction. The response has the members that `lead` writes, then the capacity.
 async fn write_all<D: Database>(
     context: &Context<'_, D>,
     items: Vec<WriteItem<'_>>,
@@ -133,7 +137,7 @@ async fn write_all<D: Database>(
                 sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
                 sum.indexes.push(&one.indexes);
             }
-            // A repetition is charged as a read of the items that the first request was charged for.
+            // A repeated request is charged as a read of the items that the first was charged for.
             None => {
                 let size = sizes_before.get(at).copied().unwrap_or(item.bytes);
                 sum.units += capacity::read_units(size, true) * FACTOR;
@@ -187,16 +191,16 @@ async fn coordinate<D: Database>(
         .map_err(|error| api::Error::OutcomeUnknown(error.to_string()))?
 }
 
-/// What a transaction used of a table.
+/// The capacity that a transaction consumed in one table.
 struct Used<'u> {
     table: &'u Table,
-    /// As the request names the table first: an ARN is answered with itself.
+    /// The first name or ARN that the request uses for the table. The response repeats it.
     name: &'u str,
     units: f64,
     indexes: Vec<&'u [api::IndexUse]>,
 }
 
-/// The sum of a table; tables are told of in the order in which the request comes to them.
+/// Returns the entry for a table, adding it if needed. Tables are reported in request order.
 fn used_of<'s, 'u>(
     used: &'s mut Vec<Used<'u>>,
     table: &'u Table,
@@ -220,7 +224,8 @@ fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used:
         return;
     }
     o.array("ConsumedCapacity", used, |used, out| {
-        // Indexes are written once, however their entries come to be (measured on the service in nubo-db/dynoxide pull request 188).
+        // Index writes are not charged double (measured on DynamoDB in nubo-db/dynoxide pull
+        // request 188).
         let indexes = capacity::sum_uses(used.indexes.iter().copied());
         output::object(out, |o| {
             capacity::describe_transaction(o, report, direction, used.name, used.units, &indexes);
@@ -228,7 +233,7 @@ fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used:
     });
 }
 
-/// An item is part of a transaction at most once.
+/// Rejects a transaction that contains an item twice.
 fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error> {
     let mut rows: Vec<&[u8]> = rows.collect();
     rows.sort_unstable();
@@ -240,8 +245,9 @@ fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error>
     Ok(())
 }
 
-/// Items with their tables; refuses a transaction some of whose items can't be right for theirs. The first of them is told, as
-/// the service does (Alternator's `test_transact_write_cancellation_reasons_validationerror`), but of statements all.
+/// Returns the items with their tables, or cancels the transaction if any item is invalid. As in
+/// DynamoDB, only the first invalid item gets a reason (Alternator's
+/// `test_transact_write_cancellation_reasons_validationerror`), except in PartiQL, where all do.
 fn all_right<T>(
     prepared: Vec<(Result<T, Wrong>, Arc<Table>)>,
     operation: Operation,
@@ -276,11 +282,12 @@ pub async fn get<D: Database>(
 ) -> Result<(), Error> {
     let request: ReadRequest<'_> = read(&TRANSACT_GET_ITEMS, body)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    // An item of which nothing is asked for has no member (reference of the service, `ItemResponse`; getmoto/moto pull request 3420).
+    // An item with an empty projection has no `Item` member (DynamoDB's reference, `ItemResponse`;
+    // getmoto/moto pull request 3420).
     get_all(context, request.transact_items, report, out).await
 }
 
-/// Runs the reads. Only statements show an item that has nothing of what is asked for.
+/// Runs a read transaction. Only PartiQL returns an item whose projection is empty.
 async fn get_all<D: Database>(
     context: &Context<'_, D>,
     items: Vec<ReadItem<'_>>,
@@ -343,8 +350,9 @@ async fn get_all<D: Database>(
     items.finish()
 }
 
-/// Refuses to answer with more than a transaction may hold: what is asked for of each item, with the name of its member. Sum and words are
-/// those of DynamoDB Local 2.6; the service's reference says as much of the sum.
+/// Rejects a response above the transaction size limit. Each item counts with its projected size
+/// plus its member name. The formula and the message are from DynamoDB Local 2.6, and DynamoDB's
+/// reference confirms the limit.
 fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
     let there = all.iter().zip(found);
     let there = there.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
@@ -373,11 +381,12 @@ fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<
     }
 }
 
-/// What a transaction of these items is answered with if it was not done.
+/// Converts the error of a failed transaction to an error response.
 fn refusal<T>(error: TransactError, items: &[(T, Arc<Table>)], region: &str) -> Error {
     match error {
         TransactError::Failed(error) => error.into(),
-        // As the service words it (aws/aws-sdk-java-v2 issue 2518); its documentation has other words.
+        // DynamoDB's actual message (aws/aws-sdk-java-v2 issue 2518) differs from its
+        // documentation.
         TransactError::InProgress => Error::Named(
             "TransactionInProgressException",
             "Transaction from previous request is still in progress".into(),

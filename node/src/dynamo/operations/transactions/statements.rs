@@ -1,4 +1,4 @@
-//! `ExecuteTransaction`: PartiQL statements, planned into the items of a transaction.
+//! `ExecuteTransaction`: plans PartiQL statements into the items of a transaction.
 
 use kv_core::api::Consistency;
 use serde::Deserialize;
@@ -16,7 +16,8 @@ use crate::dynamo::output::Object;
 use crate::dynamo::partiql::plan::{self, RequestOptions};
 use crate::dynamo::partiql::{self, Statement, limits};
 
-/// Stands before the tokens of statements, since those of `TransactWriteItems` are others: none of theirs is as long.
+/// The prefix that separates these request tokens from those of `TransactWriteItems`, which are
+/// always shorter.
 const TOKEN: &str = "ClientRequestToken of ExecuteTransaction: ";
 
 #[derive(Deserialize)]
@@ -41,7 +42,7 @@ struct One<'a> {
     return_values_on_condition_check_failure: Option<Text<'a>>,
 }
 
-/// A statement, or a condition in the shape of one.
+/// A statement, or a condition check that is written as one.
 enum Parsed {
     Statement(Statement),
     /// `EXISTS(SELECT …)`.
@@ -71,7 +72,8 @@ impl One<'_> {
         })
     }
 
-    /// What is wrong with a statement is told of with its place, unless it, or a parameter, can't be read at all (as DynamoDB Local 2.6 does).
+    /// Adds the statement's index to an error, unless the statement or one of its parameters is
+    /// malformed. This follows DynamoDB Local 2.6.
     fn placed(&self, index: usize, error: Error) -> Error {
         let mut parameters = self.parameters.iter().flatten();
         let is_of_parameter =
@@ -130,7 +132,7 @@ pub async fn execute<D: Database>(
     let token = request.client_request_token.as_deref();
     let token = token.map(|token| format!("{TOKEN}{token}"));
     let items = items.map_err(internal)?;
-    // Writes have no responses.
+    // The `Responses` list of a write transaction is empty.
     let lead = |o: &mut Object<'_>| o.array("Responses", std::iter::empty::<()>(), |(), _| {});
     let done = write_all(context, items, token, report, None, lead, out).await;
     done.map_err(|error| reworded(in_statement(error), &parsed))
@@ -140,7 +142,7 @@ fn internal(error: serde_json::Error) -> Error {
     Error::Internal(error.to_string())
 }
 
-/// What is inserted must be new, and the service has words of its own for that.
+/// Replaces the failed condition of an `INSERT` with DynamoDB's `DuplicateItem` reason.
 fn reworded(error: Error, parsed: &[Parsed]) -> Error {
     let Error::TransactionCanceled(mut reasons) = error else {
         return error;
@@ -157,7 +159,7 @@ fn reworded(error: Error, parsed: &[Parsed]) -> Error {
     Error::TransactionCanceled(reasons)
 }
 
-/// The JSON of an item of a transaction that does what a statement says.
+/// Plans a statement and returns the JSON of the equivalent transaction item.
 async fn item_of<D: Database>(
     context: &Context<'_, D>,
     index: usize,
