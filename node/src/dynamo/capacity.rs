@@ -82,7 +82,7 @@ pub fn describe(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
 }
 
 /// Writes the `ConsumedCapacity` of a write, including the indexes that it changed.
-pub fn report_with(
+pub fn report_with_indexes(
     o: &mut Object<'_>,
     report: Report,
     table: &str,
@@ -96,13 +96,13 @@ pub fn report_with(
     let used: Vec<(&str, Kind, f64)> = used.collect();
     if report != Report::None {
         o.object("ConsumedCapacity", |o| {
-            describe_with(o, report, table, units, &used);
+            describe_with_indexes(o, report, table, units, &used);
         });
     }
 }
 
 /// Adds up the cost of several writes per index.
-pub fn sum_uses<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, Kind, f64)> {
+pub fn sum_index_usage<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, Kind, f64)> {
     let mut sums: std::collections::BTreeMap<&str, (Kind, f64)> = Default::default();
     for one in all.flatten() {
         let (kind, cost) = cost(one);
@@ -115,7 +115,7 @@ pub fn sum_uses<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, 
 }
 
 /// Writes the members of a `ConsumedCapacity`. Each index is given as (name, kind, units or bytes).
-pub fn describe_with(
+pub fn describe_with_indexes(
     o: &mut Object<'_>,
     report: Report,
     table: &str,
@@ -125,7 +125,7 @@ pub fn describe_with(
     describe_all(o, report, None, table, units, indexes);
 }
 
-/// Like [`describe_with`], but for a transaction, which repeats the units under the name in
+/// Like [`describe_with_indexes`], but for a transaction, which repeats the units under the name in
 /// `direction`: `ReadCapacityUnits` or `WriteCapacityUnits`.
 pub fn describe_transaction(
     o: &mut Object<'_>,
@@ -146,19 +146,19 @@ fn describe_all(
     units: f64,
     indexes: &[(&str, Kind, f64)],
 ) {
-    let tell = |o: &mut Object<'_>, units: f64| {
+    let write_capacity = |o: &mut Object<'_>, units: f64| {
         o.float("CapacityUnits", units);
         if let Some(direction) = direction {
             o.float(direction, units);
         }
     };
     let counted = indexes.iter().filter(|(_, kind, _)| *kind != Kind::Vector);
-    tell(o, units + counted.map(|(_, _, units)| units).sum::<f64>());
+    write_capacity(o, units + counted.map(|(_, _, units)| units).sum::<f64>());
     o.string("TableName", table);
     if report != Report::Indexes {
         return;
     }
-    o.object("Table", |o| tell(o, units));
+    o.object("Table", |o| write_capacity(o, units));
     for (member, kind) in [
         ("LocalSecondaryIndexes", Kind::Local),
         ("GlobalSecondaryIndexes", Kind::Global),
@@ -168,10 +168,10 @@ fn describe_all(
         if !used.is_empty() {
             o.object(member, |o| {
                 for (name, _, cost) in used {
-                    o.value_of(name, |out| {
+                    o.value_escaped(name, |out| {
                         super::output::object(out, |o| match kind {
                             Kind::Vector => o.float("VectorWriteRequestBytes", *cost),
-                            Kind::Local | Kind::Global => tell(o, *cost),
+                            Kind::Local | Kind::Global => write_capacity(o, *cost),
                         });
                     });
                 }

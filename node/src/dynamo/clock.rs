@@ -23,24 +23,24 @@ const OFFSET_MS_MIN: i64 = 60_000;
 pub struct WallClock {
     /// The cluster's time when this machine booted, in milliseconds since 1970. Time is counted
     /// from this point, so a step of the local clock, for example by NTP, has no effect.
-    began_ms: AtomicI64,
+    boot_time_ms: AtomicI64,
 }
 
 impl Default for WallClock {
     fn default() -> Self {
         WallClock {
-            began_ms: AtomicI64::new(own_ms() - passed_ms()),
+            boot_time_ms: AtomicI64::new(local_ms() - uptime_ms()),
         }
     }
 }
 
 /// Returns the local time in milliseconds since 1970, or 0 if the clock is set earlier than that.
-fn own_ms() -> i64 {
+fn local_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
 /// Returns the milliseconds since boot. Unlike `Instant`, this includes time spent suspended.
-fn passed_ms() -> i64 {
+fn uptime_ms() -> i64 {
     (Clock.now().mono_us / 1000) as i64
 }
 
@@ -51,21 +51,21 @@ impl WallClock {
         let mut offsets: Vec<i64> = peers.into_iter().chain([0]).collect();
         offsets.sort_unstable();
         let (low, high) = (offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
-        let held_ms = self.offset_ms(own_ms());
+        let current_ms = self.offset_ms(local_ms());
         // With an even number of clocks, any offset between the two middle values is kept.
-        let offset_ms = held_ms.clamp(low, high);
-        self.began_ms
-            .fetch_add(offset_ms - held_ms, Ordering::Relaxed);
+        let offset_ms = current_ms.clamp(low, high);
+        self.boot_time_ms
+            .fetch_add(offset_ms - current_ms, Ordering::Relaxed);
         offset_ms
     }
 
-    /// Returns how far the cluster's time is ahead of the local time `own_ms`.
-    fn offset_ms(&self, own_ms: i64) -> i64 {
-        self.began_ms.load(Ordering::Relaxed) + passed_ms() - own_ms
+    /// Returns how far the cluster's time is ahead of the local time `local_ms`.
+    fn offset_ms(&self, local_ms: i64) -> i64 {
+        self.boot_time_ms.load(Ordering::Relaxed) + uptime_ms() - local_ms
     }
 
-    fn correction_ms(&self, own_ms: i64) -> i64 {
-        let offset_ms = self.offset_ms(own_ms);
+    fn correction_ms(&self, local_ms: i64) -> i64 {
+        let offset_ms = self.offset_ms(local_ms);
         match offset_ms.abs() < OFFSET_MS_MIN {
             true => 0,
             false => offset_ms,
@@ -74,8 +74,8 @@ impl WallClock {
 
     /// Returns the milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
-        let own_ms = own_ms();
-        (own_ms + self.correction_ms(own_ms)).max(0) as u64
+        let local_ms = local_ms();
+        (local_ms + self.correction_ms(local_ms)).max(0) as u64
     }
 
     /// Returns the seconds since 1970.
@@ -86,7 +86,7 @@ impl WallClock {
     /// Returns the `Date` header for a response if the HTTP server's default would be wrong.
     /// Clients use it to correct their clocks after a signature is rejected.
     pub fn date(&self) -> Option<HeaderValue> {
-        if self.correction_ms(own_ms()) == 0 {
+        if self.correction_ms(local_ms()) == 0 {
             return None;
         }
         let now = Timestamp::from_second(self.now()).ok()?;
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_puts_a_clock_right() {
+    fn follows_the_majority_of_clocks() {
         let clock = WallClock::default();
         for (peers, offset_ms) in [
             (&[][..], 0),
@@ -129,9 +129,9 @@ mod tests {
             let found_ms = clock.compare(peers.iter().copied());
             assert!(is_about(found_ms, offset_ms), "{peers:?}: {found_ms}");
         }
-        let ahead_ms = clock.now() * 1000 - own_ms();
+        let ahead_ms = clock.now() * 1000 - local_ms();
         assert!(is_about(ahead_ms, HOUR), "{ahead_ms}");
-        let date = clock.date().expect("another than this machine's");
+        let date = clock.date().expect("a corrected date");
         let date = date.to_str().expect("ASCII");
         assert!(date.ends_with(" GMT") && date.len() == 29, "{date}");
         // A normal amount of clock skew is ignored.
@@ -140,10 +140,10 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_this_machines_clock_changes_nothing() {
+    fn ignores_steps_of_the_local_clock() {
         let clock = WallClock::default();
         for step_ms in [HOUR, -HOUR] {
-            let ms = clock.correction_ms(own_ms() + step_ms);
+            let ms = clock.correction_ms(local_ms() + step_ms);
             assert!(is_about(ms, -step_ms), "{ms}");
         }
     }

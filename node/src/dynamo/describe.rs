@@ -16,21 +16,21 @@ const ON_DEMAND_WRITE_UNITS: u64 = 4_000;
 /// Returns the warm throughput of a table or index: the amount implied by its billing mode, or the
 /// requested amount if that is higher. DynamoDB reports it for every table, and some clients poll
 /// until it appears.
-pub fn warm_of(billing: Billing, asked: Option<Warm>) -> Warm {
+pub fn effective_warm(billing: Billing, requested: Option<Warm>) -> Warm {
     let (read, write) = match billing {
         Billing::PayPerRequest => (ON_DEMAND_READ_UNITS, ON_DEMAND_WRITE_UNITS),
         Billing::Provisioned { read, write } => (read, write),
     };
-    let asked = asked.unwrap_or_default();
+    let requested = requested.unwrap_or_default();
     Warm {
-        read_units: asked.read_units.max(read),
-        write_units: asked.write_units.max(write),
+        read_units: requested.read_units.max(read),
+        write_units: requested.write_units.max(write),
     }
 }
 
 /// Returns the effective billing mode of an index. The stored mode keeps its provisioned units
 /// after the table switches to on-demand.
-pub fn billing_of(table: &Table, index: &Index) -> Billing {
+pub fn index_billing(table: &Table, index: &Index) -> Billing {
     match table.billing {
         Billing::PayPerRequest => Billing::PayPerRequest,
         Billing::Provisioned { .. } => index.billing,
@@ -53,28 +53,28 @@ pub struct View<'v> {
     pub now_ms: u64,
     /// The request has just set the billing mode, so the time of that change is omitted.
     pub is_billing_new: bool,
-    pub warm: Warming<'v>,
+    pub warm: WarmStatus<'v>,
 }
 
 /// Which `WarmThroughput` members a description includes, and with which status.
-pub enum Warming<'v> {
+pub enum WarmStatus<'v> {
     All,
     /// Only the table's, with the status `UPDATING`.
     Table,
     Nothing,
     /// All of them. The named indexes are `UPDATING`; an empty name stands for the table.
-    More(Vec<&'v str>),
+    Updating(Vec<&'v str>),
 }
 
-impl Warming<'_> {
+impl WarmStatus<'_> {
     /// Returns the status of an index, or of the table if `name` is empty. `None` omits the member.
     fn of(&self, name: &str) -> Option<&'static str> {
         match self {
-            Warming::All => Some("ACTIVE"),
-            Warming::Table if name.is_empty() => Some("UPDATING"),
-            Warming::Table | Warming::Nothing => None,
-            Warming::More(names) if names.contains(&name) => Some("UPDATING"),
-            Warming::More(_) => Some("ACTIVE"),
+            WarmStatus::All => Some("ACTIVE"),
+            WarmStatus::Table if name.is_empty() => Some("UPDATING"),
+            WarmStatus::Table | WarmStatus::Nothing => None,
+            WarmStatus::Updating(names) if names.contains(&name) => Some("UPDATING"),
+            WarmStatus::Updating(_) => Some("ACTIVE"),
         }
     }
 }
@@ -158,7 +158,11 @@ fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
         });
     }
     on_demand(o, extras.on_demand);
-    warm(o, warm_of(table.billing, extras.warm), view.warm.of(""));
+    warm(
+        o,
+        effective_warm(table.billing, extras.warm),
+        view.warm.of(""),
+    );
     if let Some(encryption) = &extras.encryption {
         o.object("SSEDescription", |o| {
             o.string("Status", "ENABLED");
@@ -169,11 +173,11 @@ fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
 }
 
 /// Writes the on-demand throughput limits. A limit of 0 is unset and is omitted.
-fn on_demand(o: &mut Object<'_>, most: Option<OnDemand>) {
+fn on_demand(o: &mut Object<'_>, limits: Option<OnDemand>) {
     let OnDemand {
         read_max,
         write_max,
-    } = most.unwrap_or_default();
+    } = limits.unwrap_or_default();
     if (read_max, write_max) == (0, 0) {
         return;
     }
@@ -211,14 +215,18 @@ fn indexes(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
         if !all.is_empty() {
             o.array(member, all, |one, out| {
                 output::object(out, |o| {
-                    let billing = billing_of(table, one);
+                    let billing = index_billing(table, one);
                     index(o, one, &arn(table, region));
                     if !local {
                         let part = table.extras.part(&one.schema.name);
                         units(o, billing, part.and_then(|part| part.units), view);
                         on_demand(o, part.and_then(|part| part.on_demand));
-                        let asked = part.and_then(|part| part.warm);
-                        warm(o, warm_of(billing, asked), view.warm.of(&one.schema.name));
+                        let requested = part.and_then(|part| part.warm);
+                        warm(
+                            o,
+                            effective_warm(billing, requested),
+                            view.warm.of(&one.schema.name),
+                        );
                     }
                 });
             });
@@ -373,7 +381,7 @@ fn civil(days: u64) -> (u64, u64, u64) {
 }
 
 fn units(o: &mut Object<'_>, billing: Billing, changes: Option<UnitChanges>, view: &View<'_>) {
-    let (read, write) = units_of(billing);
+    let (read, write) = provisioned_units(billing);
     let changes = changes.unwrap_or_default();
     o.object("ProvisionedThroughput", |o| {
         for (name, at_ms) in [
@@ -392,7 +400,7 @@ fn units(o: &mut Object<'_>, billing: Billing, changes: Option<UnitChanges>, vie
 }
 
 /// Returns the provisioned read and write units per second, or zeros in on-demand mode.
-pub fn units_of(billing: Billing) -> (u64, u64) {
+pub fn provisioned_units(billing: Billing) -> (u64, u64) {
     match billing {
         Billing::PayPerRequest => (0, 0),
         Billing::Provisioned { read, write } => (read, write),

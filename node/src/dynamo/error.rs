@@ -16,12 +16,12 @@ pub enum Error {
     Serialization(Option<&'static str>),
     /// Like [`Error::Serialization`], for a message that quotes part of the request.
     #[error("{0}")]
-    SerializationOf(String),
+    SerializationDetail(String),
     #[error("unknown operation")]
     UnknownOperation,
     /// A DynamoDB operation that ringkv does not support. Clients see `UnknownOperationException`.
     #[error("The operation {0} is not offered here")]
-    NotOffered(&'static str),
+    Unsupported(&'static str),
     #[error("Request is missing Authentication Token")]
     MissingAuthenticationToken,
     #[error("{0}")]
@@ -42,7 +42,7 @@ pub enum Error {
     #[error("The conditional request failed")]
     ConditionalCheckFailed { item: Option<Bytes> },
     /// A transaction was cancelled and had no effect. Carries one reason per item.
-    #[error("{}", cancelled(.0))]
+    #[error("{}", cancellation_message(.0))]
     TransactionCanceled(Vec<Reason>),
     #[error("{0}")]
     LimitExceeded(String),
@@ -56,8 +56,8 @@ pub enum Error {
     #[error("{0}")]
     Throttling(String),
     /// Like [`Error::Throttling`], but caused by a hot item or a lagging index.
-    #[error("{}", .0.words())]
-    Pressed(Throttle),
+    #[error("{}", .0.message())]
+    WriteThrottled(Throttle),
     /// The request had no effect and can be retried safely.
     #[error("{0}")]
     Unavailable(String),
@@ -95,7 +95,7 @@ impl Reason {
     }
 }
 
-fn cancelled(reasons: &[Reason]) -> String {
+fn cancellation_message(reasons: &[Reason]) -> String {
     let codes: Vec<&str> = reasons.iter().map(|reason| reason.code).collect();
     let codes = codes.join(", ");
     format!(
@@ -141,12 +141,12 @@ impl Error {
     }
 
     /// `1 validation error detected: …`
-    pub fn counted(what: impl std::fmt::Display) -> Self {
+    pub fn one_violation(what: impl std::fmt::Display) -> Self {
         Error::Validation(format!("1 validation error detected: {what}"))
     }
 
     /// Returns the error for a parameter or value that is not supported yet.
-    pub fn later(parameter: &str) -> Self {
+    pub fn unsupported_parameter(parameter: &str) -> Self {
         Error::invalid(format_args!("{parameter} is not supported yet"))
     }
 
@@ -156,12 +156,12 @@ impl Error {
     }
 
     /// Returns the error of item operations for a missing table.
-    pub fn no_table() -> Self {
+    pub fn table_not_found() -> Self {
         Error::ResourceNotFound("Requested resource not found".into())
     }
 
     /// Returns the error of table operations for a missing table.
-    pub fn no_table_named(name: &str) -> Self {
+    pub fn named_table_not_found(name: &str) -> Self {
         Error::ResourceNotFound(format!(
             "Requested resource not found: Table: {name} not found"
         ))
@@ -183,10 +183,10 @@ impl Error {
     /// Returns the namespace and the name of the exception.
     fn kind(&self) -> (&'static str, &'static str) {
         match self {
-            Error::Serialization(_) | Error::SerializationOf(_) => {
+            Error::Serialization(_) | Error::SerializationDetail(_) => {
                 (CORAL, "SerializationException")
             }
-            Error::UnknownOperation | Error::NotOffered(_) => (CORAL, "UnknownOperationException"),
+            Error::UnknownOperation | Error::Unsupported(_) => (CORAL, "UnknownOperationException"),
             Error::MissingAuthenticationToken => (CORAL, "MissingAuthenticationTokenException"),
             Error::IncompleteSignature(_) => (CORAL, "IncompleteSignatureException"),
             Error::InvalidSignature(_) => (CORAL, "InvalidSignatureException"),
@@ -201,10 +201,12 @@ impl Error {
             Error::LimitExceeded(_) => (DYNAMODB, "LimitExceededException"),
             Error::ExpiredIterator(_) => (DYNAMODB, "ExpiredIteratorException"),
             Error::TrimmedDataAccess(_) => (DYNAMODB, "TrimmedDataAccessException"),
-            Error::Pressed(throttle) if throttle.is_provisioned() => {
+            Error::WriteThrottled(throttle) if throttle.is_provisioned() => {
                 (DYNAMODB, "ProvisionedThroughputExceededException")
             }
-            Error::Throttling(_) | Error::Pressed(_) => (AVAILABILITY, "ThrottlingException"),
+            Error::Throttling(_) | Error::WriteThrottled(_) => {
+                (AVAILABILITY, "ThrottlingException")
+            }
             Error::Unavailable(_) => (AVAILABILITY, "ServiceUnavailableException"),
             Error::Internal(_) => (DYNAMODB, "InternalServerError"),
         }
@@ -224,7 +226,7 @@ impl Error {
             match self {
                 Error::Serialization(None) | Error::UnknownOperation => {}
                 Error::Serialization(Some(message)) => o.string("Message", message),
-                Error::SerializationOf(message) | Error::AccessDenied(message) => {
+                Error::SerializationDetail(message) | Error::AccessDenied(message) => {
                     write_message(o, "Message", message);
                 }
                 Error::Named(
@@ -255,8 +257,8 @@ impl Error {
                     });
                     o.string("Message", &self.to_string());
                 }
-                Error::Pressed(throttle) => {
-                    o.string("message", throttle.words());
+                Error::WriteThrottled(throttle) => {
+                    o.string("message", throttle.message());
                     throttle.write_reasons(o);
                 }
                 _ => write_message(o, "message", &self.to_string()),
@@ -274,13 +276,13 @@ impl From<api::Error> for Error {
                 "Transaction is ongoing for the item".into(),
             ),
             api::Error::Validation(message) => Error::Validation(message),
-            api::Error::TableNotFound(_) => Error::no_table(),
+            api::Error::TableNotFound(_) => Error::table_not_found(),
             api::Error::TableInUse(message) => Error::ResourceInUse(message),
             api::Error::PolicyMismatch { .. } => {
                 Error::Named("PolicyNotFoundException", error.to_string())
             }
             api::Error::Throttled(_) => Error::throttled(),
-            api::Error::Pressed(part) => Error::Pressed(Throttle::of_batch(part)),
+            api::Error::Pressed(part) => Error::WriteThrottled(Throttle::without_table(part)),
             // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(
                 "ItemCollectionSizeLimitExceededException",

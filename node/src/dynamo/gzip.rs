@@ -19,14 +19,14 @@ const STEP_BYTES: usize = 256 << 10;
 /// The window and the tables of a decoder, in bytes.
 const DECODER_BYTES: usize = 80 << 10;
 /// Smaller responses are not compressed, as in DynamoDB (Alternator's `test_compressed_response`).
-const ANSWER_BYTES_MIN: usize = 4096;
+const RESPONSE_BYTES_MIN: usize = 4096;
 
 fn encoding(headers: &HeaderMap) -> &str {
     text(headers, header::CONTENT_ENCODING).map_or("", str::trim)
 }
 
 /// Returns whether the request body is compressed with any encoding.
-pub fn is_packed(headers: &HeaderMap) -> bool {
+pub fn is_compressed(headers: &HeaderMap) -> bool {
     let encoding = encoding(headers);
     !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")
 }
@@ -43,14 +43,16 @@ pub async fn inflate(
     bytes_max: usize,
 ) -> Result<Vec<u8>, Error> {
     if !encoding(headers).eq_ignore_ascii_case("gzip") {
-        return Err(unreadable());
+        return Err(decompression_error());
     }
     memory.grow(body.len() + DECODER_BYTES).await?;
     let mut reader = MultiGzDecoder::new(body);
     let mut plain = Vec::new();
     loop {
         let mut step = reader.by_ref().take(STEP_BYTES as u64);
-        let read = step.read_to_end(&mut plain).map_err(|_| unreadable())?;
+        let read = step
+            .read_to_end(&mut plain)
+            .map_err(|_| decompression_error())?;
         if plain.len() > bytes_max {
             return Err(Error::Serialization(Some(
                 "The decompressed request is too large",
@@ -66,7 +68,7 @@ pub async fn inflate(
 
 /// DynamoDB returns an internal error for a body that it cannot decompress (Alternator's
 /// `test_compressed_request`).
-fn unreadable() -> Error {
+fn decompression_error() -> Error {
     Error::Internal("Internal server error".into())
 }
 
@@ -90,7 +92,7 @@ impl Coding {
     pub fn compress(self, plain: &[u8]) -> Vec<u8> {
         let out = Vec::with_capacity(plain.len() / 2);
         // Writing to memory does not fail.
-        let packed = match self {
+        let compressed = match self {
             Coding::Gzip => {
                 let mut encoder = GzEncoder::new(out, Compression::fast());
                 let written = encoder.write_all(plain);
@@ -102,14 +104,14 @@ impl Coding {
                 written.and_then(|()| encoder.finish())
             }
         };
-        packed.unwrap_or_default()
+        compressed.unwrap_or_default()
     }
 }
 
 /// Chooses the coding for a response of `bytes` bytes. The listed coding with the highest weight
 /// wins, and the first one wins a tie. If `*` has a higher weight, it selects an unlisted coding.
-pub fn wanted(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
-    if bytes < ANSWER_BYTES_MIN {
+pub fn negotiate(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
+    if bytes < RESPONSE_BYTES_MIN {
         return None;
     }
     let mut named: Vec<(Coding, f64)> = Vec::new();
@@ -177,31 +179,51 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_comes_back_within_its_bounds() {
+    async fn decompresses_within_limits() {
         let plain = vec![b'x'; STEP_BYTES];
-        let packed = Coding::Gzip.compress(&plain);
+        let compressed = Coding::Gzip.compress(&plain);
         let gzip = headers(header::CONTENT_ENCODING, "GZip");
-        let inflated = async |headers: &HeaderMap, packed: &[u8], most: usize, room: usize| {
-            let limits = Limits::new(Sizes {
-                requests_bytes: room,
-                ..Sizes::default()
-            });
-            inflate(headers, packed, &limits.reserve(), most).await
-        };
-        let (most, room) = (plain.len(), 2 * plain.len());
-        assert_eq!(inflated(&gzip, &packed, most, room).await, Ok(plain));
-        assert!(inflated(&gzip, &packed, most - 1, room).await.is_err());
-        assert!(inflated(&gzip, &packed, most, most / 2).await.is_err());
-        assert!(inflated(&gzip, b"no gzip", most, room).await.is_err());
-        let half = &packed[..packed.len() - 9];
-        assert!(inflated(&gzip, half, most, room).await.is_err());
+        let inflated =
+            async |headers: &HeaderMap, compressed: &[u8], bytes_max: usize, budget: usize| {
+                let limits = Limits::new(Sizes {
+                    requests_bytes: budget,
+                    ..Sizes::default()
+                });
+                inflate(headers, compressed, &limits.reserve(), bytes_max).await
+            };
+        let (bytes_max, budget) = (plain.len(), 2 * plain.len());
+        assert_eq!(
+            inflated(&gzip, &compressed, bytes_max, budget).await,
+            Ok(plain)
+        );
+        assert!(
+            inflated(&gzip, &compressed, bytes_max - 1, budget)
+                .await
+                .is_err()
+        );
+        assert!(
+            inflated(&gzip, &compressed, bytes_max, bytes_max / 2)
+                .await
+                .is_err()
+        );
+        assert!(
+            inflated(&gzip, b"no gzip", bytes_max, budget)
+                .await
+                .is_err()
+        );
+        let half = &compressed[..compressed.len() - 9];
+        assert!(inflated(&gzip, half, bytes_max, budget).await.is_err());
         let other = headers(header::CONTENT_ENCODING, "br");
-        assert!(inflated(&other, &packed, most, room).await.is_err());
-        assert!(is_packed(&gzip) && is_packed(&other) && !is_packed(&HeaderMap::new()));
+        assert!(
+            inflated(&other, &compressed, bytes_max, budget)
+                .await
+                .is_err()
+        );
+        assert!(is_compressed(&gzip) && is_compressed(&other) && !is_compressed(&HeaderMap::new()));
     }
 
     #[test]
-    fn an_answer_is_compressed_as_its_reader_wishes() {
+    fn negotiates_the_response_coding() {
         use Coding::{Deflate, Gzip};
         for (accepted, coding) in [
             ("gzip", Some(Gzip)),
@@ -222,14 +244,14 @@ mod tests {
             ("identity", None),
         ] {
             let sent = headers(header::ACCEPT_ENCODING, accepted);
-            assert_eq!(wanted(&sent, 5000), coding, "{accepted}");
-            assert_eq!(wanted(&sent, 4000), None, "{accepted}");
+            assert_eq!(negotiate(&sent, 5000), coding, "{accepted}");
+            assert_eq!(negotiate(&sent, 4000), None, "{accepted}");
         }
-        assert_eq!(wanted(&HeaderMap::new(), 5000), None);
+        assert_eq!(negotiate(&HeaderMap::new(), 5000), None);
         let plain = vec![b'x'; 5000];
         let mut back = Vec::new();
-        let packed = Deflate.compress(&plain);
-        let read = flate2::read::ZlibDecoder::new(&packed[..]).read_to_end(&mut back);
+        let compressed = Deflate.compress(&plain);
+        let read = flate2::read::ZlibDecoder::new(&compressed[..]).read_to_end(&mut back);
         assert!(read.is_ok() && back == plain);
     }
 }

@@ -33,7 +33,7 @@ const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The initial capacity of a response buffer. Most responses fit into it.
-const ANSWER_BYTES: usize = 512;
+const RESPONSE_BUFFER_BYTES: usize = 512;
 /// A response is charged by its length, so its buffer must not be much larger.
 const SLACK_BYTES_MAX: usize = 16 << 10;
 const UNKNOWN: &str = "<UnknownOperationException/>\n";
@@ -46,13 +46,13 @@ pub async fn handle<D: Database>(
 ) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
     if !cors::allows(&server.config, &parts.headers) {
-        return bare(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
+        return response_with_crc(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
     }
     let timeout = server.config.body_timeout;
     let read = body::read(&client, &parts, body, BODY_BYTES_MAX, timeout).await;
     let id = server.ids.next();
     let mut response = match read {
-        Ok(body) => answer(&server, &client, &parts, body, &id).await,
+        Ok(body) => route(&server, &client, &parts, body, &id).await,
         Err(body::Error::Discarded { digest }) => {
             let now = server.config.clock.now();
             if server
@@ -66,7 +66,9 @@ pub async fn handle<D: Database>(
         }
         Err(body::Error::Evicted) => throttled(&server.metrics),
         Err(body::Error::TooLarge) => return too_large(parts.version),
-        Err(body::Error::Lost) => return bare(StatusCode::REQUEST_TIMEOUT, Bytes::new()),
+        Err(body::Error::Lost) => {
+            return response_with_crc(StatusCode::REQUEST_TIMEOUT, Bytes::new());
+        }
     };
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, id.header());
@@ -85,7 +87,7 @@ pub async fn handle<D: Database>(
     response
 }
 
-async fn answer<D: Database>(
+async fn route<D: Database>(
     server: &Server<D>,
     client: &Arc<Client>,
     parts: &Parts,
@@ -96,10 +98,10 @@ async fn answer<D: Database>(
         Method::OPTIONS if parts.headers.contains_key(header::ORIGIN) => preflight(&parts.headers),
         Method::GET | Method::HEAD if matches!(parts.uri.path(), "/" | "/ping") => {
             let text = format!("healthy: dynamodb.{}.amazonaws.com ", server.config.region);
-            bare(StatusCode::OK, text.into())
+            response_with_crc(StatusCode::OK, text.into())
         }
         Method::POST => post(server, client, parts, body, id).await,
-        _ => bare(
+        _ => response_with_crc(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
         ),
@@ -112,7 +114,7 @@ fn throttled(metrics: &Metrics) -> Response<Full<Bytes>> {
     metrics.failed(None, error.name());
     let mut out = Vec::new();
     error.write(&mut out);
-    let mut response = bare(error.status(), out.into());
+    let mut response = response_with_crc(error.status(), out.into());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, JSON_1_0);
     response
@@ -126,7 +128,7 @@ async fn post<D: Database>(
     id: &request_id::RequestId,
 ) -> Response<Full<Bytes>> {
     let content_type = media_type(&parts.headers);
-    let answer_type = if content_type == "application/x-amz-json-1.0" {
+    let response_type = if content_type == "application/x-amz-json-1.0" {
         JSON_1_0
     } else {
         JSON
@@ -137,7 +139,7 @@ async fn post<D: Database>(
             "application/json" | "application/x-amz-json-1.0"
         )
     {
-        return bare(
+        return response_with_crc(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
         );
@@ -149,7 +151,7 @@ async fn post<D: Database>(
         .map(HeaderValue::as_bytes)
         .unwrap_or_default();
     let operation = Operation::of_target(target);
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    let mut out = Vec::with_capacity(RESPONSE_BUFFER_BYTES);
     let known = operation.as_ref().ok().copied();
     let result = serve(
         server, client, parts, body, operation, started, id, &mut out,
@@ -170,15 +172,15 @@ async fn post<D: Database>(
         Ok(()) => StatusCode::OK,
         Err(error) => {
             server.metrics.failed(known, error.name());
-            tracing::debug!(request = id.as_str(), error = error.name(), message = %error, "request refused");
+            tracing::debug!(request = id.as_str(), error = error.name(), message = %error, "request rejected");
             out.clear();
             // An aborted read can leave a large buffer behind.
-            out.shrink_to(ANSWER_BYTES);
+            out.shrink_to(RESPONSE_BUFFER_BYTES);
             error.write(&mut out);
             error.status()
         }
     };
-    let coding = gzip::wanted(&parts.headers, out.len());
+    let coding = gzip::negotiate(&parts.headers, out.len());
     if let Some(coding) = coding {
         out = coding.compress(&out);
     }
@@ -192,9 +194,9 @@ async fn post<D: Database>(
     let Ok(out) = held else {
         return throttled(&server.metrics);
     };
-    let mut response = bare(status, out);
+    let mut response = response_with_crc(status, out);
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, answer_type);
+    headers.insert(header::CONTENT_TYPE, response_type);
     if let Some(coding) = coding {
         headers.insert(
             header::CONTENT_ENCODING,
@@ -216,30 +218,30 @@ async fn serve<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let (sent, upload) = (&*body.bytes, body.charge);
-    let is_packed = gzip::is_packed(&parts.headers);
+    let is_compressed = gzip::is_compressed(&parts.headers);
     // Invalid JSON takes precedence over the errors below; an operation that runs checks its own
     // body. A compressed body is not inspected before authentication, because a few bytes could
     // keep all CPUs busy.
-    let refuse = |error: Error| match is_packed || is_json(sent) {
+    let reject = |error: Error| match is_compressed || is_json(sent) {
         true => error,
         false => Error::Serialization(None),
     };
-    let operation = operation.map_err(refuse)?;
+    let operation = operation.map_err(reject)?;
     let principal = server
         .authority
         .verify(parts, sent, server.config.clock.now())
-        .map_err(refuse)?;
+        .map_err(reject)?;
     client.authenticate(parts.version);
     let Ok(_permit) = server.in_flight.try_acquire() else {
         return Err(Error::throttled());
     };
     let _serving = server.metrics.serving();
     let memory = server.config.limits.reserve();
-    let unpacked;
-    let plain: &[u8] = match is_packed {
+    let decompressed;
+    let plain: &[u8] = match is_compressed {
         true => {
-            unpacked = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
-            &unpacked
+            decompressed = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
+            &decompressed
         }
         false => sent,
     };
@@ -319,7 +321,7 @@ fn too_large(version: Version) -> Response<Full<Bytes>> {
 }
 
 /// Builds a response with its CRC-32 header.
-fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
+fn response_with_crc(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     let crc = crc32fast::hash(&body);
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
@@ -327,11 +329,11 @@ fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     response
 }
 
-/// Answers the preflight request of an allowed origin. It may use any method and any header.
+/// Responds to the preflight request of an allowed origin, permitting any method and header.
 fn preflight(request: &HeaderMap) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::default());
     let headers = response.headers_mut();
-    for (asked, answer) in [
+    for (requested, allowed) in [
         (
             header::ACCESS_CONTROL_REQUEST_HEADERS,
             header::ACCESS_CONTROL_ALLOW_HEADERS,
@@ -341,8 +343,8 @@ fn preflight(request: &HeaderMap) -> Response<Full<Bytes>> {
             header::ACCESS_CONTROL_ALLOW_METHODS,
         ),
     ] {
-        if let Some(value) = request.get(asked) {
-            headers.insert(answer, value.clone());
+        if let Some(value) = request.get(requested) {
+            headers.insert(allowed, value.clone());
         }
     }
     headers.insert(

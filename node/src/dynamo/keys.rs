@@ -15,7 +15,7 @@ use super::output;
 
 /// The primary key of an item, in both of its encodings.
 #[derive(Clone, Debug)]
-pub struct Keyed {
+pub struct EncodedKey {
     pub row: Bytes,
     /// An encoded item that contains only the key attributes.
     pub key: Bytes,
@@ -33,9 +33,9 @@ pub fn names(schema: &TableSchema) -> Vec<&str> {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_key(table: &Table, key: &Item) -> Result<Keyed, Error> {
+pub fn encode_key(table: &Table, key: &Item) -> Result<EncodedKey, Error> {
     let row = table.schema.validate_key(key)?.row(table.id.0).into();
-    Ok(Keyed {
+    Ok(EncodedKey {
         row,
         key: item::encode(key),
     })
@@ -45,13 +45,13 @@ pub fn of_key(table: &Table, key: &Item) -> Result<Keyed, Error> {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
+pub fn key_of_item(table: &Table, whole: &Item) -> Result<EncodedKey, Error> {
     let row = table.schema.extract_key(whole)?.row(table.id.0).into();
     let key: Item = names(&table.schema)
         .into_iter()
         .filter_map(|name| Some((name.to_owned(), whole.get(name)?.clone())))
         .collect();
-    Ok(Keyed {
+    Ok(EncodedKey {
         row,
         key: item::encode(&key),
     })
@@ -61,7 +61,7 @@ pub fn of_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_batched_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
+pub fn key_of_batch_item(table: &Table, whole: &Item) -> Result<EncodedKey, Error> {
     table
         .schema
         .extract_key(whole)
@@ -69,7 +69,7 @@ pub fn of_batched_item(table: &Table, whole: &Item) -> Result<Keyed, Error> {
             schema::Error::Missing { .. } | schema::Error::Type { .. } => schema::Error::Mismatch,
             other => other,
         })?;
-    of_item(table, whole)
+    key_of_item(table, whole)
 }
 
 /// Returns whether an attribute is part of the key of the table or of any of its indexes.
@@ -111,7 +111,7 @@ pub fn check_index_update(table: &Table, update: &Update) -> Result<(), Error> {
     for index in indexes_by_name(table) {
         for key in index.keys() {
             if let Some(action) = written(&key.name) {
-                check_given(index, key, action)?;
+                check_index_key_action(index, key, action)?;
             }
         }
     }
@@ -145,8 +145,12 @@ fn indexes_by_name(table: &Table) -> Vec<&IndexSchema> {
 }
 
 /// Rejects an action on an index key attribute if its result is known to be invalid.
-fn check_given(index: &IndexSchema, key: &KeyAttribute, action: &Action) -> Result<(), Error> {
-    let given = given_type(action);
+fn check_index_key_action(
+    index: &IndexSchema,
+    key: &KeyAttribute,
+    action: &Action,
+) -> Result<(), Error> {
+    let given = result_type(action);
     if let Some(actual) = given.filter(|actual| *actual != key.kind.name()) {
         let error = index::Error::Type {
             attribute: key.name.clone(),
@@ -166,7 +170,7 @@ fn check_given(index: &IndexSchema, key: &KeyAttribute, action: &Action) -> Resu
 }
 
 /// Returns the type of an action's result, unless it depends on the item.
-fn given_type(action: &Action) -> Option<&'static str> {
+fn result_type(action: &Action) -> Option<&'static str> {
     match action {
         Action::Set { value, .. } => match value {
             UpdateValue::Sum(..) | UpdateValue::Difference(..) => Some("N"),
@@ -188,7 +192,7 @@ pub fn write_key(schema: &TableSchema, row: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(64);
     output::object(&mut out, |o| {
         for (attribute, value) in attributes.zip(hash.iter().chain(&range)) {
-            o.value_of(&attribute.name, |out| write_value(value, out));
+            o.value_escaped(&attribute.name, |out| write_value(value, out));
         }
     });
     Some(out)

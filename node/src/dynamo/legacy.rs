@@ -24,7 +24,7 @@ const KEY_CONDITIONS_MAX: usize = 8;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Test<'a> {
+struct LegacyCondition<'a> {
     #[serde(borrow)]
     attribute_value_list: Option<Vec<&'a RawValue>>,
     #[serde(borrow)]
@@ -36,7 +36,7 @@ struct Test<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Change<'a> {
+struct AttributeUpdate<'a> {
     #[serde(borrow)]
     action: Option<Text<'a>>,
     #[serde(borrow)]
@@ -55,8 +55,8 @@ pub fn expected(
     if text.is_none() && operator.is_none() {
         return Ok(None);
     }
-    let tests = pairs::<Test<'_>>(text)?;
-    let any = joined_by_any(operator, tests.0.len())?;
+    let tests = pairs::<LegacyCondition<'_>>(text)?;
+    let any = is_disjunction(operator, tests.0.len())?;
     let tests = tests
         .0
         .iter()
@@ -74,8 +74,8 @@ pub fn filter(
     operator: Option<&str>,
     layer: Layer,
 ) -> Result<Option<Condition>, Error> {
-    let tests = pairs::<Test<'_>>(text)?;
-    let any = joined_by_any(operator, tests.0.len())?;
+    let tests = pairs::<LegacyCondition<'_>>(text)?;
+    let any = is_disjunction(operator, tests.0.len())?;
     let tests = tests.0.iter().map(|(name, test)| {
         let values = listed(test.attribute_value_list.as_deref(), layer)?;
         check_name(name)?;
@@ -90,21 +90,21 @@ pub fn filter(
 ///
 /// # Errors
 /// [`Error::Validation`] or a serialization error.
-pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Error> {
-    let tests = pairs::<Test<'_>>(Some(text))?;
+pub fn key_conditions(text: &RawValue, is_index: bool) -> Result<KeyClauses, Error> {
+    let tests = pairs::<LegacyCondition<'_>>(Some(text))?;
     let mut clauses = Vec::with_capacity(tests.0.len());
-    let mut unfit = Vec::new();
+    let mut not_indexable = Vec::new();
     for (name, test) in &tests.0 {
         let values = listed(test.attribute_value_list.as_deref(), Layer::Current)?;
         match legacy::key_condition(operator_of(test)?, values) {
             Ok(test) => clauses.push((name.to_string(), test)),
             // Errors about the table, the index and the start key are reported before this one.
-            Err(LegacyError::NotIndexable) => unfit.push(name.to_string()),
+            Err(LegacyError::NotIndexable) => not_indexable.push(name.to_string()),
             Err(error) => return Err(error.into()),
         }
     }
-    let clauses = KeyClauses::from_conditions(clauses, unfit);
-    check_key_conditions(&clauses, of_index)?;
+    let clauses = KeyClauses::from_conditions(clauses, not_indexable);
+    check_key_conditions(&clauses, is_index)?;
     Ok(clauses)
 }
 
@@ -113,9 +113,13 @@ pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Err
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn check_key_conditions(clauses: &KeyClauses, of_many: bool) -> Result<(), Error> {
-    let most = if of_many { KEY_CONDITIONS_MAX } else { 2 };
-    match (1..=most).contains(&clauses.count()) {
+pub fn check_key_conditions(clauses: &KeyClauses, is_multi_attribute: bool) -> Result<(), Error> {
+    let max = if is_multi_attribute {
+        KEY_CONDITIONS_MAX
+    } else {
+        2
+    };
+    match (1..=max).contains(&clauses.count()) {
         true => Ok(()),
         false => Err(Error::validation("Conditions can be of length 1 or 2 only")),
     }
@@ -126,7 +130,7 @@ pub fn check_key_conditions(clauses: &KeyClauses, of_many: bool) -> Result<(), E
 /// # Errors
 /// [`Error::Validation`] or a serialization error.
 pub fn updates(text: Option<&RawValue>, layer: Layer) -> Result<Option<Update>, Error> {
-    let changes = pairs::<Change<'_>>(text)?;
+    let changes = pairs::<AttributeUpdate<'_>>(text)?;
     let mut actions = Vec::with_capacity(changes.0.len());
     for (name, change) in &changes.0 {
         let value = change.value.map(|value| values::parse_value(value, layer));
@@ -152,7 +156,7 @@ pub fn wire(source: Source) -> Expression {
 }
 
 /// Translates an update error to the message that DynamoDB uses for legacy parameters.
-pub fn reworded(error: Error) -> Error {
+pub fn translate_error(error: Error) -> Error {
     use kv_model::expression::ApplyError;
     match error {
         Error::Validation(message) if message == ApplyError::OperandType.to_string() => {
@@ -170,7 +174,7 @@ fn pairs<'a, T: Deserialize<'a>>(text: Option<&'a RawValue>) -> Result<Pairs<'a,
 }
 
 /// Returns whether the conditions are joined with `OR`.
-fn joined_by_any(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
+fn is_disjunction(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
     match (operator, tests) {
         (None, _) => Ok(false),
         (Some(_), 0) => Err(Error::validation(
@@ -183,35 +187,35 @@ fn joined_by_any(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
     }
 }
 
-fn expected_one(name: &str, test: &Test<'_>, layer: Layer) -> Result<Expr, Error> {
+fn expected_one(name: &str, test: &LegacyCondition<'_>, layer: Layer) -> Result<Expr, Error> {
     let mut values = listed(test.attribute_value_list.as_deref(), layer)?;
     let value = test.value.map(|value| values::parse_value(value, layer));
     values.extend(value.transpose()?);
     check_name(name)?;
-    let refuse = |what: &str| Err(Error::invalid(format_args!("{what} for Attribute: {name}")));
+    let reject = |what: &str| Err(Error::invalid(format_args!("{what} for Attribute: {name}")));
     let (listed, valued) = (test.attribute_value_list.is_some(), test.value.is_some());
     if listed && valued {
-        return refuse("Value and AttributeValueList cannot be used together");
+        return reject("Value and AttributeValueList cannot be used together");
     }
     if let Some(operator) = test.comparison_operator.as_deref() {
         if test.exists.is_some() {
-            return refuse("Exists and ComparisonOperator cannot be used together");
+            return reject("Exists and ComparisonOperator cannot be used together");
         }
         let needs_none = matches!(operator, "NULL" | "NOT_NULL");
         if !needs_none && !listed && !valued {
-            return refuse(&format!(
+            return reject(&format!(
                 "Value or AttributeValueList must be used with ComparisonOperator: {operator}"
             ));
         }
         return Ok(legacy::comparison(name, operator_of(test)?, values)?);
     }
     if listed {
-        return refuse("AttributeValueList can only be used with a ComparisonOperator");
+        return reject("AttributeValueList can only be used with a ComparisonOperator");
     }
     match (test.exists, valued) {
-        (None, false) => refuse("Value must be provided when Exists is null"),
-        (Some(Bool(true)), false) => refuse("Value must be provided when Exists is true"),
-        (Some(Bool(false)), true) => refuse("Value cannot be used when Exists is false"),
+        (None, false) => reject("Value must be provided when Exists is null"),
+        (Some(Bool(true)), false) => reject("Value must be provided when Exists is true"),
+        (Some(Bool(false)), true) => reject("Value cannot be used when Exists is false"),
         (Some(Bool(false)), false) => Ok(legacy::comparison(name, Operator::Null, Vec::new())?),
         (None | Some(Bool(true)), true) => Ok(legacy::comparison(name, Operator::Equal, values)?),
     }
@@ -225,10 +229,9 @@ fn listed(values: Option<&[&RawValue]>, layer: Layer) -> Result<Vec<AttributeVal
 }
 
 /// Input validation has already checked that the operator is present and valid.
-fn operator_of(test: &Test<'_>) -> Result<Operator, Error> {
+fn operator_of(test: &LegacyCondition<'_>) -> Result<Operator, Error> {
     let name = test.comparison_operator.as_deref().unwrap_or_default();
-    Operator::from_name(name)
-        .ok_or_else(|| Error::validation("ComparisonOperator is not one of the known"))
+    Operator::from_name(name).ok_or_else(|| Error::validation("Unknown ComparisonOperator"))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {

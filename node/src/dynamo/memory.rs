@@ -8,7 +8,7 @@ use kv_model::json::write_item;
 use memchr::memchr2;
 
 use super::error::Error;
-use super::expressions::Wanted;
+use super::expressions::Selection;
 use super::operations::Operation;
 use super::output;
 use crate::frontend::{Reservation, budget};
@@ -76,7 +76,7 @@ impl Member {
 /// Returns an upper bound of the memory that an operation keeps for `body`, in bytes. The body need
 /// not be valid JSON.
 pub fn estimate(operation: Operation, body: &[u8]) -> usize {
-    let copies = match operation.is_of_statements() {
+    let copies = match operation.is_partiql() {
         true => STATEMENT_COPIES,
         false => COPIES,
     };
@@ -167,14 +167,14 @@ impl<'r> ItemWriter<'r> {
     }
 
     /// Appends the JSON of an encoded item, or of the part that is wanted.
-    pub fn item(&mut self, encoded: &[u8], wanted: Option<&Wanted>, out: &mut Vec<u8>) {
+    pub fn item(&mut self, encoded: &[u8], selection: Option<&Selection>, out: &mut Vec<u8>) {
         self.write(encoded.len(), out, |out| {
-            let Some(wanted) = wanted else {
+            let Some(selection) = selection else {
                 output::item(encoded, out);
                 return Ok(());
             };
             let whole = item::decode(encoded).map_err(|e| Error::Internal(e.to_string()))?;
-            write_item(&wanted.projection.apply(&whole), out);
+            write_item(&selection.projection.apply(&whole), out);
             Ok(())
         });
     }

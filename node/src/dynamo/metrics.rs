@@ -66,16 +66,16 @@ impl Metrics {
         let errors = Family::<ErrorLabels, Counter>::default();
         let connections = Gauge::default();
         let in_flight = Gauge::default();
-        registry.register("requests", "Requests that were answered", requests.clone());
+        registry.register("requests", "Completed requests", requests.clone());
         registry.register_with_unit(
             "request_duration",
-            "Time from a request's last byte to its answer",
+            "Time from a request's last byte to its response",
             Unit::Seconds,
             latency.clone(),
         );
         registry.register(
             "errors",
-            "Requests answered with an exception",
+            "Requests that returned an exception",
             errors.clone(),
         );
         registry.register("connections", "Open connections", connections.clone());

@@ -23,7 +23,7 @@ impl Object<'_> {
     }
 
     /// Like [`Object::value`], but escapes `name`. Use this for names that come from users.
-    pub fn value_of(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn value_escaped(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.empty {
             self.out.push(b',');
         }

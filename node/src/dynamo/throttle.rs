@@ -19,34 +19,34 @@ const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput 
 /// The details of a throttled write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Throttle {
-    part: Pressed,
+    cause: Pressed,
     provisioned: bool,
     /// The ARN of the throttled table or index, if known.
     resource: Option<String>,
 }
 
 impl Throttle {
-    pub fn of(part: Pressed, table: &Table, region: &str) -> Self {
+    pub fn of(cause: Pressed, table: &Table, region: &str) -> Self {
         let mut resource = arn(table, region);
         let mut global = table
             .indexes
             .iter()
             .filter(|index| !index.schema.is_local());
         // With several global indexes, the lagging one is unknown, so the table is reported.
-        if let (Pressed::Index, Some(only), None) = (part, global.next(), global.next()) {
+        if let (Pressed::Index, Some(only), None) = (cause, global.next(), global.next()) {
             resource = format!("{resource}/index/{}", only.schema.name);
         }
         Throttle {
-            part,
+            cause,
             provisioned: matches!(table.billing, Billing::Provisioned { .. }),
             resource: Some(resource),
         }
     }
 
     /// Returns the details without a table, as for a request in a batch.
-    pub fn of_batch(part: Pressed) -> Self {
+    pub fn without_table(cause: Pressed) -> Self {
         Throttle {
-            part,
+            cause,
             provisioned: false,
             resource: None,
         }
@@ -57,8 +57,8 @@ impl Throttle {
     }
 
     /// Returns the exception's message.
-    pub fn words(&self) -> &'static str {
-        match (self.provisioned, self.part) {
+    pub fn message(&self) -> &'static str {
+        match (self.provisioned, self.cause) {
             (false, Pressed::Item) => ON_DEMAND,
             (false, Pressed::Index) => ON_DEMAND_INDEX,
             (true, Pressed::Item) => PROVISIONED,
@@ -73,7 +73,7 @@ impl Throttle {
             true => "ThrottlingReasons",
             false => "throttlingReasons",
         };
-        let reason = match self.part {
+        let reason = match self.cause {
             Pressed::Item => "TableWriteKeyRangeThroughputExceeded",
             Pressed::Index => "IndexWriteKeyRangeThroughputExceeded",
         };

@@ -21,7 +21,7 @@ pub enum Layer {
 
 impl Layer {
     /// Returns this layer's message for an invalid value.
-    fn words(self, error: &value::Error) -> String {
+    fn message(self, error: &value::Error) -> String {
         match self {
             Layer::Current => error.current_wording(),
             Layer::Older => error.decimal_wording(),
@@ -59,8 +59,8 @@ where
 /// DynamoDB's error for the first invalid value.
 pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
     read.into_result().map_err(|error| match error {
-        json::Error::Serialization(error) => Error::SerializationOf(error.to_string()),
-        json::Error::Validation(error) => Error::Validation(layer.words(&error)),
+        json::Error::Serialization(error) => Error::SerializationDetail(error.to_string()),
+        json::Error::Validation(error) => Error::Validation(layer.message(&error)),
     })
 }
 
@@ -69,7 +69,7 @@ pub fn take<T>(read: Checked<T>, layer: Layer) -> Result<T, Error> {
 pub fn write_json(encoded: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     if let Err(error) = item::write_json(encoded, out) {
-        tracing::error!(%error, "an item can't be read");
+        tracing::error!(%error, "failed to decode a stored item");
         out.truncate(start);
         out.extend_from_slice(b"{}");
     }
@@ -77,14 +77,14 @@ pub fn write_json(encoded: &[u8], out: &mut Vec<u8>) {
 
 /// The JSON depth of an item or key with 62 levels of nested values: two brackets per level, plus
 /// those of the item and of the innermost value.
-const LATE_NESTING: usize = 2 * 62 + 2;
+const CURRENT_LAYER_DEPTH_MAX: usize = 2 * 62 + 2;
 
 /// Returns whether values are nested so deeply that DynamoDB passes them to its older layer, which
 /// reports the error late (paritysuite/dynamodb-conformance, `validation-ordering/deepRequests`).
 ///
 /// `text` is JSON that contains an item or a key, and `around` is the number of enclosing brackets.
-pub fn is_nested_late(text: &[u8], around: usize) -> bool {
-    nesting(text) > LATE_NESTING + around
+pub fn needs_older_layer(text: &[u8], around: usize) -> bool {
+    nesting(text) > CURRENT_LAYER_DEPTH_MAX + around
 }
 
 /// Returns the maximum bracket depth of a JSON text.

@@ -25,7 +25,7 @@ use subtle::ConstantTimeEq;
 use tonic::Status;
 
 use super::Config;
-use super::status::Refusal;
+use super::status::CallError;
 use crate::dynamo::{AccessKey, Error, Ids, Metrics, WallClock, account_of};
 
 /// The first word of the `authorization` metadata.
@@ -148,7 +148,7 @@ impl Authority {
     /// Counts a rejected call and returns its status.
     pub(super) fn reject(&self, error: Error) -> Status {
         self.metrics.failed(None, error.name());
-        Refusal::Api(error).status(self.ids.next().as_str(), false)
+        CallError::Api(error).status(self.ids.next().as_str(), false)
     }
 }
 

@@ -16,7 +16,6 @@
 //!
 //! The messages already have fields for consistency levels and causal contexts. Features that need
 //! leaderless tables return `UNIMPLEMENTED` until such tables exist.
-//! `UNIMPLEMENTED` until there are some.
 
 mod auth;
 mod memory;
@@ -46,7 +45,7 @@ use router::Router;
 /// The largest request message, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest request to the unauthenticated health and reflection services, in bytes.
-const QUESTION_BYTES_MAX: usize = 4096;
+const PUBLIC_MESSAGE_BYTES_MAX: usize = 4096;
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The configuration of the gRPC API server.
@@ -130,8 +129,8 @@ pub async fn serve<D: Database>(
         .register_encoded_file_descriptor_set(kv_proto::kv::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
-    let health_service = health_service.max_decoding_message_size(QUESTION_BYTES_MAX);
-    let reflection = reflection.max_decoding_message_size(QUESTION_BYTES_MAX);
+    let health_service = health_service.max_decoding_message_size(PUBLIC_MESSAGE_BYTES_MAX);
+    let reflection = reflection.max_decoding_message_size(PUBLIC_MESSAGE_BYTES_MAX);
     let service = service::Service::new(database, &config, metrics.clone());
     let router = Arc::new(Router {
         kv: KvServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX),

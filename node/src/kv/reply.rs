@@ -14,7 +14,7 @@ use prost::Message as _;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use super::status::Refusal;
+use super::status::CallError;
 use super::values;
 use crate::dynamo::Error;
 
@@ -33,7 +33,7 @@ impl<'de> Deserialize<'de> for Serialized {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Answer {
+struct JsonResponse {
     item: Option<Serialized>,
     attributes: Option<Serialized>,
     items: Vec<Serialized>,
@@ -52,7 +52,7 @@ struct Capacity {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct BatchAnswer {
+struct JsonBatchResponse {
     responses: BTreeMap<String, Vec<Serialized>>,
     unprocessed_keys: BTreeMap<String, UnprocessedKeys>,
     unprocessed_items: BTreeMap<String, Vec<UnprocessedWrite>>,
@@ -61,7 +61,7 @@ struct BatchAnswer {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct TransactAnswer {
+struct JsonTransactResponse {
     responses: Vec<Found>,
     consumed_capacity: Vec<Capacity>,
 }
@@ -97,48 +97,52 @@ struct DeleteRequest {
     key: Serialized,
 }
 
-pub(super) fn get(text: &[u8]) -> Result<GetReply, Refusal> {
-    let answer: Answer = parse(text)?;
+pub(super) fn get(text: &[u8]) -> Result<GetReply, CallError> {
+    let response: JsonResponse = parse(text)?;
     Ok(GetReply {
-        item: answer.item.map(|item| item.0),
+        item: response.item.map(|item| item.0),
         context: Default::default(),
-        consumed: answer.consumed_capacity.map(consumed),
+        consumed: response.consumed_capacity.map(consumed),
     })
 }
 
-pub(super) fn write(text: &[u8]) -> Result<WriteReply, Refusal> {
-    let answer: Answer = parse(text)?;
+pub(super) fn write(text: &[u8]) -> Result<WriteReply, CallError> {
+    let response: JsonResponse = parse(text)?;
     Ok(WriteReply {
-        attributes: answer.attributes.map(|item| item.0),
+        attributes: response.attributes.map(|item| item.0),
         context: Default::default(),
-        consumed: answer.consumed_capacity.map(consumed),
+        consumed: response.consumed_capacity.map(consumed),
     })
 }
 
-pub(super) fn page(text: &[u8]) -> Result<Page, Refusal> {
-    let answer: Answer = parse(text)?;
+pub(super) fn page(text: &[u8]) -> Result<Page, CallError> {
+    let response: JsonResponse = parse(text)?;
     Ok(Page {
-        items: items(answer.items),
-        count: answer.count,
-        scanned: answer.scanned_count,
-        last_key: answer.last_evaluated_key.map(|item| item.0),
+        items: items(response.items),
+        count: response.count,
+        scanned: response.scanned_count,
+        last_key: response.last_evaluated_key.map(|item| item.0),
         context: Default::default(),
-        consumed: answer.consumed_capacity.map(consumed),
+        consumed: response.consumed_capacity.map(consumed),
     })
 }
 
 /// Converts a batch response. Unprocessed keys are returned with their parameters from `reads`.
-pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<BatchReply, Refusal> {
-    let answer: BatchAnswer = parse(text)?;
+pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<BatchReply, CallError> {
+    let response: JsonBatchResponse = parse(text)?;
     let mut reply = BatchReply {
-        consumed: answer.consumed_capacity.into_iter().map(consumed).collect(),
+        consumed: response
+            .consumed_capacity
+            .into_iter()
+            .map(consumed)
+            .collect(),
         ..Default::default()
     };
-    for (table, found) in answer.responses {
+    for (table, found) in response.responses {
         let items = items(found);
         reply.items.insert(table, Items { items });
     }
-    for (table, left) in answer.unprocessed_keys {
+    for (table, left) in response.unprocessed_keys {
         let sent = reads.get(&table);
         let reads = Reads {
             keys: left.keys.into_iter().map(item).collect::<Result<_, _>>()?,
@@ -148,7 +152,7 @@ pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<Batc
         };
         reply.unprocessed_reads.insert(table, reads);
     }
-    for (table, left) in answer.unprocessed_items {
+    for (table, left) in response.unprocessed_items {
         let writes = left.into_iter().map(unprocessed);
         let writes = writes.collect::<Result<_, _>>()?;
         reply.unprocessed_writes.insert(table, Writes { writes });
@@ -156,7 +160,7 @@ pub(super) fn batch(text: &[u8], reads: &BTreeMap<String, Reads>) -> Result<Batc
     Ok(reply)
 }
 
-fn unprocessed(left: UnprocessedWrite) -> Result<BatchWrite, Refusal> {
+fn unprocessed(left: UnprocessedWrite) -> Result<BatchWrite, CallError> {
     let put = left.put_request.map(|put| item(put.item).map(Write::Put));
     let delete = left
         .delete_request
@@ -167,21 +171,29 @@ fn unprocessed(left: UnprocessedWrite) -> Result<BatchWrite, Refusal> {
     })
 }
 
-pub(super) fn transact_write(text: &[u8]) -> Result<TransactWriteReply, Refusal> {
-    let answer: TransactAnswer = parse(text)?;
+pub(super) fn transact_write(text: &[u8]) -> Result<TransactWriteReply, CallError> {
+    let response: JsonTransactResponse = parse(text)?;
     Ok(TransactWriteReply {
-        consumed: answer.consumed_capacity.into_iter().map(consumed).collect(),
+        consumed: response
+            .consumed_capacity
+            .into_iter()
+            .map(consumed)
+            .collect(),
     })
 }
 
-pub(super) fn transact_get(text: &[u8]) -> Result<TransactGetReply, Refusal> {
-    let answer: TransactAnswer = parse(text)?;
+pub(super) fn transact_get(text: &[u8]) -> Result<TransactGetReply, CallError> {
+    let response: JsonTransactResponse = parse(text)?;
     let got = |found: Found| TransactGot {
         item: found.item.map(|item| item.0),
     };
     Ok(TransactGetReply {
-        items: answer.responses.into_iter().map(got).collect(),
-        consumed: answer.consumed_capacity.into_iter().map(consumed).collect(),
+        items: response.responses.into_iter().map(got).collect(),
+        consumed: response
+            .consumed_capacity
+            .into_iter()
+            .map(consumed)
+            .collect(),
     })
 }
 
@@ -189,8 +201,8 @@ fn items(all: Vec<Serialized>) -> Vec<Bytes> {
     all.into_iter().map(|item| item.0).collect()
 }
 
-fn item(serialized: Serialized) -> Result<Item, Refusal> {
-    Item::decode(serialized.0).map_err(|error| own_fault(&error))
+fn item(serialized: Serialized) -> Result<Item, CallError> {
+    Item::decode(serialized.0).map_err(|error| internal_error(&error))
 }
 
 fn consumed(capacity: Capacity) -> Consumed {
@@ -200,11 +212,11 @@ fn consumed(capacity: Capacity) -> Consumed {
     }
 }
 
-fn parse<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(text).map_err(|error| own_fault(&error))
+fn parse<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Result<T, CallError> {
+    serde_json::from_slice(text).map_err(|error| internal_error(&error))
 }
 
 /// Returns the error for a response that this node generated but cannot parse.
-fn own_fault(error: &dyn std::error::Error) -> Refusal {
-    Refusal::Api(Error::Internal(error.to_string()))
+fn internal_error(error: &dyn std::error::Error) -> CallError {
+    CallError::Api(Error::Internal(error.to_string()))
 }

@@ -12,14 +12,14 @@ use kv_proto::kv::{
     TransactUpdate, TransactWrite, TransactWriteRequest, UpdateRequest, Writes,
 };
 
-use super::status::Refusal;
+use super::status::CallError;
 use super::values::{write_item, write_value};
 use crate::dynamo::output::{self, Object, object};
 
 /// The largest causal context, in bytes.
 const CONTEXT_BYTES_MAX: usize = 4096;
 
-type Body = Result<Vec<u8>, Refusal>;
+type Body = Result<Vec<u8>, CallError>;
 
 pub(super) fn get(request: &GetRequest) -> Body {
     let consistent = is_strong(request.consistency.as_ref())?;
@@ -121,7 +121,7 @@ pub(super) fn batch_reads(request: &BatchRequest) -> Body {
     Ok(body(|o| {
         o.object("RequestItems", |o| {
             for ((table, reads), consistent) in request.reads.iter().zip(consistent) {
-                o.value_of(table, |out| {
+                o.value_escaped(table, |out| {
                     object(out, |o| write_reads(o, reads, consistent));
                 });
             }
@@ -142,15 +142,15 @@ pub(super) fn batch_writes(request: &BatchRequest) -> Body {
     for write in request.writes.values().flat_map(|writes| &writes.writes) {
         check_context(&write.context)?;
         if write.write.is_none() {
-            return Err(Refusal::invalid(
-                "A write of a batch must be a put or a delete",
+            return Err(CallError::invalid(
+                "Each write in a batch must be a put or a delete",
             ));
         }
     }
     Ok(body(|o| {
         o.object("RequestItems", |o| {
             for (table, writes) in &request.writes {
-                o.value_of(table, |out| write_writes(writes, out));
+                o.value_escaped(table, |out| write_writes(writes, out));
             }
         });
         consumed(o, request.return_consumed);
@@ -230,41 +230,43 @@ fn body(fill: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
 }
 
 /// Returns whether a read must be linearizable.
-fn is_strong(consistency: Option<&Consistency>) -> Result<bool, Refusal> {
+fn is_strong(consistency: Option<&Consistency>) -> Result<bool, CallError> {
     match consistency.and_then(|c| c.level.as_ref()) {
         None | Some(Level::Eventual(_)) => Ok(false),
         Some(Level::Strong(_)) => Ok(true),
-        Some(Level::Quorum(_)) => Err(Refusal::Unimplemented(
-            "quorum consistency comes with leaderless tables; ask for strong or eventual",
+        Some(Level::Quorum(_)) => Err(CallError::Unimplemented(
+            "Quorum consistency requires leaderless tables. Use strong or eventual consistency.",
         )),
     }
 }
 
-fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(), Refusal> {
+fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(), CallError> {
     is_strong(consistency)?;
     check_context(context)
 }
 
 /// Checks only the size of a causal context. A table with a leader has no concurrent versions, so
 /// the content is ignored.
-fn check_context(context: &Bytes) -> Result<(), Refusal> {
+fn check_context(context: &Bytes) -> Result<(), CallError> {
     if context.len() > CONTEXT_BYTES_MAX {
-        return Err(Refusal::invalid(format!(
-            "A context has at most {CONTEXT_BYTES_MAX} bytes, this one has {}",
+        return Err(CallError::invalid(format!(
+            "A context must not exceed {CONTEXT_BYTES_MAX} bytes, but has {}",
             context.len()
         )));
     }
     Ok(())
 }
 
-fn returns(value: i32) -> Result<&'static str, Refusal> {
+fn returns(value: i32) -> Result<&'static str, CallError> {
     match ReturnValues::try_from(value) {
         Ok(ReturnValues::None) => Ok("NONE"),
         Ok(ReturnValues::AllOld) => Ok("ALL_OLD"),
         Ok(ReturnValues::UpdatedOld) => Ok("UPDATED_OLD"),
         Ok(ReturnValues::AllNew) => Ok("ALL_NEW"),
         Ok(ReturnValues::UpdatedNew) => Ok("UPDATED_NEW"),
-        Err(_) => Err(Refusal::invalid(format!("{value} is no ReturnValues"))),
+        Err(_) => Err(CallError::invalid(format!(
+            "{value} is not a valid ReturnValues"
+        ))),
     }
 }
 
@@ -295,7 +297,7 @@ fn placeholders(o: &mut Object<'_>, placeholders: Option<&Placeholders>) {
     if !placeholders.values.is_empty() {
         o.object("ExpressionAttributeValues", |o| {
             for (key, value) in &placeholders.values {
-                o.value_of(key, |out| write_value(value, out));
+                o.value_escaped(key, |out| write_value(value, out));
             }
         });
     }
@@ -305,7 +307,7 @@ fn names(o: &mut Object<'_>, names: &BTreeMap<String, String>) {
     if !names.is_empty() {
         o.object("ExpressionAttributeNames", |o| {
             for (key, name) in names {
-                o.value_of(key, |out| output::string(name, out));
+                o.value_escaped(key, |out| output::string(name, out));
             }
         });
     }

@@ -20,7 +20,7 @@ use tower::Service as _;
 
 use super::auth::{Authority, check_digest};
 use super::service::{OnlyReads, Service};
-use super::status::Refusal;
+use super::status::CallError;
 use super::{MESSAGE_BYTES_MAX, memory};
 use crate::database::Database;
 use crate::dynamo::Error;
@@ -189,7 +189,7 @@ impl hyper::body::Body for ChargedBody {
                 self.client.try_hold(data).map(Frame::data).or_else(|_| {
                     self.body = Body::empty();
                     let mut trailers = HeaderMap::new();
-                    Refusal::Api(Error::throttled())
+                    CallError::Api(Error::throttled())
                         .status("", false)
                         .add_header(&mut trailers)?;
                     Ok(Frame::trailers(trailers))

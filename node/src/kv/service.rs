@@ -19,7 +19,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use super::auth::Principal;
-use super::status::{REQUEST_ID, Refusal};
+use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
 use crate::database::Database;
 use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
@@ -55,7 +55,7 @@ struct Call<D> {
     /// The client's `grpc-timeout`.
     timeout: Option<Duration>,
     /// The name of the exception, if the call failed.
-    refused: OnceLock<&'static str>,
+    error_name: OnceLock<&'static str>,
 }
 
 impl<D: Database> Service<D> {
@@ -90,7 +90,7 @@ impl<D: Database> Service<D> {
             memory,
             started: Instant::now(),
             timeout: timeout(metadata),
-            refused: OnceLock::new(),
+            error_name: OnceLock::new(),
         })
     }
 }
@@ -100,7 +100,7 @@ impl<D> Drop for Call<D> {
         let took = self.started.elapsed();
         self.shared.metrics.served(self.operation, took);
         if trace::is_exported() {
-            let error = self.refused.get().copied();
+            let error = self.error_name.get().copied();
             trace::request(
                 &self.caller.trace,
                 "grpc",
@@ -114,7 +114,7 @@ impl<D> Drop for Call<D> {
 
 impl<D: Database> Call<D> {
     /// Runs the operation on `body`, subject to the concurrency limit.
-    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let shared = &self.shared;
         let Ok(_permit) = shared.in_flight.try_acquire() else {
             return Err(Error::throttled().into());
@@ -125,7 +125,7 @@ impl<D: Database> Call<D> {
             None => Instant::now() + shared.deadline,
         };
         let (operation, caller) = (self.operation, self.caller.clone());
-        let answer = run(
+        let response = run(
             &shared.database,
             operation,
             caller,
@@ -133,24 +133,24 @@ impl<D: Database> Call<D> {
             &self.memory,
             body,
         );
-        Ok(answer.await?)
+        Ok(response.await?)
     }
 
-    fn refuse(&self, refusal: Refusal) -> Status {
+    fn fail(&self, call_error: CallError) -> Status {
         self.shared
             .metrics
-            .failed(Some(self.operation), refusal.name());
-        let _ = self.refused.set(refusal.name());
+            .failed(Some(self.operation), call_error.name());
+        let _ = self.error_name.set(call_error.name());
         let id = self.id.as_str();
-        tracing::debug!(request = id, error = refusal.name(), "call refused");
+        tracing::debug!(request = id, error = call_error.name(), "call rejected");
         let late = self
             .timeout
             .is_some_and(|timeout| self.started.elapsed() >= timeout);
-        refusal.status(id, late)
+        call_error.status(id, late)
     }
 
-    fn respond<A>(&self, answer: A) -> Response<A> {
-        let mut response = Response::new(answer);
+    fn respond<A>(&self, output: A) -> Response<A> {
+        let mut response = Response::new(output);
         if let Ok(id) = MetadataValue::try_from(self.id.as_str()) {
             response.metadata_mut().insert(REQUEST_ID, id);
         }
@@ -163,32 +163,32 @@ impl<D: Database> Call<D> {
     /// Completes a unary call. Its request message must have been dropped.
     async fn unary<A>(
         &self,
-        body: Result<Vec<u8>, Refusal>,
-        reply: impl FnOnce(&[u8]) -> Result<A, Refusal>,
+        body: Result<Vec<u8>, CallError>,
+        reply: impl FnOnce(&[u8]) -> Result<A, CallError>,
     ) -> Result<Response<A>, Status> {
-        let answer = async { reply(&self.run(&body?).await?) }.await;
-        match answer {
-            Ok(answer) => Ok(self.respond(answer)),
-            Err(refusal) => Err(self.refuse(refusal)),
+        let response = async { reply(&self.run(&body?).await?) }.await;
+        match response {
+            Ok(response) => Ok(self.respond(response)),
+            Err(call_error) => Err(self.fail(call_error)),
         }
     }
 }
 
 /// The state of a streaming scan between pages.
-struct Rest<D> {
+struct ScanState<D> {
     call: Call<D>,
     request: ScanRequest,
     /// The client decides how long the request is kept, so its memory is evictable.
     _charge: Charge,
 }
 
-impl<D: Database> Rest<D> {
+impl<D: Database> ScanState<D> {
     /// Streams pages until the end or an error. A page is read only after the previous one has been
     /// taken, so a client that stops reading does not block other calls.
     fn pages(self) -> BoxStream<'static, Result<Page, Status>> {
-        let next = |rest: Option<Self>| async move {
-            match rest {
-                Some(rest) => rest.page().await.map(Some),
+        let next = |state: Option<Self>| async move {
+            match state {
+                Some(state) => state.page().await.map(Some),
                 None => Ok(None),
             }
         };
@@ -204,7 +204,9 @@ impl<D: Database> Rest<D> {
             let body = request::scan(&self.request)?;
             reply::page(&self.call.run(&body).await?)
         };
-        let page = page.await.map_err(|refusal| self.call.refuse(refusal))?;
+        let page = page
+            .await
+            .map_err(|call_error| self.call.fail(call_error))?;
         self.call.memory.shrink_to(0);
         let scanned = u32::try_from(page.scanned).unwrap_or(u32::MAX);
         let limit = &mut self.request.limit;
@@ -258,7 +260,9 @@ impl<D: Database> Kv for Service<D> {
         };
         let call = self.begin(operation, &request)?;
         let body = match (sent.reads.is_empty(), writes) {
-            (false, true) => Err(Refusal::invalid("A batch reads or writes, not both")),
+            (false, true) => Err(CallError::invalid(
+                "A batch cannot contain both reads and writes",
+            )),
             (_, true) => request::batch_writes(sent),
             (_, false) => request::batch_reads(sent),
         };
@@ -286,9 +290,9 @@ impl<D: Database> Kv for Service<D> {
         let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
         let mut charge = client.response_charge();
         let charged = charge.try_grow(call.memory.bytes());
-        charged.map_err(|_| call.refuse(Error::throttled().into()))?;
+        charged.map_err(|_| call.fail(Error::throttled().into()))?;
         let request = request.into_inner();
-        let pages = Rest {
+        let pages = ScanState {
             call,
             request,
             _charge: charge,
@@ -347,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_read_as_grpc_writes_them() {
+    fn parses_grpc_timeouts() {
         let read = |text: &str| {
             let mut metadata = MetadataMap::new();
             metadata.insert("grpc-timeout", text.parse().expect("ASCII"));

@@ -38,39 +38,39 @@ pub(super) const REQUEST_ID: &str = "x-request-id";
 
 /// The error of a failed call.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum CallError {
     Api(Error),
     /// A feature that is not implemented yet, with the message for the client.
     Unimplemented(&'static str),
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
-        Refusal::Api(error)
+        CallError::Api(error)
     }
 }
 
-impl Refusal {
+impl CallError {
     pub(super) fn invalid(message: impl Into<String>) -> Self {
-        Refusal::Api(Error::validation(message))
+        CallError::Api(Error::validation(message))
     }
 
     /// Returns the name of the exception, which is also used as a metric label.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Refusal::Api(error) => error.name(),
-            Refusal::Unimplemented(_) => "Unimplemented",
+            CallError::Api(error) => error.name(),
+            CallError::Unimplemented(_) => "Unimplemented",
         }
     }
 
     /// Converts the error to a status. `late` is whether the client's deadline has passed.
     pub(super) fn status(self, request_id: &str, late: bool) -> Status {
         let reason = self.name();
-        let (code, message, why) = match self {
-            Refusal::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
-            Refusal::Api(error) => {
+        let (code, message, detail) = match self {
+            CallError::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
+            CallError::Api(error) => {
                 let message = shortened(&error.to_string(), MESSAGE_BYTES_MAX).into_owned();
-                (code(&error, late), message, why(error))
+                (code(&error, late), message, error_detail(error))
             }
         };
         let mut details = vec![
@@ -100,7 +100,7 @@ impl Refusal {
             };
             details.push(any("google.rpc.RetryInfo", &retry));
         }
-        details.extend(why);
+        details.extend(detail);
         let whole = pb::Status {
             code: code as i32,
             message: message.clone(),
@@ -115,7 +115,7 @@ impl Refusal {
 }
 
 /// Returns the additional detail of a failed condition or a cancelled transaction.
-fn why(error: Error) -> Option<Any> {
+fn error_detail(error: Error) -> Option<Any> {
     match error {
         Error::ConditionalCheckFailed { item } => {
             let failed = ConditionFailed {
@@ -158,10 +158,10 @@ fn decoded(encoded: &[u8]) -> Option<Item> {
 fn code(error: &Error, late: bool) -> Code {
     match error {
         Error::Unavailable(_) | Error::Internal(_) if late => Code::DeadlineExceeded,
-        Error::Serialization(_) | Error::SerializationOf(_) | Error::Validation(_) => {
+        Error::Serialization(_) | Error::SerializationDetail(_) | Error::Validation(_) => {
             Code::InvalidArgument
         }
-        Error::UnknownOperation | Error::NotOffered(_) => Code::Unimplemented,
+        Error::UnknownOperation | Error::Unsupported(_) => Code::Unimplemented,
         Error::MissingAuthenticationToken
         | Error::IncompleteSignature(_)
         | Error::InvalidSignature(_)
@@ -178,7 +178,7 @@ fn code(error: &Error, late: bool) -> Code {
         | Error::ResourceInUse(_)
         | Error::ConditionalCheckFailed { .. } => Code::FailedPrecondition,
         Error::TransactionCanceled(_) => Code::Aborted,
-        Error::LimitExceeded(_) | Error::Throttling(_) | Error::Pressed(_) => {
+        Error::LimitExceeded(_) | Error::Throttling(_) | Error::WriteThrottled(_) => {
             Code::ResourceExhausted
         }
         Error::Unavailable(_) => Code::Unavailable,

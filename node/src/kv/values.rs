@@ -14,7 +14,7 @@ use crate::dynamo::output::{array, object, string};
 pub(super) fn write_item(item: &Item, out: &mut Vec<u8>) {
     object(out, |o| {
         for (name, value) in &item.attributes {
-            o.value_of(name, |out| write_value(value, out));
+            o.value_escaped(name, |out| write_value(value, out));
         }
     });
 }

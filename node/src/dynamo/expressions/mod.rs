@@ -24,10 +24,10 @@ use super::input::{Names, Text, Values};
 use super::keys;
 use super::values::{self, Layer};
 
-pub use of_write::{OfWrite, Sent};
+pub use of_write::{RawExpressions, WriteExpressions};
 
 /// The name of a parameter, and whether the request contains it.
-pub type Given = (&'static str, bool);
+pub type Parameter = (&'static str, bool);
 
 /// Validates the combination of expression parameters, legacy parameters and placeholders.
 ///
@@ -36,17 +36,17 @@ pub type Given = (&'static str, bool);
 /// # Errors
 /// [`Error::Validation`].
 pub fn check_parameters(
-    expressions: &[Given],
-    legacy: &[Given],
+    expressions: &[Parameter],
+    legacy: &[Parameter],
     names: bool,
     values: bool,
 ) -> Result<(), Error> {
-    check_mixture(expressions, legacy, names)?;
-    let valued: Vec<Given> = valued(expressions).collect();
+    check_not_mixed(expressions, legacy, names)?;
+    let valued: Vec<Parameter> = valued(expressions).collect();
     if values && valued.iter().all(|(_, given)| !given) {
         let list: Vec<&str> = valued.iter().map(|(name, _)| *name).collect();
         return Err(Error::validation(format!(
-            "{VALUES_ALONE}: {} {} null",
+            "{VALUES_WITHOUT_EXPRESSION}: {} {} null",
             list.join(" and "),
             if list.len() > 1 { "are" } else { "is" }
         )));
@@ -60,36 +60,41 @@ pub fn check_parameters(
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn check_parameters_of_write(
-    expressions: &[Given],
-    legacy: &[Given],
+pub fn check_write_parameters(
+    expressions: &[Parameter],
+    legacy: &[Parameter],
     names: bool,
     values: bool,
 ) -> Result<(), Error> {
-    check_mixture(expressions, legacy, names)?;
+    check_not_mixed(expressions, legacy, names)?;
     if values && valued(expressions).all(|(_, given)| !given) {
-        return Err(Error::validation(VALUES_ALONE));
+        return Err(Error::validation(VALUES_WITHOUT_EXPRESSION));
     }
     Ok(())
 }
 
-const VALUES_ALONE: &str = "ExpressionAttributeValues can only be specified when using expressions";
+const VALUES_WITHOUT_EXPRESSION: &str =
+    "ExpressionAttributeValues can only be specified when using expressions";
 
 /// Returns the expression parameters that may use value placeholders.
-fn valued(expressions: &[Given]) -> impl Iterator<Item = Given> {
+fn valued(expressions: &[Parameter]) -> impl Iterator<Item = Parameter> {
     let all = expressions.iter().copied();
     all.filter(|(name, _)| *name != "ProjectionExpression")
 }
 
 /// Rejects expressions mixed with legacy parameters, and attribute names without an expression.
-fn check_mixture(expressions: &[Given], legacy: &[Given], names: bool) -> Result<(), Error> {
-    let given = |all: &[Given]| -> Vec<&str> {
+fn check_not_mixed(
+    expressions: &[Parameter],
+    legacy: &[Parameter],
+    names: bool,
+) -> Result<(), Error> {
+    let given = |all: &[Parameter]| -> Vec<&str> {
         all.iter()
             .filter(|(_, given)| *given)
             .map(|(name, _)| *name)
             .collect()
     };
-    let has_any = |all: &[Given]| all.iter().any(|(_, given)| *given);
+    let has_any = |all: &[Parameter]| all.iter().any(|(_, given)| *given);
     if has_any(expressions) && has_any(legacy) {
         return Err(Error::validation(format!(
             "Can not use both expression and non-expression parameters in the same request: Non-expression \
@@ -134,11 +139,11 @@ impl Expressions {
         }
         let names = names.map(|names| names.0);
         // Invalid placeholder names are reported before invalid values.
-        let (values, mistakes) = values.map(|sent| take_values(sent, layer)).unzip();
+        let (values, first_error) = values.map(|sent| take_values(sent, layer)).unzip();
         let sent_names = names.clone().unwrap_or_default();
         let encoded = values.as_ref().map(item::encode).unwrap_or_default();
         let placeholders = Placeholders::new(names, values)?.limited_by(limits);
-        match mistakes.flatten() {
+        match first_error.flatten() {
             Some(error) => Err(error),
             None => Ok(Expressions {
                 placeholders,
@@ -215,11 +220,11 @@ impl Uses {
 
 /// Returns the values by placeholder, and the error for the first invalid one.
 fn take_values(sent: Values<'_>, layer: Layer) -> (Item, Option<Error>) {
-    let mut mistake = None;
+    let mut first_error = None;
     let mut parsed = Item::new();
     for (Text(key), value) in sent.0 {
         let value = values::take(value, layer).unwrap_or_else(|error| {
-            mistake.get_or_insert(match error {
+            first_error.get_or_insert(match error {
                 // Only the older layer names the placeholder in its message.
                 Error::Validation(message) if layer == Layer::Older => Error::Validation(format!(
                     "ExpressionAttributeValues contains invalid value: {message} for key {key}"
@@ -230,7 +235,7 @@ fn take_values(sent: Values<'_>, layer: Layer) -> (Item, Option<Error>) {
         });
         parsed.insert(key.into_owned(), value);
     }
-    (parsed, mistake)
+    (parsed, first_error)
 }
 
 /// Rejects a condition with a nested path into a key attribute.
@@ -244,20 +249,20 @@ pub fn check_condition_keys(condition: &Condition, table: &Table) -> Result<(), 
 
 /// The attributes that a read returns.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct Selection {
     pub projection: Projection,
     /// The same projection in the form that is sent to the partition.
     pub expression: api::Expression,
 }
 
-impl Wanted {
+impl Selection {
     /// Parses a `ProjectionExpression`.
     ///
     /// # Errors
     /// [`Error::Validation`].
     pub fn parse(text: &str, expressions: &mut Expressions) -> Result<Self, Error> {
         let projection = expressions.projection(text)?;
-        Ok(Wanted {
+        Ok(Selection {
             projection,
             expression: expressions.wire(text),
         })
@@ -267,7 +272,7 @@ impl Wanted {
     ///
     /// # Errors
     /// [`Error::Validation`] if a name is duplicated.
-    pub fn of_attributes(names: &[Text<'_>]) -> Result<Self, Error> {
+    pub fn from_attributes(names: &[Text<'_>]) -> Result<Self, Error> {
         let mut seen = std::collections::BTreeSet::new();
         if let Some(twice) = names.iter().find(|name| !seen.insert(&***name)) {
             return Err(Error::invalid(format_args!(
@@ -282,7 +287,7 @@ impl Wanted {
             names: source.names,
             values: Bytes::new(),
         };
-        Ok(Wanted {
+        Ok(Selection {
             projection,
             expression,
         })

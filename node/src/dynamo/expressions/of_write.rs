@@ -9,7 +9,7 @@ use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Kind, Limits, Path, Update, parse_condition, parse_update};
 
-use super::forms::{Form, Known, Touched};
+use super::forms::{CacheEntry, CacheKey, Touched};
 use super::{Expressions, Uses, check_condition_keys};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Names, Values};
@@ -18,7 +18,7 @@ use crate::dynamo::{keys, legacy};
 
 /// The unvalidated expressions and placeholders of a request.
 #[derive(Clone, Debug)]
-pub struct Sent<'a> {
+pub struct RawExpressions<'a> {
     pub update: Option<&'a str>,
     pub condition: Option<&'a str>,
     pub names: Option<Names>,
@@ -27,16 +27,16 @@ pub struct Sent<'a> {
 
 /// Expressions that are ready to be sent, once they have been checked against the table's keys.
 #[derive(Debug)]
-pub struct OfWrite {
+pub struct WriteExpressions {
     pub update: Option<Expression>,
     pub condition: Option<Expression>,
-    meaning: Meaning,
+    state: State,
 }
 
 #[derive(Debug)]
-enum Meaning {
+enum State {
     Parsed(Trees),
-    Known(Touched),
+    Cached(Touched),
 }
 
 #[derive(Debug)]
@@ -45,68 +45,71 @@ struct Trees {
     condition: Option<Condition>,
 }
 
-impl OfWrite {
+impl WriteExpressions {
     /// Validates a request's expressions, or uses its legacy parameters if it has none. The caller
     /// has checked that the two are not mixed and that placeholders occur only with expressions
-    /// ([`check_parameters_of_write`](super::check_parameters_of_write)).
+    /// ([`check_write_parameters`](super::check_write_parameters)).
     ///
     /// # Errors
     /// [`Error::Validation`] or a serialization error.
     pub fn new(
-        sent: Sent<'_>,
+        sent: RawExpressions<'_>,
         (update, condition): (Option<Update>, Option<Condition>),
         layer: Layer,
         limits: Limits,
     ) -> Result<Self, Error> {
         if sent.update.is_none() && sent.condition.is_none() {
-            return Ok(OfWrite {
+            return Ok(WriteExpressions {
                 update: update.as_ref().map(|tree| legacy::wire(tree.to_source())),
                 condition: condition
                     .as_ref()
                     .map(|tree| legacy::wire(tree.to_source())),
-                meaning: Meaning::Parsed(Trees { update, condition }),
+                state: State::Parsed(Trees { update, condition }),
             });
         }
-        let form = Form::of(&sent, limits);
-        if let Some(known) = form.as_ref().and_then(Form::known) {
-            return Ok(Self::of_known(sent, known));
+        let cache_key = CacheKey::of(&sent, limits);
+        if let Some(cached) = cache_key.as_ref().and_then(CacheKey::lookup) {
+            return Ok(Self::from_cache(sent, cached));
         }
         let uses = [sent.update, sent.condition].map(|text| Uses::of(text.unwrap_or_default()));
         let parsed = Self::parse(sent, layer, limits)?;
-        if let (Some(form), Meaning::Parsed(trees)) = (form, &parsed.meaning)
+        if let (Some(cache_key), State::Parsed(trees)) = (cache_key, &parsed.state)
             && trees
                 .condition
                 .iter()
                 .all(Condition::validity_depends_only_on_types)
         {
             let touched = trees.touched();
-            form.remember(Known { touched, uses });
+            cache_key.insert(CacheEntry { touched, uses });
         }
         Ok(parsed)
     }
 
-    fn parse(sent: Sent<'_>, layer: Layer, limits: Limits) -> Result<Self, Error> {
+    fn parse(sent: RawExpressions<'_>, layer: Layer, limits: Limits) -> Result<Self, Error> {
         let mut all = Expressions::new(sent.names, sent.values, layer, limits)?;
         let update = sent.update.map(|text| all.update(text)).transpose()?;
         let condition = sent.condition.map(|text| all.condition(text)).transpose()?;
         all.check_all_used()?;
-        Ok(OfWrite {
+        Ok(WriteExpressions {
             update: sent.update.map(|text| all.wire(text)),
             condition: sent.condition.map(|text| all.wire(text)),
-            meaning: Meaning::Parsed(Trees { update, condition }),
+            state: State::Parsed(Trees { update, condition }),
         })
     }
 
-    fn of_known(sent: Sent<'_>, known: Known) -> Self {
+    fn from_cache(sent: RawExpressions<'_>, cached: CacheEntry) -> Self {
         let values = sent.values.map(|Values(all)| {
             item::encode_ascending(all.iter().map(|(placeholder, value)| {
                 let value = value.0.as_ref();
-                (&**placeholder, value.expect("a form has no wrong value"))
+                (
+                    &**placeholder,
+                    value.expect("a cache key exists only for valid values"),
+                )
             }))
         });
         let mut names = sent.names.unwrap_or_default().0;
         let mut values = values.unwrap_or_default();
-        let [of_update, of_condition] = known.uses;
+        let [of_update, of_condition] = cached.uses;
         let wire = |text: &str, names, values| Expression {
             text: text.to_owned(),
             names,
@@ -121,10 +124,10 @@ impl OfWrite {
             let names = share(&mut names, of_condition.names, false);
             wire(text, names, share(&mut values, of_condition.values, false))
         });
-        OfWrite {
+        WriteExpressions {
             update,
             condition,
-            meaning: Meaning::Known(known.touched),
+            state: State::Cached(cached.touched),
         }
     }
 
@@ -133,12 +136,12 @@ impl OfWrite {
     /// # Errors
     /// [`Error::Validation`].
     pub fn check_keys(&self, table: &Table) -> Result<(), Error> {
-        match &self.meaning {
-            Meaning::Parsed(trees) => trees.check_keys(table),
-            Meaning::Known(touched) if touched.iter().any(|name| keys::is_key(table, name)) => {
+        match &self.state {
+            State::Parsed(trees) => trees.check_keys(table),
+            State::Cached(touched) if touched.iter().any(|name| keys::is_key(table, name)) => {
                 self.trees()?.check_keys(table)
             }
-            Meaning::Known(_) => Ok(()),
+            State::Cached(_) => Ok(()),
         }
     }
 
@@ -230,8 +233,8 @@ mod tests {
         texts: (Option<&'a str>, Option<&'a str>),
         names: &str,
         values: &'a str,
-    ) -> Sent<'a> {
-        Sent {
+    ) -> RawExpressions<'a> {
+        RawExpressions {
             update: texts.0,
             condition: texts.1,
             names: serde_json::from_str(names).unwrap(),
@@ -239,27 +242,27 @@ mod tests {
         }
     }
 
-    fn checked(sent: Sent<'_>, limits: Limits) -> Result<OfWrite, Error> {
-        OfWrite::new(sent, (None, None), Layer::Current, limits)
+    fn checked(sent: RawExpressions<'_>, limits: Limits) -> Result<WriteExpressions, Error> {
+        WriteExpressions::new(sent, (None, None), Layer::Current, limits)
     }
 
     #[test]
-    fn a_form_is_parsed_once() {
-        let is_known = |text: &str, values, limits| {
+    fn caches_expressions_by_text_and_value_types() {
+        let is_cached = |text: &str, values, limits| {
             let sent = sent((Some(text), None), "null", values);
-            matches!(checked(sent, limits).unwrap().meaning, Meaning::Known(_))
+            matches!(checked(sent, limits).unwrap().state, State::Cached(_))
         };
-        let (text, service) = ("SET a = :a", Limits::DynamoDb);
-        assert!(!is_known(text, r#"{":a":{"N":"1"}}"#, service));
-        assert!(is_known(text, r#"{":a":{"N":"2"}}"#, service));
-        assert!(!is_known(text, r#"{":a":{"N":"2"}}"#, Limits::None));
-        assert!(!is_known(text, r#"{":a":{"S":"2"}}"#, service));
+        let (text, dynamodb) = ("SET a = :a", Limits::DynamoDb);
+        assert!(!is_cached(text, r#"{":a":{"N":"1"}}"#, dynamodb));
+        assert!(is_cached(text, r#"{":a":{"N":"2"}}"#, dynamodb));
+        assert!(!is_cached(text, r#"{":a":{"N":"2"}}"#, Limits::None));
+        assert!(!is_cached(text, r#"{":a":{"S":"2"}}"#, dynamodb));
         let long = format!("REMOVE {}", "a".repeat(3000));
-        assert!(!is_known(&long, "null", service) && !is_known(&long, "null", service));
+        assert!(!is_cached(&long, "null", dynamodb) && !is_cached(&long, "null", dynamodb));
     }
 
     #[test]
-    fn what_is_known_is_what_parsing_would_tell() {
+    fn cached_result_equals_parsed_result() {
         let all = (select(UPDATES), select(CONDITIONS), select(NAMES));
         let pairs = prop::collection::vec((select(VALUES), select(VALUES)), 20);
         proptest!(|((update, condition, names) in all, pairs in pairs)| {
@@ -267,8 +270,8 @@ mod tests {
             let maps = pairs.iter().map(|(a, b)| format!(r#"{{":b":{b},":a":{a}}}"#));
             for values in maps.chain(["null".to_owned(), "{}".to_owned()]) {
                 let sent = sent((update, condition), names, &values);
-                let parsed = OfWrite::parse(sent.clone(), Layer::Current, Limits::DynamoDb);
-                let wires = |write: OfWrite| (write.update, write.condition);
+                let parsed = WriteExpressions::parse(sent.clone(), Layer::Current, Limits::DynamoDb);
+                let wires = |write: WriteExpressions| (write.update, write.condition);
                 prop_assert_eq!(checked(sent, Limits::DynamoDb).map(wires), parsed.map(wires));
             }
         });

@@ -25,7 +25,7 @@ const PATH_KEY_BYTES_MAX: usize = 1024;
 /// Checks `body` against `input`.
 ///
 /// # Errors
-/// [`Error::Serialization`], [`Error::SerializationOf`] or [`Error::Validation`].
+/// [`Error::Serialization`], [`Error::SerializationDetail`] or [`Error::Validation`].
 pub fn check(input: &'static Structure, body: &[u8]) -> Result<(), Error> {
     let mut report = Report::default();
     let mut deserializer = serde_json::Deserializer::from_slice(body);
@@ -118,7 +118,7 @@ impl Node<'_> {
         let error = E::custom(&message);
         self.report
             .type_error
-            .get_or_insert(Error::SerializationOf(message));
+            .get_or_insert(Error::SerializationDetail(message));
         Err(error)
     }
 

@@ -30,18 +30,18 @@ impl<'a> Arn<'a> {
     }
 
     /// Parses an ARN whose resource has the form `table/NAME/{kind}/ID`.
-    fn below_table(text: &'a str, kind: &str) -> Option<Self> {
+    fn parse_subresource(text: &'a str, kind: &str) -> Option<Self> {
         let arn = Arn::parse(text)?;
         let parts: Vec<&str> = arn.resource.split('/').collect();
         let &["table", table, found, id] = &parts[..] else {
             return None;
         };
-        let is_right = (3..=255).contains(&table.len()) && found == kind && !id.is_empty();
-        is_right.then_some(arn)
+        let is_valid = (3..=255).contains(&table.len()) && found == kind && !id.is_empty();
+        is_valid.then_some(arn)
     }
 
     /// Returns whether the ARN is in `region`. An empty `region` matches every ARN.
-    pub fn is_of(&self, region: &str) -> bool {
+    pub fn is_in_region(&self, region: &str) -> bool {
         region.is_empty() || self.region == region
     }
 
@@ -59,16 +59,16 @@ pub fn check_backup<'t, D: Database>(
     context: &Context<'_, D>,
     text: &'t str,
 ) -> Result<Arn<'t>, Error> {
-    let Some(arn) = Arn::below_table(text, "backup") else {
+    let Some(arn) = Arn::parse_subresource(text, "backup") else {
         return Err(Error::validation("Invalid Backup ARN"));
     };
-    let is_here = arn.is_of(context.region);
-    let is_known = is_here || arn.region.is_empty() || REGIONS.contains(&arn.region);
+    let is_local = arn.is_in_region(context.region);
+    let is_known = is_local || arn.region.is_empty() || REGIONS.contains(&arn.region);
     match () {
         () if arn.partition != "aws" || arn.service != "dynamodb" || !is_known => {
             Err(Error::validation("Invalid Request: BackupArn is not valid"))
         }
-        () if !arn.is_own(context) || !is_here && arn.region.is_empty() => Err(denied()),
+        () if !arn.is_own(context) || !is_local && arn.region.is_empty() => Err(denied()),
         () => Ok(arn),
     }
 }
@@ -79,9 +79,9 @@ pub fn check_backup<'t, D: Database>(
 /// # Errors
 /// Fails if the ARN is not a backup's, or if it is in another region.
 pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
-    match Arn::below_table(text, "backup") {
+    match Arn::parse_subresource(text, "backup") {
         None => Err(Error::validation("Invalid Backup ARN")),
-        Some(arn) if !arn.is_of(region) => Err(Error::validation(
+        Some(arn) if !arn.is_in_region(region) => Err(Error::validation(
             "Invalid Request: The supplied ExclusiveStartBackupArn does not match the region",
         )),
         Some(_) => Ok(()),
@@ -90,22 +90,22 @@ pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
 
 /// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,
 /// DDB-EXPORT-006).
-pub fn no_export<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
-    let why = match Arn::below_table(text, "export") {
+pub fn export_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+    let detail = match Arn::parse_subresource(text, "export") {
         None => return Error::validation("Invalid Export ARN"),
         Some(arn) if !arn.is_own(context) => return denied(),
-        Some(arn) if !arn.is_of(context.region) => "Invalid export arn".to_owned(),
+        Some(arn) if !arn.is_in_region(context.region) => "Invalid export arn".to_owned(),
         Some(_) => format!("Export not found: {text}"),
     };
     Error::Named(
         "ExportNotFoundException",
-        format!("Export not found: {why}"),
+        format!("Export not found: {detail}"),
     )
 }
 
 /// Returns the error for an import ARN.
-pub fn no_import<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
-    match Arn::below_table(text, "import") {
+pub fn import_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+    match Arn::parse_subresource(text, "import") {
         None => Error::validation("Invalid Import ARN"),
         Some(arn) if !arn.is_own(context) => denied(),
         Some(_) => Error::Named(

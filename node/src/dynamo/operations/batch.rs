@@ -59,18 +59,18 @@ where
     F: Future<Output = Result<T, api::Error>>,
 {
     // A single task starts the requests in order, so each partition applies them in order.
-    outcomes_of(join_all(requests).await)
+    classify_outcomes(join_all(requests).await)
 }
 
 /// Classifies the results of a batch as done or unprocessed.
 ///
 /// # Errors
 /// See [`run_all`].
-pub fn outcomes_of<T>(
+pub fn classify_outcomes<T>(
     results: impl IntoIterator<Item = Result<T, api::Error>>,
 ) -> Result<Vec<Outcome<T>>, Error> {
     let mut outcomes = Vec::new();
-    let mut refused = None;
+    let mut rejection = None;
     let mut done = 0;
     for result in results {
         outcomes.push(match result {
@@ -85,13 +85,13 @@ pub fn outcomes_of<T>(
                 | api::Error::Pressed(_)
                 | api::Error::Unavailable(_)),
             ) => {
-                refused = Some(error);
+                rejection = Some(error);
                 Outcome::Unprocessed
             }
             Err(error) => return Err(error.into()),
         });
     }
-    match refused {
+    match rejection {
         Some(error) if done == 0 => Err(error.into()),
         _ => Ok(outcomes),
     }

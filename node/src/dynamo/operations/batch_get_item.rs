@@ -12,13 +12,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
-use super::batch::{Outcome, Pairs, outcomes_of};
-use super::get_item::{size, wanted};
+use super::batch::{Outcome, Pairs, classify_outcomes};
+use super::get_item::{selection, size};
 use super::{Context, consistency, read};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Wanted, check_parameters};
+use crate::dynamo::expressions::{Selection, check_parameters};
 use crate::dynamo::input::{BATCH_GET_ITEM, Bool, Names, Text};
 use crate::dynamo::keys;
 use crate::dynamo::memory::ItemWriter;
@@ -28,7 +28,7 @@ use crate::frontend::Reservation;
 
 const KEYS_MAX: usize = 100;
 /// The maximum total size of the returned items. Further keys are left unprocessed.
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// After this much JSON, the other keys are left unprocessed too. 16 MiB of binary values fit.
 const JSON_BYTES_MAX: usize = 22 << 20;
 
@@ -60,13 +60,13 @@ struct Part<'r, 'a> {
     name: &'r str,
     sent: &'r KeysAndAttributes<'a>,
     keys: Vec<Item>,
-    wanted: Option<Wanted>,
+    selection: Option<Selection>,
     consistency: Consistency,
 }
 
 /// The part of a response for one table.
 #[derive(Default)]
-struct Answered {
+struct TableResponse {
     /// The index of the key, the item and its capacity units.
     found: Vec<(usize, Bytes, f64)>,
     units: f64,
@@ -114,19 +114,19 @@ pub async fn run<D: Database>(
         results.push(joined.map_err(|error| api::Error::Unavailable(error.to_string()))?);
     }
     results.sort_unstable_by_key(|(index, _)| *index);
-    let outcomes = outcomes_of(results.into_iter().map(|(_, result)| result))?;
-    let answered = collect(&parts, outcomes);
-    let found = answered.iter().flat_map(|answered| &answered.found);
+    let outcomes = classify_outcomes(results.into_iter().map(|(_, result)| result))?;
+    let response = collect(&parts, outcomes);
+    let found = response.iter().flat_map(|response| &response.found);
     context
         .memory
         .shrink_to(reserved + found.map(|(_, item, _)| item.len()).sum::<usize>());
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    answer(context.memory, &parts, answered, report, out)
+    write_response(context.memory, &parts, response, report, out)
 }
 
 /// Runs the checks that do not need the tables.
 fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
-    check_mixture(request)?;
+    check_not_mixed(request)?;
     let mut count = 0;
     let mut parts = Vec::new();
     for (name, sent) in &request.request_items.0 {
@@ -147,7 +147,7 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
                 "Too many items requested for the BatchGetItem call",
             ));
         }
-        let wanted = wanted(
+        let selection = selection(
             sent.projection_expression.as_deref(),
             sent.attributes_to_get.as_deref(),
             sent.expression_attribute_names.clone(),
@@ -166,7 +166,7 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
             name,
             sent,
             keys: parsed,
-            wanted,
+            selection,
             consistency: consistency(sent.consistent_read),
         });
     }
@@ -175,7 +175,7 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
 
 /// Rejects a mix of expressions and legacy parameters, even across different tables
 /// (paritysuite/dynamodb-conformance, `error-messages/batchGetItem`).
-fn check_mixture(request: &Request<'_>) -> Result<(), Error> {
+fn check_not_mixed(request: &Request<'_>) -> Result<(), Error> {
     let sent = || request.request_items.0.iter().map(|(_, sent)| sent);
     let expression = sent().any(|sent| sent.projection_expression.is_some());
     let attributes = sent().any(|sent| sent.attributes_to_get.is_some());
@@ -188,84 +188,84 @@ fn check_mixture(request: &Request<'_>) -> Result<(), Error> {
 }
 
 fn rows(part: &Part<'_, '_>, table: &Table) -> Result<Vec<Bytes>, Error> {
-    if let Some(wanted) = &part.wanted {
-        wanted.check_keys(table)?;
+    if let Some(selection) = &part.selection {
+        selection.check_keys(table)?;
     }
     part.keys
         .iter()
-        .map(|key| Ok(keys::of_key(table, key)?.row))
+        .map(|key| Ok(keys::encode_key(table, key)?.row))
         .collect()
 }
 
 /// Groups the outcomes by table, up to the size limit of a response.
-fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<Answered> {
+fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<TableResponse> {
     let mut outcomes = outcomes.into_iter();
     let mut bytes = 0;
     let of_part = |part: &Part<'_, '_>| {
-        let mut answered = Answered::default();
+        let mut response = TableResponse::default();
         for (index, outcome) in outcomes.by_ref().take(part.keys.len()).enumerate() {
             let Outcome::Done(got) = outcome else {
-                answered.unprocessed.push(index);
+                response.unprocessed.push(index);
                 continue;
             };
             let size = got.item.as_deref().map_or(0, size);
-            if bytes > 0 && bytes + size > ANSWER_BYTES_MAX {
-                answered.unprocessed.push(index);
+            if bytes > 0 && bytes + size > RESPONSE_BYTES_MAX {
+                response.unprocessed.push(index);
                 continue;
             }
             bytes += size;
             let units = capacity::read_units(size, part.consistency == Consistency::Strong);
             match got.item {
-                Some(item) => answered.found.push((index, item, units)),
-                None => answered.units += units,
+                Some(item) => response.found.push((index, item, units)),
+                None => response.units += units,
             }
         }
-        answered
+        response
     };
     parts.iter().map(of_part).collect()
 }
 
-fn answer(
+fn write_response(
     memory: &Reservation,
     parts: &[Part<'_, '_>],
-    mut answered: Vec<Answered>,
+    mut response: Vec<TableResponse>,
     report: Report,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
         o.object("Responses", |o| {
-            for (part, answered) in parts.iter().zip(&mut answered) {
-                o.value_of(part.name, |out| {
+            for (part, response) in parts.iter().zip(&mut response) {
+                o.value_escaped(part.name, |out| {
                     out.push(b'[');
-                    for (at, (index, item, units)) in answered.found.iter().enumerate() {
+                    for (at, (index, item, units)) in response.found.iter().enumerate() {
                         if out.len() > JSON_BYTES_MAX {
-                            answered.unprocessed.push(*index);
+                            response.unprocessed.push(*index);
                             continue;
                         }
                         out.extend((at > 0).then_some(b','));
-                        items.item(item, part.wanted.as_ref(), out);
-                        answered.units += units;
+                        items.item(item, part.selection.as_ref(), out);
+                        response.units += units;
                     }
                     out.push(b']');
                 });
             }
         });
-        let both = || parts.iter().zip(&answered);
+        let both = || parts.iter().zip(&response);
         o.object("UnprocessedKeys", |o| {
-            for (part, answered) in both().filter(|(_, answered)| !answered.unprocessed.is_empty())
+            for (part, response) in both().filter(|(_, response)| !response.unprocessed.is_empty())
             {
-                o.value_of(part.name, |out| {
+                o.value_escaped(part.name, |out| {
                     output::object(out, |o| {
-                        write_unprocessed(o, part.sent, &answered.unprocessed)
+                        write_unprocessed(o, part.sent, &response.unprocessed)
                     });
                 });
             }
         });
         if report != Report::None {
-            o.array("ConsumedCapacity", both(), |(part, answered), out| {
+            o.array("ConsumedCapacity", both(), |(part, response), out| {
                 output::object(out, |o| {
-                    capacity::describe(o, report, part.name, answered.units)
+                    capacity::describe(o, report, part.name, response.units)
                 });
             });
         }
@@ -288,7 +288,7 @@ fn write_unprocessed(o: &mut Object<'_>, sent: &KeysAndAttributes<'_>, unprocess
     if let Some(names) = &sent.expression_attribute_names {
         o.object("ExpressionAttributeNames", |o| {
             for (key, name) in &names.0 {
-                o.value_of(key, |out| output::string(name, out));
+                o.value_escaped(key, |out| output::string(name, out));
             }
         });
     }

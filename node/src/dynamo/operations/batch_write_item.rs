@@ -79,15 +79,15 @@ pub async fn run<D: Database>(
     let parts = check(&request)?;
     // Validate all writes before executing any.
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    let asked = request.return_item_collection_metrics.as_deref();
+    let requested = request.return_item_collection_metrics.as_deref();
     let mut writes = Vec::new();
     let mut collections: Vec<Vec<Collection>> = Vec::new();
     for part in &parts {
         let table = context.active_table(part.name, "BatchWriteItem").await?;
-        let of_part = writes_of(part, &table, report)?;
+        let of_part = prepare_writes(part, &table, report)?;
         let touched = of_part
             .iter()
-            .filter_map(|write| Collection::of(&table, &write.key, asked));
+            .filter_map(|write| Collection::of(&table, &write.key, requested));
         collections.push(touched.collect());
         writes.extend(of_part);
     }
@@ -97,7 +97,7 @@ pub async fn run<D: Database>(
         async move { database.write(&caller, write, deadline).await }
     });
     let outcomes = run_all(tasks.collect()).await?;
-    answer(&parts, &outcomes, report, &collections, out);
+    write_response(&parts, &outcomes, report, &collections, out);
     Ok(())
 }
 
@@ -144,19 +144,19 @@ fn change(sent: &RawValue) -> Result<Change, Error> {
     }
 }
 
-fn writes_of(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<Vec<Write>, Error> {
+fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<Vec<Write>, Error> {
     let count_indexes = counts_indexes(table, report);
     let mut rows = HashSet::new();
     let mut writes = Vec::with_capacity(part.changes.len());
     for change in &part.changes {
         let (keyed, action) = match change {
             Change::Put(new) => {
-                let keyed = keys::of_batched_item(table, new)?;
+                let keyed = keys::key_of_batch_item(table, new)?;
                 let encoded = item::encode(new);
                 keys::check_indexes(table, &encoded)?;
                 (keyed, Action::Put(encoded))
             }
-            Change::Delete(key) => (keys::of_key(table, key)?, Action::Delete(true)),
+            Change::Delete(key) => (keys::encode_key(table, key)?, Action::Delete(true)),
         };
         if !rows.insert(keyed.row.clone()) {
             return Err(Error::validation(
@@ -177,7 +177,7 @@ fn writes_of(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<Vec<W
     Ok(writes)
 }
 
-fn answer(
+fn write_response(
     parts: &[Part<'_, '_>],
     outcomes: &[Outcome<Written>],
     report: Report,
@@ -199,7 +199,7 @@ fn answer(
                     .filter(|(_, outcome)| matches!(outcome, Outcome::Unprocessed))
                     .peekable();
                 if left.peek().is_some() {
-                    o.value_of(part.name, |out| {
+                    o.value_escaped(part.name, |out| {
                         output::array(out, left, |(sent, _), out| {
                             out.extend_from_slice(sent.get().as_bytes());
                         });
@@ -207,12 +207,14 @@ fn answer(
                 }
             }
         });
-        let told = by_part.iter().zip(collections);
-        let mut told = told.filter(|(_, touched)| !touched.is_empty()).peekable();
-        if told.peek().is_some() {
+        let metrics = by_part.iter().zip(collections);
+        let mut metrics = metrics
+            .filter(|(_, touched)| !touched.is_empty())
+            .peekable();
+        if metrics.peek().is_some() {
             o.object("ItemCollectionMetrics", |o| {
-                for ((part, outcomes), touched) in told {
-                    o.value_of(part.name, |out| {
+                for ((part, outcomes), touched) in metrics {
+                    o.value_escaped(part.name, |out| {
                         let bytes = outcomes.iter().map(|outcome| match outcome {
                             Outcome::Done(written) => written.collection_bytes,
                             Outcome::Unprocessed => 0,
@@ -232,12 +234,14 @@ fn answer(
                 });
                 let units = units.sum();
                 let used =
-                    capacity::sum_uses(outcomes.iter().filter_map(|outcome| match outcome {
-                        Outcome::Done(written) => Some(&written.indexes[..]),
-                        Outcome::Unprocessed => None,
-                    }));
+                    capacity::sum_index_usage(outcomes.iter().filter_map(
+                        |outcome| match outcome {
+                            Outcome::Done(written) => Some(&written.indexes[..]),
+                            Outcome::Unprocessed => None,
+                        },
+                    ));
                 output::object(out, |o| {
-                    capacity::describe_with(o, report, part.name, units, &used);
+                    capacity::describe_with_indexes(o, report, part.name, units, &used);
                 });
             });
         }

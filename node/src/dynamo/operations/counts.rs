@@ -16,12 +16,12 @@ use super::{Context, streams};
 use crate::database::Database;
 
 /// The maximum number of partitions that are queried concurrently.
-pub(super) const ASKED_MAX: usize = 32;
+pub(super) const CONCURRENCY_MAX: usize = 32;
 /// The total time to wait for the partitions.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the table with its current counts.
-pub(super) async fn counted<D: Database>(
+pub(super) async fn with_counts<D: Database>(
     context: &Context<'_, D>,
     table: &Arc<Table>,
 ) -> Arc<Table> {
@@ -58,22 +58,22 @@ async fn sums<D: Database>(
     context: &Context<'_, D>,
     keyspaces: &[u64],
 ) -> BTreeMap<(u64, u32), Count> {
-    let deadline = context.deadline.min(Instant::now() + PATIENCE);
+    let deadline = context.deadline.min(Instant::now() + TIMEOUT);
     let mut left = keyspaces.iter().flat_map(|keyspace| {
         let groups = context.database.partitions(*keyspace);
         groups.into_iter().map(|(group, _)| (*keyspace, group))
     });
     let mut sums: BTreeMap<(u64, u32), Count> = BTreeMap::new();
-    let mut asked = JoinSet::new();
+    let mut tasks = JoinSet::new();
     loop {
-        for (keyspace, group) in left.by_ref().take(ASKED_MAX - asked.len()) {
+        for (keyspace, group) in left.by_ref().take(CONCURRENCY_MAX - tasks.len()) {
             let (database, caller) = (Arc::clone(context.database), context.caller.clone());
-            asked.spawn(async move {
+            tasks.spawn(async move {
                 let log = streams::log_of(&*database, &caller, group, deadline).await;
                 (keyspace, log)
             });
         }
-        match asked.join_next().await {
+        match tasks.join_next().await {
             Some(Ok((keyspace, Ok(log)))) => {
                 for count in log.counts {
                     let sum = sums.entry((keyspace, count.index)).or_default();

@@ -135,7 +135,8 @@ pub async fn run<D: Database>(
         request.provisioned_throughput,
     )?;
     table_checks::check_on_demand(request.on_demand_throughput, billing, None, true)?;
-    let warm = table_checks::warm_of_new(request.warm_throughput.as_ref(), billing, "table")?;
+    let warm =
+        table_checks::validate_initial_warm(request.warm_throughput.as_ref(), billing, "table")?;
     let indexed = request.local_secondary_indexes.is_some()
         || request.global_secondary_indexes.is_some()
         || request.vector_indexes.is_some();
@@ -145,7 +146,7 @@ pub async fn run<D: Database>(
         indexed,
         billing,
     )?;
-    let indexes = indexes::of_new_table(
+    let indexes = indexes::validate_for_new_table(
         request.local_secondary_indexes.as_deref(),
         request.global_secondary_indexes.as_deref(),
         request.vector_indexes.as_deref(),
@@ -159,22 +160,22 @@ pub async fn run<D: Database>(
     let stream = request
         .stream_specification
         .as_ref()
-        .map(|stream| stream.view(&STREAM_WORDS))
+        .map(|stream| stream.view(&STREAM_ERRORS))
         .transpose()?
         .flatten();
-    let tags = tags::kept(request.tags.as_deref().unwrap_or_default())?;
+    let tags = tags::validate(request.tags.as_deref().unwrap_or_default())?;
     let policy = request.resource_policy.as_deref();
     let extras = ExtrasChange {
         tag: tags,
         policy: policy
-            .map(|text| policy_of_new(text, context.database.now_ms()))
+            .map(|text| initial_policy(text, context.database.now_ms()))
             .transpose()?,
-        encryption: encryption::of_new(
+        encryption: encryption::for_new_table(
             request.sse_specification.as_ref(),
             context,
             &request.table_name,
         )?,
-        parts: indexes::kept_of_new(
+        parts: indexes::settings_for_new(
             request
                 .global_secondary_indexes
                 .as_deref()
@@ -187,7 +188,7 @@ pub async fn run<D: Database>(
             warm,
         )
     };
-    refuse_later(&request)?;
+    reject_unsupported(&request)?;
     context.check_own(&request.table_name)?;
     let new = NewTable {
         account: context.caller.account.clone(),
@@ -204,12 +205,12 @@ pub async fn run<D: Database>(
         .database
         .create_table(&context.caller, new, context.deadline)
         .await?;
-    let table = begun(&table);
+    let table = as_creating(&table);
     let view = describe::View {
         is_billing_new: true,
         warm: match request.warm_throughput {
-            Some(_) => describe::Warming::Table,
-            None => describe::Warming::Nothing,
+            Some(_) => describe::WarmStatus::Table,
+            None => describe::WarmStatus::Nothing,
         },
         ..context.view()
     };
@@ -220,7 +221,7 @@ pub async fn run<D: Database>(
 }
 
 /// Returns the table in the status `CREATING`, even if its creation has already finished.
-fn begun(table: &Table) -> Table {
+fn as_creating(table: &Table) -> Table {
     let mut table = table.clone();
     table.status = TableStatus::Creating;
     for index in &mut table.indexes {
@@ -229,7 +230,7 @@ fn begun(table: &Table) -> Table {
     table
 }
 
-fn policy_of_new(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
+fn initial_policy(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
     Document::parse(text, Kind::Table)?;
     Ok(PolicyChange {
         stream: 0,
@@ -355,7 +356,7 @@ pub(super) fn schema(
 }
 
 /// Rejects parameters that are not supported yet. Runs after DynamoDB's own checks.
-fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
+fn reject_unsupported(request: &Request<'_>) -> Result<(), Error> {
     let given = [
         (
             "GlobalTableSourceArn",
@@ -367,14 +368,14 @@ fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
         ),
     ];
     match given.iter().find(|(_, given)| *given) {
-        Some((name, _)) => Err(Error::later(name)),
+        Some((name, _)) => Err(Error::unsupported_parameter(name)),
         None => Ok(()),
     }
 }
 
 /// An operation's error messages for an enabled stream without a view type, and for a disabled
 /// stream with one.
-pub(super) struct StreamWords {
+pub(super) struct StreamErrors {
     pub view_missing: &'static str,
     pub view_given: &'static str,
 }
@@ -382,21 +383,21 @@ pub(super) struct StreamWords {
 /// The messages of `CreateTable`. The second is from paritysuite/dynamodb-conformance
 /// (`error-messages/createTable`), and the first from a catalogue of DynamoDB's messages of October
 /// 2026.
-const STREAM_WORDS: StreamWords = StreamWords {
+const STREAM_ERRORS: StreamErrors = StreamErrors {
     view_missing: "Table is being created with a stream enabled, UpdateViewType is required",
     view_given: "Table is being created with a stream disabled, UpdateViewType should not be specified",
 };
 
 impl Stream<'_> {
     /// Returns the view type of an enabled stream, or `None` if the stream is disabled.
-    pub(super) fn view(&self, words: &StreamWords) -> Result<Option<StreamView>, Error> {
+    pub(super) fn view(&self, errors: &StreamErrors) -> Result<Option<StreamView>, Error> {
         match (self.stream_enabled.0, self.stream_view_type.as_deref()) {
             (true, Some("KEYS_ONLY")) => Ok(Some(StreamView::KeysOnly)),
             (true, Some("NEW_IMAGE")) => Ok(Some(StreamView::NewImage)),
             (true, Some("OLD_IMAGE")) => Ok(Some(StreamView::OldImage)),
             (true, Some(_)) => Ok(Some(StreamView::NewAndOldImages)),
-            (true, None) => Err(Error::invalid(words.view_missing)),
-            (false, Some(_)) => Err(Error::invalid(words.view_given)),
+            (true, None) => Err(Error::invalid(errors.view_missing)),
+            (false, Some(_)) => Err(Error::invalid(errors.view_given)),
             (false, None) => Ok(None),
         }
     }
@@ -414,7 +415,7 @@ pub(super) fn extras(
             infrequent: class == "STANDARD_INFREQUENT_ACCESS",
             at_ms: 0,
         }),
-        on_demand: table_checks::bounds(on_demand, None),
+        on_demand: table_checks::merge_limits(on_demand, None),
         warm,
         ..Default::default()
     }

@@ -9,11 +9,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Context;
-use super::write::{Collection, Surface, answer, check_returns_old, counts_indexes, returns, send};
+use super::write::{
+    Collection, Surface, check_returns_old, counts_indexes, returns, send, write_response,
+};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::dynamo::input::{DELETE_ITEM, Names, Text, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
@@ -46,25 +48,25 @@ struct Request<'a> {
 /// The parts of a request that can be validated without the table.
 struct Parsed {
     key: Item,
-    expressions: OfWrite,
+    expressions: WriteExpressions,
 }
 
 impl Parsed {
     fn of(request: &mut Request<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
-        let old = [
+        let legacy_parameters = [
             ("Expected", request.expected.is_some()),
             (
                 "ConditionalOperator",
                 request.conditional_operator.is_some(),
             ),
         ];
-        check_parameters_of_write(
+        check_write_parameters(
             &[(
                 "ConditionExpression",
                 request.condition_expression.is_some(),
             )],
-            &old,
+            &legacy_parameters,
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
@@ -75,13 +77,13 @@ impl Parsed {
             request.conditional_operator.as_deref(),
             layer,
         )?;
-        let sent = Sent {
+        let sent = RawExpressions {
             update: None,
             condition: request.condition_expression.as_deref(),
             names: request.expression_attribute_names.take(),
             values: request.expression_attribute_values.take(),
         };
-        let expressions = OfWrite::new(sent, (None, expected), layer, surface.limits())?;
+        let expressions = WriteExpressions::new(sent, (None, expected), layer, surface.limits())?;
         Ok(Parsed { key, expressions })
     }
 }
@@ -91,19 +93,19 @@ pub async fn run<D: Database>(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Api, out).await
+    execute(context, body, Surface::Api, out).await
 }
 
 /// Like [`run`], for a PartiQL statement.
-pub(super) async fn run_of_statement<D: Database>(
+pub(super) async fn run_for_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Statement, out).await
+    execute(context, body, Surface::Statement, out).await
 }
 
-async fn answered<D: Database>(
+async fn execute<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     surface: Surface,
@@ -113,7 +115,7 @@ async fn answered<D: Database>(
     let table = context
         .active_table(&request.table_name, "DeleteItem")
         .await?;
-    let keyed = keys::of_key(&table, &key)?;
+    let keyed = keys::encode_key(&table, &key)?;
     expressions.check_keys(&table)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let collection = Collection::of(
@@ -135,6 +137,6 @@ async fn answered<D: Database>(
     };
     let written = send(context, &table, write).await?;
     let name = &request.table_name;
-    answer(&written, report, name, collection.as_ref(), out);
+    write_response(&written, report, name, collection.as_ref(), out);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use kv_core::tables::{Index, TableStatus};
 
 use super::describe_table::Request;
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::TABLE_NAME_ONLY;
@@ -44,11 +44,15 @@ pub async fn run<D: Database>(
     }
     let deleting = context
         .database
-        .delete_table(&context.for_owner_of(&table), &table.name, context.deadline)
+        .delete_table(
+            &context.caller_as_owner(&table),
+            &table.name,
+            context.deadline,
+        )
         .await
-        .map_err(|error| named(error, &table.name))?;
+        .map_err(|error| table_error(error, &table.name))?;
     let view = describe::View {
-        warm: describe::Warming::Nothing,
+        warm: describe::WarmStatus::Nothing,
         ..context.view()
     };
     output::object(out, |o| {

@@ -22,7 +22,7 @@ pub async fn run<D: Database>(
 ) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = context.table(&request.table_name).await?;
-    let table = counts::counted(context, &table).await;
+    let table = counts::with_counts(context, &table).await;
     let view = context.view();
     output::object(out, |o| {
         o.object("Table", |o| describe::table(o, &table, &view));

@@ -34,7 +34,7 @@ impl Encryption<'_> {
         let enabled = self
             .enabled
             .map_or(self.kind.is_some(), |enabled| enabled.0);
-        let refused = match (enabled, self.kind.as_deref(), self.key.as_deref()) {
+        let message = match (enabled, self.kind.as_deref(), self.key.as_deref()) {
             (false, Some(_), _) => "SSEType can not be specified if Enabled is false",
             (false, None, Some(_)) => "KMSMasterKeyId can not be specified if Enabled is false",
             (false, None, None) => return Ok(None),
@@ -45,7 +45,7 @@ impl Encryption<'_> {
             }
             (true, _, key) => return Ok(Some(arn(key.unwrap_or(MANAGED), region, owner))),
         };
-        Err(Error::invalid(refused))
+        Err(Error::invalid(message))
     }
 
     /// Logs a warning that a customer managed key has no effect.
@@ -54,7 +54,7 @@ impl Encryption<'_> {
             tracing::warn!(
                 table,
                 key,
-                "a table asks for a key of its own: it is shown, and not used; at rest the volume's encryption is what protects it"
+                "the table's KMS key is reported but not used; only volume encryption protects its data at rest"
             );
         }
     }
@@ -88,14 +88,16 @@ fn managed_id(region: &str, account: &str) -> uuid::Uuid {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_new<D>(
-    asked: Option<&Encryption<'_>>,
+pub fn for_new_table<D>(
+    requested: Option<&Encryption<'_>>,
     context: &Context<'_, D>,
     table: &str,
 ) -> Result<Option<EncryptionChange>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    let key = asked.key(context.region, &context.caller.account)?;
-    asked.warn(table);
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    let key = requested.key(context.region, &context.caller.account)?;
+    requested.warn(table);
     Ok(key.map(|key| EncryptionChange { key: Some(key) }))
 }
 
@@ -103,13 +105,15 @@ pub fn of_new<D>(
 ///
 /// # Errors
 /// [`Error::Validation`], also if the setting would not change.
-pub fn of_old<D>(
-    asked: Option<&Encryption<'_>>,
+pub fn for_existing_table<D>(
+    requested: Option<&Encryption<'_>>,
     context: &Context<'_, D>,
     table: &Table,
 ) -> Result<Option<EncryptionChange>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    let key = asked.key(context.region, &table.account)?;
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    let key = requested.key(context.region, &table.account)?;
     let current = table.extras.encryption.as_ref().map(|kept| &kept.key);
     match (&key, current) {
         (None, None) => Err(Error::invalid("Table is already encrypted by default")),
@@ -117,7 +121,7 @@ pub fn of_old<D>(
             "Table is already encrypted with given KMSMasterKeyId. Use KMSMasterKeyId parameter if you want to change Master Key",
         )),
         _ => {
-            asked.warn(&table.name);
+            requested.warn(&table.name);
             Ok(Some(EncryptionChange { key }))
         }
     }

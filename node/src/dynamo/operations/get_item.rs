@@ -15,7 +15,7 @@ use super::{Context, consistency, read_and};
 use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
+use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
 use crate::dynamo::input::{Bool, GET_ITEM, Names, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::{self, Layer};
@@ -38,7 +38,7 @@ struct Request<'a> {
 }
 
 /// Returns the key and the projection, validated as far as possible without the table.
-fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Wanted>), Error> {
+fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Selection>), Error> {
     check_parameters(
         &[(
             "ProjectionExpression",
@@ -49,13 +49,13 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Want
         false,
     )?;
     let key = values::take(mem::take(&mut request.key), Layer::Current)?;
-    let wanted = wanted(
+    let selection = selection(
         request.projection_expression.as_deref(),
         request.attributes_to_get.as_deref(),
         request.expression_attribute_names.take(),
         limits,
     )?;
-    Ok((key, wanted))
+    Ok((key, selection))
 }
 
 pub async fn run<D: Database>(
@@ -64,11 +64,11 @@ pub async fn run<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let limits = context.operation.limits();
-    let (request, (key, wanted)) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
+    let (request, (key, selection)) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
     let table = context.active_table(&request.table_name, "GetItem").await?;
-    let keyed = keys::of_key(&table, &key)?;
-    if let Some(wanted) = &wanted {
-        wanted.check_keys(&table)?;
+    let keyed = keys::encode_key(&table, &key)?;
+    if let Some(selection) = &selection {
+        selection.check_keys(&table)?;
     }
     let consistency = consistency(request.consistent_read);
     let get = Get {
@@ -85,7 +85,7 @@ pub async fn run<D: Database>(
     let mut items = ItemWriter::new(context.memory);
     output::object(out, |o| {
         if let Some(encoded) = &got.item {
-            o.value("Item", |out| items.item(encoded, wanted.as_ref(), out));
+            o.value("Item", |out| items.item(encoded, selection.as_ref(), out));
         }
         if report != Report::None {
             let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
@@ -97,22 +97,22 @@ pub async fn run<D: Database>(
 }
 
 /// Parses `ProjectionExpression` or `AttributesToGet`.
-pub(super) fn wanted(
+pub(super) fn selection(
     projection: Option<&str>,
     attributes: Option<&[Text<'_>]>,
     names: Option<Names>,
     limits: Limits,
-) -> Result<Option<Wanted>, Error> {
+) -> Result<Option<Selection>, Error> {
     if let Some(attributes) = attributes {
-        return Wanted::of_attributes(attributes).map(Some);
+        return Selection::from_attributes(attributes).map(Some);
     }
     let Some(text) = projection else {
         return Ok(None);
     };
     let mut expressions = Expressions::new(names, None, Layer::Current, limits)?;
-    let wanted = Wanted::parse(text, &mut expressions)?;
+    let selection = Selection::parse(text, &mut expressions)?;
     expressions.check_all_used()?;
-    Ok(Some(wanted))
+    Ok(Some(selection))
 }
 
 /// Returns the size of an encoded item by DynamoDB's rules, in bytes.

@@ -6,7 +6,7 @@ use kv_core::api;
 use kv_core::tables::{ExtrasChange, Insights, Part, Table, TableChange};
 use serde::Deserialize;
 
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, Text, of_generated};
@@ -94,15 +94,15 @@ pub async fn update<D: Database>(
             }),
             ..Default::default()
         };
-        let caller = context.for_owner_of(&table);
+        let caller = context.caller_as_owner(&table);
         let done = context
             .database
             .update_table(&caller, &table.name, change, context.deadline)
             .await;
-        done.map_err(|error| named(error, &table.name))?;
+        done.map_err(|error| table_error(error, &table.name))?;
     }
     // If insights were never enabled, the response has no mode.
-    let told = (insights.enabled || before.is_some()).then_some(insights);
+    let reported = (insights.enabled || before.is_some()).then_some(insights);
     // A change is reported as in progress, although the next request sees it completed.
     let before = before.unwrap_or_default();
     let is_same = before.enabled && before.throttled_only == throttled_only;
@@ -111,7 +111,7 @@ pub async fn update<D: Database>(
         (_, false) if before.enabled => "DISABLING",
         (_, enabled) => status(enabled),
     };
-    output::object(out, |o| members(o, &table.name, index, status, told));
+    output::object(out, |o| members(o, &table.name, index, status, reported));
     Ok(())
 }
 
@@ -124,8 +124,8 @@ pub async fn list<D: Database>(
     let request: ListRequest<'_> = read(of_generated(context.operation.name())?, body)?;
     let limit = request
         .max_results
-        .and_then(|most| usize::try_from(most.0).ok())
-        .filter(|most| *most > 0)
+        .and_then(|max| usize::try_from(max.0).ok())
+        .filter(|max| *max > 0)
         .unwrap_or(PAGE);
     // The last entry of the previous page.
     let after = match request.next_token.as_deref() {

@@ -178,7 +178,7 @@ const STREAMS: &[u8] = b"DynamoDBStreams_20120810.";
 
 impl Operation {
     /// Returns whether the operation belongs to DynamoDB Streams.
-    fn is_of_streams(self) -> bool {
+    fn is_streams_api(self) -> bool {
         matches!(
             self,
             Operation::ListStreams
@@ -220,7 +220,7 @@ impl Operation {
     }
 
     /// Returns whether the operation runs PartiQL, which is executed by other operations.
-    pub(super) fn is_of_statements(self) -> bool {
+    pub(super) fn is_partiql(self) -> bool {
         matches!(
             self,
             Operation::ExecuteStatement
@@ -231,7 +231,7 @@ impl Operation {
 
     /// Returns the limits for expressions. Expressions generated from PartiQL have none.
     fn limits(self) -> Limits {
-        match self.is_of_statements() {
+        match self.is_partiql() {
             true => Limits::None,
             false => Limits::DynamoDb,
         }
@@ -249,7 +249,7 @@ impl Operation {
                 None => return Err(Error::UnknownOperation),
             },
         };
-        let found = Operation::of_name(name).filter(|found| found.is_of_streams() == of_streams);
+        let found = Operation::of_name(name).filter(|found| found.is_streams_api() == of_streams);
         found.ok_or(Error::UnknownOperation)
     }
 
@@ -377,17 +377,17 @@ impl<D: Database> Context<'_, D> {
             region: self.region,
             now_ms: self.database.now_ms(),
             is_billing_new: false,
-            warm: describe::Warming::All,
+            warm: describe::WarmStatus::All,
         }
     }
 
     /// Looks up a table whose items can be accessed, and authorizes `action` on it.
     async fn active_table(&self, name: &str, action: &'static str) -> Result<Arc<Table>, Error> {
-        self.active_part(name, None, action).await
+        self.active_table_or_index(name, None, action).await
     }
 
     /// Like [`Context::active_table`], but authorizes the action on `index` if one is given.
-    async fn active_part(
+    async fn active_table_or_index(
         &self,
         name: &str,
         index: Option<&str>,
@@ -395,12 +395,12 @@ impl<D: Database> Context<'_, D> {
     ) -> Result<Arc<Table>, Error> {
         let action = self.action(action);
         let part = index.map_or(Part::Table, Part::Index);
-        let absent = |_: &str| Error::no_table();
-        let table = self.found(name, part, action, absent).await?;
-        self.permit(&table, part, action)?;
+        let absent = |_: &str| Error::table_not_found();
+        let table = self.find_table(name, part, action, absent).await?;
+        self.authorize(&table, part, action)?;
         match table.status {
             TableStatus::Active | TableStatus::Updating => Ok(table),
-            TableStatus::Deleting | TableStatus::Creating => Err(Error::no_table()),
+            TableStatus::Deleting | TableStatus::Creating => Err(Error::table_not_found()),
         }
     }
 
@@ -431,16 +431,16 @@ impl<D: Database> Context<'_, D> {
     /// Looks up a table in any status, and authorizes the operation on it.
     async fn table(&self, name: &str) -> Result<Arc<Table>, Error> {
         let action = self.operation.name();
-        let (part, absent) = (Part::Table, Error::no_table_named);
-        let table = self.found(name, part, action, absent).await?;
-        self.permit(&table, part, action)?;
+        let (part, absent) = (Part::Table, Error::named_table_not_found);
+        let table = self.find_table(name, part, action, absent).await?;
+        self.authorize(&table, part, action)?;
         Ok(table)
     }
 
     /// Looks up a table by name or ARN, possibly in another account, for `action` on `part`.
-    /// `absent` builds the error for a missing table. The caller must call [`Context::permit`]
+    /// `absent` builds the error for a missing table. The caller must call [`Context::authorize`]
     /// next.
-    async fn found(
+    async fn find_table(
         &self,
         name: &str,
         part: Part<'_>,
@@ -453,7 +453,7 @@ impl<D: Database> Context<'_, D> {
         let found = self.database.table(account, name, self.deadline).await;
         found.map_err(|error| match (error, other) {
             (api::Error::TableNotFound(_), Some(owner)) => self
-                .asking(action)
+                .policy_request(action)
                 .not_allowed(owner, &policy::relative_id(name, part)),
             (api::Error::TableNotFound(_), None) => absent(name),
             (error, _) => error.into(),
@@ -466,7 +466,7 @@ impl<D: Database> Context<'_, D> {
         self.check_region(name)?;
         let other = self.other_account(name);
         if other.is_some() {
-            self.asking(action).check_across_accounts()?;
+            self.policy_request(action).check_across_accounts()?;
         }
         Ok(other)
     }
@@ -478,7 +478,7 @@ impl<D: Database> Context<'_, D> {
             .and_then(|arn| arn.split(':').nth(2));
         match region {
             Some(region) if !self.region.is_empty() && region != self.region => Err(
-                Error::counted(format_args!("Invalid AWS region in '{name}'")),
+                Error::one_violation(format_args!("Invalid AWS region in '{name}'")),
             ),
             _ => Ok(()),
         }
@@ -492,20 +492,22 @@ impl<D: Database> Context<'_, D> {
     /// Rejects another account's ARN in an operation that only a table's owner may use.
     fn check_own(&self, name: &str) -> Result<(), Error> {
         match self.other_account(name) {
-            Some(_) => self.asking(self.operation.name()).check_across_accounts(),
+            Some(_) => self
+                .policy_request(self.operation.name())
+                .check_across_accounts(),
             None => Ok(()),
         }
     }
 
     /// Evaluates the resource policy, unless the table is the caller's own and has none.
-    fn permit(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
+    fn authorize(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
         if table.extras.policies.is_empty() && table.account == self.caller.account {
             return Ok(());
         }
-        self.asking(action).check(table, part)
+        self.policy_request(action).check(table, part)
     }
 
-    fn asking<'a>(&'a self, action: &'a str) -> policy::Request<'a> {
+    fn policy_request<'a>(&'a self, action: &'a str) -> policy::Request<'a> {
         policy::Request {
             caller: &self.caller,
             root: self.is_root,
@@ -517,7 +519,7 @@ impl<D: Database> Context<'_, D> {
     /// Returns the name of an action in policies. PartiQL statements have their own action names.
     fn action(&self, action: &'static str) -> &'static str {
         match action {
-            _ if !self.operation.is_of_statements() => action,
+            _ if !self.operation.is_partiql() => action,
             "PutItem" => "PartiQLInsert",
             "UpdateItem" => "PartiQLUpdate",
             "DeleteItem" => "PartiQLDelete",
@@ -526,7 +528,7 @@ impl<D: Database> Context<'_, D> {
     }
 
     /// Returns the caller with the account of the table's owner, for a cross-account change.
-    fn for_owner_of(&self, table: &Table) -> Caller {
+    fn caller_as_owner(&self, table: &Table) -> Caller {
         Caller {
             account: table.account.clone(),
             ..self.caller.clone()
@@ -535,9 +537,9 @@ impl<D: Database> Context<'_, D> {
 }
 
 /// Converts the error of a table operation, adding the table's name if it was not found.
-fn named(error: api::Error, name: &str) -> Error {
+fn table_error(error: api::Error, name: &str) -> Error {
     match error {
-        api::Error::TableNotFound(_) => Error::no_table_named(name),
+        api::Error::TableNotFound(_) => Error::named_table_not_found(name),
         other => other.into(),
     }
 }

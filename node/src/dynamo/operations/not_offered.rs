@@ -3,7 +3,7 @@
 //!
 //! The input is validated as in DynamoDB. Requests that list, read, change or delete such resources
 //! get DynamoDB's response for a disabled feature or a missing resource. Requests that would create
-//! one get [`Error::NotOffered`], so no response falsely reports success.
+//! one get [`Error::Unsupported`], so no response falsely reports success.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -105,16 +105,16 @@ pub async fn run<D: Database>(
         }
         Operation::DisableKinesisStreamingDestination
         | Operation::UpdateKinesisStreamingDestination => {
-            return Err(no_destination(operation, context, &request).await?);
+            return Err(kinesis_destination_error(operation, context, &request).await?);
         }
-        Operation::CreateBackup => drop(recovery::known(context, table).await?),
+        Operation::CreateBackup => drop(recovery::find_table(context, table).await?),
         Operation::ImportTable => transfers::import(context, body).await?,
         Operation::EnableKinesisStreamingDestination | Operation::StartBulkPutItems => {
             context.table(table).await?;
         }
-        _ => return Err(absent(operation, context, &request)),
+        _ => return Err(resource_not_found(operation, context, &request)),
     }
-    Err(Error::NotOffered(operation.name()))
+    Err(Error::Unsupported(operation.name()))
 }
 
 /// Returns a string member, or `""`. Validation has checked that required members are present.
@@ -146,7 +146,7 @@ fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Resul
 
 /// Returns the error for disabling or updating a Kinesis destination: either the request is
 /// invalid, or the table has no destination (ack-api-quirks, DDB-TABLE-300, -301, -302).
-async fn no_destination<D: Database>(
+async fn kinesis_destination_error<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
     request: &Request<'_>,
@@ -181,17 +181,17 @@ async fn no_destination<D: Database>(
 }
 
 /// Returns the error for a resource of a kind that cannot exist in ringkv.
-fn absent<D: Database>(
+fn resource_not_found<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
     request: &Request<'_>,
 ) -> Error {
     match operation {
         Operation::DescribeBackup | Operation::DeleteBackup | Operation::RestoreTableFromBackup => {
-            absent_backup(operation, context, request)
+            backup_not_found(operation, context, request)
         }
-        Operation::DescribeExport => arns::no_export(context, text(&request.export_arn)),
-        Operation::DescribeImport => arns::no_import(context, text(&request.import_arn)),
+        Operation::DescribeExport => arns::export_not_found(context, text(&request.export_arn)),
+        Operation::DescribeImport => arns::import_not_found(context, text(&request.import_arn)),
         Operation::DescribeBulkOperation | Operation::CancelBulkOperation => {
             Error::ResourceNotFound(format!(
                 "Requested resource not found: Bulk operation: {} not found",
@@ -201,15 +201,17 @@ fn absent<D: Database>(
         // DynamoDB's error for a table that has no replicas or does not exist (ack-api-quirks,
         // DDB-TABLE-187, -254, -446).
         Operation::DescribeTableReplicaAutoScaling | Operation::UpdateTableReplicaAutoScaling => {
-            Error::ResourceNotFound(no_global_table(table_name_of(text(&request.table_name))))
+            Error::ResourceNotFound(missing_global_table_message(table_name_of(text(
+                &request.table_name,
+            ))))
         }
-        _ => absent_global_table(operation, request),
+        _ => global_table_not_found(operation, request),
     }
 }
 
 /// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
 /// DDB-BACKUP-005, DDB-TABLE-273, -274).
-fn absent_backup<D: Database>(
+fn backup_not_found<D: Database>(
     operation: Operation,
     context: &Context<'_, D>,
     request: &Request<'_>,
@@ -218,8 +220,10 @@ fn absent_backup<D: Database>(
     let restores = operation == Operation::RestoreTableFromBackup;
     match arns::check_backup(context, backup) {
         Err(error) => error,
-        Ok(arn) if restores && request.encryption.is_none() && !arn.is_of(context.region) => {
-            recovery::encryption_is_missing()
+        Ok(arn)
+            if restores && request.encryption.is_none() && !arn.is_in_region(context.region) =>
+        {
+            recovery::missing_encryption_error()
         }
         Ok(_) => Error::Named(
             "BackupNotFoundException",
@@ -228,30 +232,30 @@ fn absent_backup<D: Database>(
     }
 }
 
-fn no_global_table(name: &str) -> String {
+fn missing_global_table_message(name: &str) -> String {
     format!("Global table with name: '{name}' does not exist.")
 }
 
 /// Returns the error for an operation on a legacy global table, which can neither exist nor be
 /// created (ack-api-quirks, DDB-GLOBALTABLE-002, -004, DDB-TABLE-457).
-fn absent_global_table(operation: Operation, request: &Request<'_>) -> Error {
+fn global_table_not_found(operation: Operation, request: &Request<'_>) -> Error {
     let updates = request.replica_updates.as_deref().unwrap_or_default();
     let creates = updates.iter().any(|update| update.create.is_some());
     let deletes = updates.iter().any(|update| update.delete.is_some());
-    let absent = no_global_table(text(&request.global_table_name));
-    let absent = match operation {
-        Operation::CreateGlobalTable => return old_version(),
-        Operation::UpdateGlobalTable if creates => return old_version(),
+    let message = missing_global_table_message(text(&request.global_table_name));
+    let message = match operation {
+        Operation::CreateGlobalTable => return legacy_version_error(),
+        Operation::UpdateGlobalTable if creates => return legacy_version_error(),
         Operation::UpdateGlobalTable if !deletes => {
             return Error::validation("One or more parameter values were invalid");
         }
-        Operation::DescribeGlobalTable => format!("Global table not found: {absent}"),
-        _ => absent,
+        Operation::DescribeGlobalTable => format!("Global table not found: {message}"),
+        _ => message,
     };
-    Error::Named("GlobalTableNotFoundException", absent)
+    Error::Named("GlobalTableNotFoundException", message)
 }
 
-fn old_version() -> Error {
+fn legacy_version_error() -> Error {
     Error::invalid(
         "DynamoDB global tables version 2017.11.29 is not supported. We recommend using DynamoDB global tables version \
          2019.11.21, instead of version 2017.11.29 (Legacy).",

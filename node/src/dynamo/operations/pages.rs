@@ -43,20 +43,20 @@ pub fn check_select(
         (false, true) => Some("AttributesToGet"),
         (false, false) => None,
     };
-    let all = |words: String| {
+    let all = |message: String| {
         Err(match is_scan {
-            true => Error::Validation(words),
-            false => Error::counted(words),
+            true => Error::Validation(message),
+            false => Error::one_violation(message),
         })
     };
     let clash =
         |name: &str, what: &str| format!("Cannot specify the {name} when choosing to get {what}");
-    let refuse = |name: &str, what: &str| Err(Error::counted(clash(name, what)));
+    let reject = |name: &str, what: &str| Err(Error::one_violation(clash(name, what)));
     match (select, given) {
-        (Some("COUNT"), Some(name)) => refuse(name, "only the Count"),
+        (Some("COUNT"), Some(name)) => reject(name, "only the Count"),
         (Some("ALL_ATTRIBUTES"), Some(name)) => all(clash(name, "ALL_ATTRIBUTES")),
-        (Some("ALL_PROJECTED_ATTRIBUTES"), Some(name)) => refuse(name, "ALL_PROJECTED_ATTRIBUTES"),
-        (Some("ALL_PROJECTED_ATTRIBUTES"), None) if !indexed => Err(Error::counted(
+        (Some("ALL_PROJECTED_ATTRIBUTES"), Some(name)) => reject(name, "ALL_PROJECTED_ATTRIBUTES"),
+        (Some("ALL_PROJECTED_ATTRIBUTES"), None) if !indexed => Err(Error::one_violation(
             "ALL_PROJECTED_ATTRIBUTES can be used only when Querying using an IndexName",
         )),
         (Some("SPECIFIC_ATTRIBUTES"), None) => all(
@@ -68,7 +68,7 @@ pub fn check_select(
 
 /// The parameters for reading one page.
 #[derive(Debug)]
-pub struct Wish {
+pub struct PageRequest {
     pub range: Range,
     pub reverse: bool,
     /// The maximum number of items to scan, or 0 for no limit.
@@ -84,7 +84,7 @@ pub struct Wish {
     pub fetch: bool,
 }
 
-impl Wish {
+impl PageRequest {
     /// Narrows the range to the rows after the row of `ExclusiveStartKey`.
     pub fn start_after(&mut self, row: Bytes) {
         if self.reverse {
@@ -99,15 +99,15 @@ impl Wish {
 ///
 /// # Errors
 /// Errors from the database, or a throttling error if memory is exhausted.
-pub async fn walk<D: Database>(
+pub async fn read_page<D: Database>(
     context: &Context<'_, D>,
     target: Target<'_>,
-    wish: Wish,
+    page_request: PageRequest,
 ) -> Result<Paged, Error> {
-    let mut start = start_of(wish.range.start);
-    let mut end = end_of(wish.range.end);
+    let mut start = start_of(page_request.range.start);
+    let mut end = end_of(page_request.range.end);
     let mut whole = Paged::default();
-    let limit = u64::from(wish.limit);
+    let limit = u64::from(page_request.limit);
     let (keyspace, number) = target.place();
     // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
@@ -115,15 +115,15 @@ pub async fn walk<D: Database>(
             table: keyspace,
             start: start.clone(),
             end: end.clone(),
-            reverse: wish.reverse,
+            reverse: page_request.reverse,
             limit: u32::try_from(limit.saturating_sub(whole.scanned)).unwrap_or(u32::MAX),
-            max_bytes: wish.max_bytes - whole.looked_at(),
-            filter: wish.filter.clone(),
-            projection: wish.projection.clone(),
-            count_only: wish.count_only,
-            consistency: wish.consistency.into(),
+            max_bytes: page_request.max_bytes - whole.looked_at(),
+            filter: page_request.filter.clone(),
+            projection: page_request.projection.clone(),
+            count_only: page_request.count_only,
+            consistency: page_request.consistency.into(),
             index: number.into(),
-            fetch: wish.fetch,
+            fetch: page_request.fetch,
         };
         let page = context.page(page).await?;
         let bytes = page.items.iter().map(|item| ITEM_HANDLE_BYTES + item.len());
@@ -134,11 +134,11 @@ pub async fn walk<D: Database>(
         whole.bytes += page.bytes;
         whole.fetched += page.fetched;
         let Some(last) = page.last else { break };
-        if limit > 0 && whole.scanned >= limit || whole.looked_at() >= wish.max_bytes {
+        if limit > 0 && whole.scanned >= limit || whole.looked_at() >= page_request.max_bytes {
             whole.last = Some(last);
             break;
         }
-        if wish.reverse {
+        if page_request.reverse {
             end = last;
         } else {
             start = after(&last);
@@ -174,7 +174,7 @@ pub(super) fn end_of(bound: Bound<Vec<u8>>) -> Bytes {
 }
 
 /// Writes the response. `table` is the name or ARN from the request, which the response repeats.
-pub fn answer(
+pub fn write_response(
     memory: &Reservation,
     page: &Paged,
     target: Target<'_>,
@@ -210,7 +210,7 @@ pub fn answer(
                 };
                 let used = [(&*index.schema.name, kind, units)];
                 o.object("ConsumedCapacity", |o| {
-                    capacity::describe_with(o, report, table, fetched, &used);
+                    capacity::describe_with_indexes(o, report, table, fetched, &used);
                 });
             }
         }

@@ -6,7 +6,7 @@ use kv_core::api;
 use kv_core::tables::{ExtrasChange, PolicyChange, Stream, Table, TableChange};
 use serde::Deserialize;
 
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
@@ -65,7 +65,11 @@ impl<'a> Resource<'a> {
         };
         let parts: Vec<&str> = rest.splitn(5, ':').collect();
         let named = match parts[..] {
-            ["aws", "dynamodb", there, _, named] if region.is_empty() || there == region => named,
+            ["aws", "dynamodb", arn_region, _, named]
+                if region.is_empty() || arn_region == region =>
+            {
+                named
+            }
             _ => return Err(Error::invalid(format_args!("Invalid resource Arn: {arn}"))),
         };
         let parts: Vec<&str> = named.split('/').collect();
@@ -92,23 +96,23 @@ impl<'a> Resource<'a> {
         // Remove the stream suffix to get the table's ARN.
         let of_table = arn.split("/stream/").next().unwrap_or(arn);
         let table = context
-            .found(of_table, Part::Table, action, Error::no_table_named)
+            .find_table(of_table, Part::Table, action, Error::named_table_not_found)
             .await?;
         let stream = match self.stream {
             None => None,
-            Some(wanted) => {
+            Some(requested_label) => {
                 let mut streams = table.streams.iter();
-                let found = streams.find(|stream| label(stream.created_ms) == wanted);
+                let found = streams.find(|stream| label(stream.created_ms) == requested_label);
                 Some(found.cloned().ok_or_else(|| {
                     Error::ResourceNotFound(format!(
-                        "Requested resource not found: Stream: {wanted} not found for Table: {}",
+                        "Requested resource not found: Stream: {requested_label} not found for Table: {}",
                         self.table
                     ))
                 })?)
             }
         };
         let found = Found { table, stream };
-        context.permit(&found.table, found.part(), action)?;
+        context.authorize(&found.table, found.part(), action)?;
         Ok(found)
     }
 }
@@ -132,8 +136,8 @@ pub async fn put<D: Database>(
         .confirm_remove_self_resource_access
         .unwrap_or_default()
         .0;
-    let asking = context.asking(context.operation.name());
-    if !confirmed && asking.is_locked_out(&document, &found.table, found.part()) {
+    let policy_request = context.policy_request(context.operation.name());
+    if !confirmed && policy_request.is_locked_out(&document, &found.table, found.part()) {
         return Err(Error::AccessDenied(
             "The new resource policy will not allow you to update the resource policy in the future.".into(),
         ));
@@ -148,7 +152,7 @@ pub async fn put<D: Database>(
         document: Some(text.clone()),
         expected: expected.map(|expected| match expected {
             NO_POLICY => 0,
-            other => revision_of(other),
+            other => parse_revision(other),
         }),
         revision,
     };
@@ -193,14 +197,14 @@ pub async fn delete<D: Database>(
     let change = PolicyChange {
         stream: found.id(),
         document: None,
-        expected: expected.map(revision_of),
+        expected: expected.map(parse_revision),
         revision: 0,
     };
     apply(context, &found, change, expected).await?;
     output::object(out, |o| {
         // Deleting a policy that does not exist is not an error.
-        if let Some(gone) = found.table.extras.policy(found.id()) {
-            o.string("RevisionId", &gone.revision.to_string());
+        if let Some(deleted) = found.table.extras.policy(found.id()) {
+            o.string("RevisionId", &deleted.revision.to_string());
         }
     });
     Ok(())
@@ -228,7 +232,7 @@ async fn apply<D: Database>(
         api::Error::PolicyMismatch { current } => {
             mismatch(expected.unwrap_or_default(), name, current)
         }
-        other => named(other, name),
+        other => table_error(other, name),
     })
 }
 
@@ -255,7 +259,7 @@ fn mismatch(expected: &str, table: &str, current: u64) -> Error {
 }
 
 /// Parses a revision ID. Invalid text becomes `u64::MAX`, which matches no revision.
-fn revision_of(text: &str) -> u64 {
+fn parse_revision(text: &str) -> u64 {
     let number = text.parse::<u64>().ok();
     number
         .filter(|number| *number > 0 && number.to_string() == text)
@@ -267,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_and_streams_have_policies_and_nothing_else() {
+    fn accepts_only_table_and_stream_arns() {
         let table = "arn:aws:dynamodb:eu-test-1:111111111111:table/rides";
         let region = "eu-test-1";
         let found =
@@ -276,7 +280,7 @@ mod tests {
         let label = "2026-01-01T00:00:00.000";
         let stream = found(&format!("{table}/stream/{label}"));
         assert_eq!(stream, Ok(Some(label.into())));
-        for (arn, words) in [
+        for (arn, message) in [
             ("rides".to_owned(), "ARNs must start with 'arn:': rides"),
             (
                 table.replace("arn:aws:", "arn:aws-cn:"),
@@ -295,18 +299,18 @@ mod tests {
                 "Provided Arn is not a DynamoDB resource arn: arn:aws:dynamodb",
             ),
         ] {
-            let refused = Resource::of(&arn, region).expect_err(&arn).to_string();
-            assert!(refused.contains(words), "{refused}");
+            let error = Resource::of(&arn, region).expect_err(&arn).to_string();
+            assert!(error.contains(message), "{error}");
         }
         assert!(Resource::of(table, "").is_ok());
     }
 
     #[test]
-    fn only_what_was_given_is_a_revision() {
+    fn parses_only_canonical_revisions() {
         let revision = 1_700_000_000_000_u64;
-        assert_eq!(revision_of(&revision.to_string()), revision);
+        assert_eq!(parse_revision(&revision.to_string()), revision);
         for other in ["", "0", "unknown", "007", "-1", "+7"] {
-            assert_eq!(revision_of(other), u64::MAX, "{other}");
+            assert_eq!(parse_revision(other), u64::MAX, "{other}");
         }
     }
 }

@@ -10,11 +10,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Context;
-use super::write::{Collection, Surface, answer, check_returns_old, counts_indexes, returns, send};
+use super::write::{
+    Collection, Surface, check_returns_old, counts_indexes, returns, send, write_response,
+};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::dynamo::input::{Names, PUT_ITEM, Text, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
@@ -47,25 +49,25 @@ struct Request<'a> {
 /// The parts of a request that can be validated without the table.
 struct Parsed {
     new: Item,
-    expressions: OfWrite,
+    expressions: WriteExpressions,
 }
 
 impl Parsed {
     fn of(request: &mut Request<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
-        let old = [
+        let legacy_parameters = [
             ("Expected", request.expected.is_some()),
             (
                 "ConditionalOperator",
                 request.conditional_operator.is_some(),
             ),
         ];
-        check_parameters_of_write(
+        check_write_parameters(
             &[(
                 "ConditionExpression",
                 request.condition_expression.is_some(),
             )],
-            &old,
+            &legacy_parameters,
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
@@ -77,13 +79,13 @@ impl Parsed {
             request.conditional_operator.as_deref(),
             layer,
         )?;
-        let sent = Sent {
+        let sent = RawExpressions {
             update: None,
             condition: request.condition_expression.as_deref(),
             names: request.expression_attribute_names.take(),
             values: request.expression_attribute_values.take(),
         };
-        let expressions = OfWrite::new(sent, (None, expected), layer, surface.limits())?;
+        let expressions = WriteExpressions::new(sent, (None, expected), layer, surface.limits())?;
         Ok(Parsed { new, expressions })
     }
 }
@@ -93,19 +95,19 @@ pub async fn run<D: Database>(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Api, out).await
+    execute(context, body, Surface::Api, out).await
 }
 
 /// Like [`run`], for a PartiQL statement.
-pub(super) async fn run_of_statement<D: Database>(
+pub(super) async fn run_for_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Statement, out).await
+    execute(context, body, Surface::Statement, out).await
 }
 
-async fn answered<D: Database>(
+async fn execute<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     surface: Surface,
@@ -113,7 +115,7 @@ async fn answered<D: Database>(
 ) -> Result<(), Error> {
     let (request, Parsed { new, expressions }) = surface.read(&PUT_ITEM, body, Parsed::of)?;
     let table = context.active_table(&request.table_name, "PutItem").await?;
-    let keyed = keys::of_item(&table, &new)?;
+    let keyed = keys::key_of_item(&table, &new)?;
     let encoded = item::encode(&new);
     keys::check_indexes(&table, &encoded)?;
     expressions.check_keys(&table)?;
@@ -137,6 +139,6 @@ async fn answered<D: Database>(
     };
     let written = send(context, &table, write).await?;
     let name = &request.table_name;
-    answer(&written, report, name, collection.as_ref(), out);
+    write_response(&written, report, name, collection.as_ref(), out);
     Ok(())
 }

@@ -6,13 +6,13 @@ use kv_model::value::Item;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::pages::{self, PAGE_BYTES, Wish, check_select};
-use super::target::{Target, unfit_start};
+use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
+use super::target::{Target, start_key_out_of_range};
 use super::{Context, consistency, read};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys, check_parameters};
+use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
 use crate::dynamo::input::{Bool, Int, Names, QUERY, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::{self, Layer};
@@ -56,7 +56,7 @@ struct Request<'a> {
 struct Parsed {
     clauses: KeyClauses,
     filter: Option<(Condition, Expression)>,
-    wanted: Option<Wanted>,
+    selection: Option<Selection>,
     start_key: Option<Item>,
 }
 
@@ -65,12 +65,12 @@ pub async fn run<D: Database>(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let done = answer(context, body, false, PAGE_BYTES, out).await;
+    let done = execute(context, body, false, PAGE_BYTES, out).await;
     done.map(drop)
 }
 
 /// The amount of data that a query scanned, before filtering.
-pub(super) struct Looked {
+pub(super) struct Scanned {
     pub items: u64,
     pub bytes: u64,
 }
@@ -82,17 +82,17 @@ pub(super) async fn run_filtering_keys<D: Database>(
     body: &[u8],
     max_bytes: u64,
     out: &mut Vec<u8>,
-) -> Result<Looked, Error> {
-    answer(context, body, true, max_bytes, out).await
+) -> Result<Scanned, Error> {
+    execute(context, body, true, max_bytes, out).await
 }
 
-async fn answer<D: Database>(
+async fn execute<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     filters_keys: bool,
     max_bytes: u64,
     out: &mut Vec<u8>,
-) -> Result<Looked, Error> {
+) -> Result<Scanned, Error> {
     let mut request: Request<'_> = read(&QUERY, body)?;
     check(&request)?;
     let parsed = parse(&mut request, context.operation.limits())?;
@@ -104,41 +104,41 @@ async fn answer<D: Database>(
         false,
     )?;
     let table = context
-        .active_part(&request.table_name, request.index_name.as_deref(), "Query")
+        .active_table_or_index(&request.table_name, request.index_name.as_deref(), "Query")
         .await?;
     let Parsed {
         clauses,
         filter,
-        wanted,
+        selection,
         start_key,
     } = parsed;
     let consistency = consistency(request.consistent_read);
     let target = Target::of(&table, request.index_name.as_deref(), consistency)?;
     if request.key_conditions.is_some() {
-        legacy::check_key_conditions(&clauses, target.has_many_keys())?;
+        legacy::check_key_conditions(&clauses, target.has_multi_attribute_key())?;
     }
     let start_row = start_key.as_ref().map(|key| target.start_row(key));
     let start_row = start_row.transpose()?;
     let condition = target.bind(clauses)?;
     if let Some((filter, _)) = &filter {
         check_condition_keys(filter, &table)?;
-        let spared = match filters_keys {
+        let checked = match filters_keys {
             true => Ok(()),
             false => filter.check_no_key_attributes(&target.key_names()),
         };
-        spared.map_err(|error| match request.query_filter {
-            Some(_) => of_query_filter(error),
+        checked.map_err(|error| match request.query_filter {
+            Some(_) => legacy_filter_error(error),
             None => error.into(),
         })?;
     }
-    if let Some(wanted) = &wanted {
-        wanted.check_keys(&table)?;
+    if let Some(selection) = &selection {
+        selection.check_keys(&table)?;
     }
-    let fetch = target.fetches(request.select.as_deref(), wanted.as_ref())?;
+    let fetch = target.fetches(request.select.as_deref(), selection.as_ref())?;
     if let Some((filter, _)) = filter.as_ref().filter(|_| !(fetch && filters_keys)) {
         target.check_filter(filter)?;
     }
-    let mut wish = Wish {
+    let mut page_request = PageRequest {
         range: match &filter {
             Some((filter, _)) if filters_keys => target.rows_passing(&condition, filter)?,
             _ => target.rows(&condition)?,
@@ -151,33 +151,33 @@ async fn answer<D: Database>(
         max_bytes,
         filter: filter.map(|(_, wire)| wire),
         fetch,
-        projection: wanted.map(|wanted| wanted.expression),
+        projection: selection.map(|selection| selection.expression),
         count_only,
         consistency,
     };
     // PartiQL returns a continuation key even at the last possible row.
     let last_row = match filters_keys {
         true => None,
-        false => target.last_row(&condition, wish.reverse),
+        false => target.last_row(&condition, page_request.reverse),
     };
     if let (Some(key), Some(row)) = (&start_key, start_row) {
         target.check_start(&condition, key)?;
         if last_row.as_ref() == Some(&row) {
-            return Err(unfit_start());
+            return Err(start_key_out_of_range());
         }
-        wish.start_after(row);
+        page_request.start_after(row);
     }
     if target.is_eventual() {
         let database = context.database;
         database.settle_indexes(table.id.0, context.deadline).await;
     }
-    let mut page = pages::walk(context, target, wish).await?;
+    let mut page = pages::read_page(context, target, page_request).await?;
     if last_row.is_some() && page.last == last_row {
         page.last = None;
     }
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::answer(
+    pages::write_response(
         context.memory,
         &page,
         target,
@@ -186,7 +186,7 @@ async fn answer<D: Database>(
         (report, consistency),
         out,
     )?;
-    Ok(Looked {
+    Ok(Scanned {
         items: page.scanned,
         bytes: page.looked_at(),
     })
@@ -228,7 +228,7 @@ fn no_key_condition() -> Error {
 }
 
 /// Translates a filter error to the message for the legacy `QueryFilter`.
-fn of_query_filter(error: kv_model::expression::Error) -> Error {
+fn legacy_filter_error(error: kv_model::expression::Error) -> Error {
     let kv_model::expression::Error::FilterOnKey { attribute } = error else {
         return error.into();
     };
@@ -239,7 +239,7 @@ fn of_query_filter(error: kv_model::expression::Error) -> Error {
 
 /// Returns whether DynamoDB omits the "starting key" prefix from this message, as dynalite
 /// recorded.
-fn is_of_numbers_and_sets(message: &str) -> bool {
+fn omits_start_key_prefix(message: &str) -> bool {
     const BARE: [&str; 5] = [
         "converted to a numeric value",
         "Number ",
@@ -247,7 +247,8 @@ fn is_of_numbers_and_sets(message: &str) -> bool {
         "An number set",
         "contains duplicates",
     ];
-    BARE.iter().any(|words| message.contains(words))
+    BARE.iter()
+        .any(|message_text| message.contains(message_text))
 }
 
 /// Parses an `ExclusiveStartKey`.
@@ -255,7 +256,7 @@ pub(super) fn start_key(text: Option<&RawValue>, layer: Layer) -> Result<Option<
     let Some(text) = text else { return Ok(None) };
     match values::parse_item(text, layer) {
         Ok(key) => Ok(Some(key)),
-        Err(Error::Validation(message)) if is_of_numbers_and_sets(&message) => {
+        Err(Error::Validation(message)) if omits_start_key_prefix(&message) => {
             Err(Error::Validation(message))
         }
         Err(Error::Validation(message)) => Err(Error::validation(format!(
@@ -266,18 +267,18 @@ pub(super) fn start_key(text: Option<&RawValue>, layer: Layer) -> Result<Option<
 }
 
 fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
-    let of_attributes = request
+    let from_attributes = request
         .attributes_to_get
         .as_deref()
-        .map(Wanted::of_attributes);
-    let of_attributes = of_attributes.transpose()?;
-    let old_filter = legacy::filter(
+        .map(Selection::from_attributes);
+    let from_attributes = from_attributes.transpose()?;
+    let legacy_filter = legacy::filter(
         request.query_filter,
         request.conditional_operator.as_deref(),
         Layer::Current,
     )?;
     let start_key = start_key(request.exclusive_start_key, Layer::Current)?;
-    let old_clauses = request
+    let legacy_clauses = request
         .key_conditions
         .map(|text| legacy::key_conditions(text, request.index_name.is_some()))
         .transpose()?;
@@ -293,17 +294,17 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
     };
     let filter = match request.filter_expression.as_deref() {
         Some(text) => Some((expressions.filter(text)?, expressions.wire(text))),
-        None => old_filter.map(|filter| {
+        None => legacy_filter.map(|filter| {
             let wire = legacy::wire(filter.to_source());
             (filter, wire)
         }),
     };
-    let wanted = match request.projection_expression.as_deref() {
-        Some(text) => Some(Wanted::parse(text, &mut expressions)?),
-        None => of_attributes,
+    let selection = match request.projection_expression.as_deref() {
+        Some(text) => Some(Selection::parse(text, &mut expressions)?),
+        None => from_attributes,
     };
     expressions.check_all_used()?;
-    let clauses = match (key_expression, old_clauses) {
+    let clauses = match (key_expression, legacy_clauses) {
         (Some(expression), _) => expression.clauses()?,
         (None, Some(clauses)) => clauses,
         (None, None) => return Err(no_key_condition()),
@@ -311,7 +312,7 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
     Ok(Parsed {
         clauses,
         filter,
-        wanted,
+        selection,
         start_key,
     })
 }

@@ -24,8 +24,8 @@ pub async fn continuous_backups<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
-    known(context, &request.table_name).await?;
-    describe_off(out);
+    find_table(context, &request.table_name).await?;
+    describe_disabled(out);
     Ok(())
 }
 
@@ -59,19 +59,21 @@ pub async fn update<D: Database>(
             "Invalid Request: Cannot specify RecoveryPeriodInDays when disabling point-in-time recovery.",
         ));
     }
-    known(context, &request.table_name).await?;
+    find_table(context, &request.table_name).await?;
     if enables {
         // ContinuousBackupsUnavailableException would tell clients to retry, which Terraform does
         // for minutes.
-        return Err(Error::NotOffered(Operation::UpdateContinuousBackups.name()));
+        return Err(Error::Unsupported(
+            Operation::UpdateContinuousBackups.name(),
+        ));
     }
-    describe_off(out);
+    describe_disabled(out);
     Ok(())
 }
 
 /// Writes the description of a table without point-in-time recovery. DynamoDB reports
 /// `ContinuousBackupsStatus` as `ENABLED` for every table, so that status promises nothing.
-fn describe_off(out: &mut Vec<u8>) {
+fn describe_disabled(out: &mut Vec<u8>) {
     output::object(out, |o| {
         o.object("ContinuousBackupsDescription", |o| {
             o.string("ContinuousBackupsStatus", "ENABLED");
@@ -102,7 +104,7 @@ impl Restore<'_> {
         let latest = self
             .use_latest_restorable_time
             .is_some_and(|latest| latest.0);
-        let wrong = match (latest, self.restore_date_time.is_some()) {
+        let message = match (latest, self.restore_date_time.is_some()) {
             // DynamoDB's message continues with advice, but the recording is truncated here.
             (true, true) => {
                 "Both RestoreDateTime and UseLatestRestorableTime cannot be set for point-in-time restore request."
@@ -112,7 +114,7 @@ impl Restore<'_> {
             }
             _ => return Ok(()),
         };
-        Err(Error::validation(format!("Invalid Request: {wrong}")))
+        Err(Error::validation(format!("Invalid Request: {message}")))
     }
 
     /// Looks up the table to restore (ack-api-quirks, DDB-TABLE-272, -442).
@@ -126,7 +128,7 @@ impl Restore<'_> {
                 "The parameter 'TableName' is required but was not present in the request",
             )),
             (Some(arn), None) => self.source_of_arn(context, arn).await,
-            (None, Some(name)) => known(context, name).await,
+            (None, Some(name)) => find_table(context, name).await,
         }
     }
 
@@ -145,10 +147,10 @@ impl Restore<'_> {
         context.check_own(text)?;
         // Unlike in other operations, the message omits the ARN (ack-api-quirks, DDB-TABLE-447).
         let absent = || Error::Named("TableNotFoundException", "Table not found".into());
-        if !arn.is_of(context.region) {
+        if !arn.is_in_region(context.region) {
             return Err(match self.encryption {
                 Some(_) => absent(),
-                None => encryption_is_missing(),
+                None => missing_encryption_error(),
             });
         }
         context.table(text).await.map_err(|error| match error {
@@ -168,11 +170,14 @@ pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Resu
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     request.check_time()?;
     let table = request.source(context).await?;
-    Ok(recovery_is_off(&table))
+    Ok(recovery_disabled_error(&table))
 }
 
 /// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
-pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<Arc<Table>, Error> {
+pub async fn find_table<D: Database>(
+    context: &Context<'_, D>,
+    name: &str,
+) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {
         Error::ResourceNotFound(_) => Error::Named(
             "TableNotFoundException",
@@ -184,14 +189,14 @@ pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<
 
 /// Returns the error for a cross-region restore without an encryption setting (ack-api-quirks,
 /// DDB-TABLE-274).
-pub fn encryption_is_missing() -> Error {
+pub fn missing_encryption_error() -> Error {
     Error::validation(
         "Invalid Request: sseSpecificationOverride must be provided for cross-region restores",
     )
 }
 
 /// Returns the error for an operation that requires point-in-time recovery.
-pub fn recovery_is_off(table: &Table) -> Error {
+pub fn recovery_disabled_error(table: &Table) -> Error {
     Error::Named(
         "PointInTimeRecoveryUnavailableException",
         format!(

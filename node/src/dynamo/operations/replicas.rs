@@ -175,7 +175,7 @@ pub async fn check<D: Database>(
 
 impl Request<'_> {
     /// Runs the checks that do not need the table. Returns the actions with their regions.
-    fn check(&self, own: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
+    fn check(&self, local_region: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
         let consistency = self.multi_region_consistency.as_deref();
         let witnesses = self.witnesses();
         if others {
@@ -191,13 +191,13 @@ impl Request<'_> {
         let actions = self.actions()?;
         check_together(&actions, consistency)?;
         if consistency == Some(STRONG) {
-            check_strong(&actions, &witnesses, own)?;
+            check_strong(&actions, &witnesses, local_region)?;
         } else if !witnesses.is_empty() {
             return Err(Error::validation(
                 "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
             ));
         }
-        check_regions(&actions, own)?;
+        check_regions(&actions, local_region)?;
         Ok(actions)
     }
 
@@ -205,27 +205,27 @@ impl Request<'_> {
     fn actions(&self) -> Result<Vec<(Action, &str)>, Error> {
         let mut actions = Vec::new();
         for update in self.replica_updates.iter().flatten() {
-            let asked = [
+            let requested = [
                 (Action::Create, &update.create),
                 (Action::Update, &update.update),
                 (Action::Delete, &update.delete),
                 (Action::Disassociate, &update.disassociate),
             ];
-            let asked = asked
+            let requested = requested
                 .into_iter()
                 .filter_map(|(action, replica)| Some((action, replica.as_ref()?)));
-            let mut is_asked = false;
-            for (action, replica) in asked {
+            let mut has_action = false;
+            for (action, replica) in requested {
                 let region = replica.region_name.as_deref();
                 let region = region.ok_or_else(|| {
                     Error::validation("One or more parameter values were invalid")
                 })?;
-                is_asked |= action != Action::Update || replica.has_settings();
+                has_action |= action != Action::Update || replica.has_settings();
                 if !actions.contains(&(action, region)) {
                     actions.push((action, region));
                 }
             }
-            if !is_asked {
+            if !has_action {
                 return Err(Error::validation(
                     "There are no actions specified in the Replica Update Action of the request.",
                 ));
@@ -248,7 +248,7 @@ impl Request<'_> {
 fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Result<(), Error> {
     let first = actions.first().map(|(action, _)| *action);
     let is_one = matches!(first, Some(Action::Create | Action::Delete));
-    let wrong = match () {
+    let message = match () {
         () if actions.iter().any(|(action, _)| Some(*action) != first) => {
             "Update table operation with more than one type of replica actions not allowed."
         }
@@ -261,11 +261,15 @@ fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Resu
         }
         () => return Ok(()),
     };
-    Err(Error::validation(wrong))
+    Err(Error::validation(message))
 }
 
 /// Checks that a strongly consistent table adds exactly two regions (DDB-TABLE-257).
-fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Result<(), Error> {
+fn check_strong(
+    actions: &[(Action, &str)],
+    witnesses: &[&str],
+    local_region: &str,
+) -> Result<(), Error> {
     let replicas = actions.iter().map(|(_, region)| *region);
     let regions: Vec<&str> = replicas.chain(witnesses.iter().copied()).collect();
     let [first, second] = regions[..] else {
@@ -273,37 +277,39 @@ fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Re
             "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
         ));
     };
-    let mut unfit = regions;
-    unfit.retain(|region| *region != own && !STRONG_REGIONS.contains(region));
-    unfit.dedup();
-    let wrong = match () {
-        () if !unfit.is_empty() => {
+    let mut unsupported = regions;
+    unsupported.retain(|region| *region != local_region && !STRONG_REGIONS.contains(region));
+    unsupported.dedup();
+    let message = match () {
+        () if !unsupported.is_empty() => {
             return Err(Error::validation(format!(
                 "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [{}].",
-                unfit.join(", ")
+                unsupported.join(", ")
             )));
         }
         () if first == second => "Cannot target multiple regions with the same action",
-        () if witnesses.contains(&own) => {
+        () if witnesses.contains(&local_region) => {
             "Cannot add a witness in the same region as an existing replica when creating a global table with \
              MultiRegionConsistency set to STRONG."
         }
         () => return Ok(()),
     };
-    Err(Error::validation(wrong))
+    Err(Error::validation(message))
 }
 
 /// Checks that the replicas are in existing regions other than the local one.
-fn check_regions(actions: &[(Action, &str)], own: &str) -> Result<(), Error> {
+fn check_regions(actions: &[(Action, &str)], local_region: &str) -> Result<(), Error> {
     let mut regions = actions.iter().map(|(_, region)| *region);
-    if let Some(region) = regions.find(|region| *region != own && !REGIONS.contains(region)) {
+    if let Some(region) =
+        regions.find(|region| *region != local_region && !REGIONS.contains(region))
+    {
         return Err(Error::validation(format!(
             "Region {region} is not supported. The latest version of global tables are only supported in the following regions: [{}]",
             REGIONS.join(", ")
         )));
     }
     let is_own = |(action, region): &(Action, &str)| {
-        matches!(action, Action::Create | Action::Delete) && *region == own
+        matches!(action, Action::Create | Action::Delete) && *region == local_region
     };
     match actions.iter().any(is_own) {
         true => Err(Error::validation(

@@ -8,14 +8,14 @@ use kv_model::expression::{self, Kind, Reason};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::pages::{self, PAGE_BYTES, Wish, check_select};
+use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
 use super::query::start_key;
 use super::target::Target;
 use super::{Context, consistency, read};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys, check_parameters};
+use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
 use crate::dynamo::input::{Bool, Int, Names, SCAN, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::Layer;
@@ -65,7 +65,7 @@ pub async fn run<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let mut request: Request<'_> = read(&SCAN, body)?;
-    let old = [
+    let legacy_parameters = [
         ("AttributesToGet", request.attributes_to_get.is_some()),
         ("ScanFilter", request.scan_filter.is_some()),
         (
@@ -81,17 +81,17 @@ pub async fn run<D: Database>(
             ),
             ("FilterExpression", request.filter_expression.is_some()),
         ],
-        &old,
+        &legacy_parameters,
         request.expression_attribute_names.is_some(),
         request.expression_attribute_values.is_some(),
     )?;
-    let of_attributes = request
+    let from_attributes = request
         .attributes_to_get
         .as_deref()
-        .map(Wanted::of_attributes);
-    let of_attributes = of_attributes.transpose()?;
+        .map(Selection::from_attributes);
+    let from_attributes = from_attributes.transpose()?;
     let operator = request.conditional_operator.as_deref();
-    let old_filter = legacy::filter(request.scan_filter, operator, Layer::Older)?;
+    let legacy_filter = legacy::filter(request.scan_filter, operator, Layer::Older)?;
     let start_key = start_key(request.exclusive_start_key, Layer::Older)?;
     let segment = Segment::of(request.segment, request.total_segments)?;
     let mut expressions = Expressions::new(
@@ -106,14 +106,14 @@ pub async fn run<D: Database>(
             let filter = filter.map_err(|error| with_size(error, text))?;
             Some((filter, expressions.wire(text)))
         }
-        None => old_filter.map(|filter| {
+        None => legacy_filter.map(|filter| {
             let wire = legacy::wire(filter.to_source());
             (filter, wire)
         }),
     };
-    let wanted = match request.projection_expression.as_deref() {
-        Some(text) => Some(Wanted::parse(text, &mut expressions)?),
-        None => of_attributes,
+    let selection = match request.projection_expression.as_deref() {
+        Some(text) => Some(Selection::parse(text, &mut expressions)?),
+        None => from_attributes,
     };
     expressions.check_all_used()?;
     let count_only = check_select(
@@ -124,20 +124,20 @@ pub async fn run<D: Database>(
         true,
     )?;
     let table = context
-        .active_part(&request.table_name, request.index_name.as_deref(), "Scan")
+        .active_table_or_index(&request.table_name, request.index_name.as_deref(), "Scan")
         .await?;
     let consistency = consistency(request.consistent_read);
     let target = Target::of_scan(&table, request.index_name.as_deref(), consistency)?;
     if let Some((filter, _)) = &filter {
         check_condition_keys(filter, &table)?;
     }
-    if let Some(wanted) = &wanted {
-        wanted.check_keys(&table)?;
+    if let Some(selection) = &selection {
+        selection.check_keys(&table)?;
     }
     // Unlike in a query, the filter may use attributes that the index does not project. They count
     // as absent unless the items are fetched.
-    let fetch = target.fetches(request.select.as_deref(), wanted.as_ref())?;
-    let mut wish = Wish {
+    let fetch = target.fetches(request.select.as_deref(), selection.as_ref())?;
+    let mut page_request = PageRequest {
         range: segment.rows(target),
         reverse: false,
         limit: request
@@ -147,7 +147,7 @@ pub async fn run<D: Database>(
         max_bytes: PAGE_BYTES,
         filter: filter.map(|(_, wire)| wire),
         fetch,
-        projection: wanted.map(|wanted| wanted.expression),
+        projection: selection.map(|selection| selection.expression),
         count_only,
         consistency,
     };
@@ -158,23 +158,23 @@ pub async fn run<D: Database>(
                 "The provided starting key is invalid: The provided key element does not match the schema",
             ),
         })?;
-        if !wish.range.contains(&row) {
+        if !page_request.range.contains(&row) {
             return Err(Error::validation(format!(
                 "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with \
                  correct Segment. TotalSegments: {} Segment: {}",
                 segment.total, segment.index
             )));
         }
-        wish.start_after(row);
+        page_request.start_after(row);
     }
     if target.is_eventual() {
         let database = context.database;
         database.settle_indexes(table.id.0, context.deadline).await;
     }
-    let page = pages::walk(context, target, wish).await?;
+    let page = pages::read_page(context, target, page_request).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::answer(
+    pages::write_response(
         context.memory,
         &page,
         target,
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_cut_the_ring_into_equal_parts() {
+    fn segments_divide_the_ring_equally() {
         let first = |index, total| Segment { index, total }.first_token(index);
         assert_eq!(first(0, 1), 0);
         assert_eq!(first(1, 2), 1 << 127);

@@ -32,7 +32,7 @@ use super::{Context, pages};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
+use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
 use crate::dynamo::input::{self, Names, Structure, Text, Values, of_generated};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::Layer;
@@ -42,7 +42,7 @@ use crate::frontend::Reservation;
 /// The maximum `TopK`.
 const TOP_MAX: i32 = 100;
 /// The maximum total size of the results, as for `BatchGetItem`.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The size of the pages in which entries are read.
 const PAGE_BYTES: u64 = 1 << 20;
 /// The minimum charge for a search, as for a write to a vector index.
@@ -104,7 +104,7 @@ struct Search {
     /// The equality conditions. `filter` holds the same conditions as an expression.
     equal: Vec<Equal>,
     filter: Option<Expression>,
-    wanted: Option<Wanted>,
+    selection: Option<Selection>,
 }
 
 pub async fn run<D: Database>(
@@ -116,7 +116,7 @@ pub async fn run<D: Database>(
     let search = parse(&mut request)?;
     let index_name = &*request.index_name;
     let table = context
-        .active_part(&request.table_name, Some(index_name), "SearchVectors")
+        .active_table_or_index(&request.table_name, Some(index_name), "SearchVectors")
         .await?;
     let (index, schema) = searchable(&table, index_name)?;
     let hash = check(&search, schema)?;
@@ -125,7 +125,7 @@ pub async fn run<D: Database>(
     database.settle_indexes(table.id.0, context.deadline).await;
     let (nearest, bytes) = nearest(context, index, schema, range, &search).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    answer(context.memory, nearest, bytes, schema, &search, report, out)
+    write_response(context.memory, nearest, bytes, schema, &search, report, out)
 }
 
 /// Deserializes a body and validates it against the input schema. Missing and null members are
@@ -133,12 +133,12 @@ pub async fn run<D: Database>(
 fn read<'b>(input: &'static Structure, body: &'b [u8]) -> Result<Request<'b>, Error> {
     let request = serde_json::from_slice(body);
     if let Err(error) = &request {
-        let words = error.to_string();
-        if words.starts_with("missing field") {
-            return Err(Error::Validation(words));
+        let message = error.to_string();
+        if message.starts_with("missing field") {
+            return Err(Error::Validation(message));
         }
-        if words.starts_with("invalid type: null") {
-            return Err(Error::SerializationOf(words));
+        if message.starts_with("invalid type: null") {
+            return Err(Error::SerializationDetail(message));
         }
     }
     input::check(input, body)?;
@@ -190,12 +190,12 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
     let mut equal = Vec::new();
     let mut filter = None;
     if let Some(text) = request.search_condition_expression.as_deref() {
-        let condition = expressions.filter(text).map_err(of_search)?;
+        let condition = expressions.filter(text).map_err(search_condition_error)?;
         equal = equalities(&condition)?;
         filter = Some(expressions.wire(text));
     }
-    let wanted = match request.projection_expression.as_deref() {
-        Some(text) => Some(Wanted::parse(text, &mut expressions)?),
+    let selection = match request.projection_expression.as_deref() {
+        Some(text) => Some(Selection::parse(text, &mut expressions)?),
         None => None,
     };
     expressions.check_all_used()?;
@@ -204,17 +204,17 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
         top,
         equal,
         filter,
-        wanted,
+        selection,
     })
 }
 
 /// Puts the right parameter name into an error from parsing the condition as a filter.
-fn of_search(error: Error) -> Error {
+fn search_condition_error(error: Error) -> Error {
     match error {
-        Error::Validation(words) => {
-            Error::Validation(match words.strip_prefix("Invalid FilterExpression: ") {
+        Error::Validation(message) => {
+            Error::Validation(match message.strip_prefix("Invalid FilterExpression: ") {
                 Some(rest) => format!("Invalid SearchConditionExpression: {rest}"),
-                None => words,
+                None => message,
             })
         }
         other => other,
@@ -334,7 +334,9 @@ fn check_value(hash: &KeyAttribute, value: &AttributeValue) -> Result<(), Error>
 /// Returns the index rows to scan.
 fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
     let Place::Global(keyspace) = index.schema.place else {
-        return Err(Error::Internal("a vector index beside its items".into()));
+        return Err(Error::Internal(
+            "a vector index must have its own keyspace".into(),
+        ));
     };
     Ok(match hash.and_then(Part::new) {
         None => token_rows(keyspace, 0, None),
@@ -381,17 +383,17 @@ impl Eq for Candidate {}
 
 /// The nearest candidates so far.
 struct Best {
-    most: usize,
+    top_k: usize,
     heap: BinaryHeap<Candidate>,
     /// The total size of the candidates.
     bytes: usize,
 }
 
 impl Best {
-    fn new(most: usize) -> Self {
+    fn new(top_k: usize) -> Self {
         Best {
-            most,
-            heap: BinaryHeap::with_capacity(most + 1),
+            top_k,
+            heap: BinaryHeap::with_capacity(top_k + 1),
             bytes: 0,
         }
     }
@@ -401,7 +403,7 @@ impl Best {
     /// # Errors
     /// [`Error::Validation`] if the candidates exceed the size limit of a response.
     fn offer(&mut self, rank: f32, score: f32, item: &Bytes) -> Result<(), Error> {
-        let full = self.heap.len() >= self.most;
+        let full = self.heap.len() >= self.top_k;
         if full && self.heap.peek().is_none_or(|worst| rank > worst.rank) {
             return Ok(());
         }
@@ -412,7 +414,7 @@ impl Best {
         if full && let Some(out) = self.heap.pop() {
             self.bytes -= out.item.len();
         }
-        if self.bytes > ANSWER_BYTES_MAX {
+        if self.bytes > RESPONSE_BYTES_MAX {
             return Err(Error::validation(
                 "Response size exceeds 16 MB. Use a smaller TopK, or an index that projects fewer attributes",
             ));
@@ -454,7 +456,7 @@ async fn nearest<D: Database>(
         let page = context.page(page).await?;
         bytes += page.bytes;
         for entry in &page.items {
-            let value = item::get(entry, &schema.attribute).map_err(unreadable)?;
+            let value = item::get(entry, &schema.attribute).map_err(decode_error)?;
             // Every entry of a vector index has a vector.
             let Some(other) = value.as_ref().and_then(|value| schema.stored(value)) else {
                 continue;
@@ -476,12 +478,12 @@ async fn nearest<D: Database>(
     Ok((best.into_sorted(), bytes))
 }
 
-fn unreadable(error: kv_model::encoding::Error) -> Error {
-    tracing::error!(%error, "an entry can't be read");
+fn decode_error(error: kv_model::encoding::Error) -> Error {
+    tracing::error!(%error, "failed to decode a vector index entry");
     Error::Internal("Internal server error".into())
 }
 
-fn answer(
+fn write_response(
     memory: &Reservation,
     nearest: Vec<Candidate>,
     bytes: u64,
@@ -492,8 +494,8 @@ fn answer(
 ) -> Result<(), Error> {
     let mut results = Vec::with_capacity(nearest.len());
     for candidate in nearest {
-        let shown = shown(&candidate.item, schema, search.wanted.as_ref())?;
-        results.push((shown, candidate.score));
+        let projected = project(&candidate.item, schema, search.selection.as_ref())?;
+        results.push((projected, candidate.score));
     }
     let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
@@ -515,20 +517,24 @@ fn answer(
 }
 
 /// Projects an entry for the response. The vector is included only if it was requested.
-fn shown(entry: &Bytes, schema: &VectorSchema, wanted: Option<&Wanted>) -> Result<Bytes, Error> {
-    let mut item = item::decode(entry).map_err(unreadable)?;
+fn project(
+    entry: &Bytes,
+    schema: &VectorSchema,
+    selection: Option<&Selection>,
+) -> Result<Bytes, Error> {
+    let mut item = item::decode(entry).map_err(decode_error)?;
     let stored = item.remove(&schema.attribute);
-    let Some(wanted) = wanted else {
+    let Some(selection) = selection else {
         return Ok(item::encode(&item));
     };
-    let paths = wanted.projection.paths();
+    let paths = selection.projection.paths();
     if paths.iter().any(|path| path.head() == schema.attribute)
         && let Some(stored) = &stored
         && let Some(floats) = schema.stored(stored)
     {
         item.insert(schema.attribute.clone(), vector::list(floats));
     }
-    Ok(item::encode(&wanted.projection.apply(&item)))
+    Ok(item::encode(&selection.projection.apply(&item)))
 }
 
 #[cfg(test)]
@@ -540,25 +546,25 @@ mod tests {
     proptest! {
         /// For any input in any order, the heap keeps the same entries as a full sort.
         #[test]
-        fn the_best_are_those_of_a_sort(
+        fn top_k_matches_a_full_sort(
             vectors in prop::collection::vec(prop::collection::vec(-2i8..=2, 3), 0..60),
             query in prop::collection::vec(-2i8..=2, 3),
-            most in 1usize..20,
+            top_k in 1usize..20,
         ) {
             let floats = |v: &[i8]| v.iter().map(|n| f32::from(*n)).collect::<Vec<f32>>();
             let query = floats(&query);
             for distance in [Distance::Cosine, Distance::Euclidean, Distance::DotProduct] {
-                let mut best = Best::new(most);
+                let mut best = Best::new(top_k);
                 let mut all = Vec::new();
                 for (number, vector) in vectors.iter().enumerate() {
                     let score = distance.score(&query, floats(vector).into_iter());
                     let rank = distance.rank(score);
                     let item = Bytes::from(number.to_be_bytes().to_vec());
-                    best.offer(rank, score, &item).expect("little");
+                    best.offer(rank, score, &item).expect("within the size limit");
                     all.push((rank, item));
                 }
                 all.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-                all.truncate(most);
+                all.truncate(top_k);
                 let found = best.into_sorted();
                 let found: Vec<(f32, Bytes)> = found.into_iter().map(|c| (c.rank, c.item)).collect();
                 prop_assert_eq!(found, all);

@@ -21,7 +21,7 @@ use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::{Error, write_message};
 use crate::dynamo::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
-use crate::dynamo::keys::of_key;
+use crate::dynamo::keys::encode_key;
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
@@ -64,7 +64,7 @@ struct BatchRequest<'a> {
 /// The members of an inner operation's response that are passed on.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Answer<'a> {
+struct InnerResponse<'a> {
     #[serde(borrow, default)]
     items: Vec<&'a RawValue>,
     #[serde(borrow)]
@@ -127,7 +127,7 @@ impl Request<'_> {
         }
     }
 
-    fn wish(&self) -> RequestOptions<'_> {
+    fn options(&self) -> RequestOptions<'_> {
         RequestOptions {
             consistent: matches!(self.consistent_read, Some(Bool(true))),
             limit: self.limit.map(|limit| limit.0),
@@ -148,16 +148,16 @@ pub async fn execute<D: Database>(
     if let Statement::Select(select) = &statement {
         return execute_select(context, &request, select, out).await;
     }
-    let wish = request.wish();
-    let body = planned_write(context, &statement, &wish).await?;
+    let options = request.options();
+    let body = planned_write(context, &statement, &options).await?;
     let mut inner = Vec::new();
-    write(context, &statement, &body, &wish, &mut inner).await?;
-    let answer = answer(&inner)?;
+    write(context, &statement, &body, &options, &mut inner).await?;
+    let response = parse_response(&inner)?;
     output::object(out, |o| {
-        o.array("Items", answer.attributes, |attributes, out| {
+        o.array("Items", response.attributes, |attributes, out| {
             raw(attributes, out);
         });
-        if let Some(capacity) = answer.consumed_capacity {
+        if let Some(capacity) = response.consumed_capacity {
             o.value("ConsumedCapacity", |out| raw(capacity, out));
         }
     });
@@ -171,7 +171,7 @@ pub(super) async fn keys<D: Database>(
     action: &'static str,
     consistency: Consistency,
 ) -> Result<Keys, Error> {
-    let table = context.active_part(table, index, action).await?;
+    let table = context.active_table_or_index(table, index, action).await?;
     let target = Target::of_statement(&table, index, consistency)?;
     let (hash, range) = target.keys();
     Ok(Keys { hash, range })
@@ -209,20 +209,20 @@ async fn keys_of<D: Database>(
 }
 
 /// Removes the names of generated expressions and placeholders from an error message.
-pub(super) fn in_statement(error: Error) -> Error {
+pub(super) fn strip_expression_names(error: Error) -> Error {
     const NAMES: [&str; 4] = ["Filter", "KeyCondition", "Condition", "Update"];
     let Error::Validation(message) = error else {
         return error;
     };
-    let words = NAMES.iter().find_map(|name| {
+    let message_text = NAMES.iter().find_map(|name| {
         let rest = message.strip_prefix("Invalid ")?.strip_prefix(name)?;
         rest.strip_prefix("Expression: ")
     });
-    let words = words.or_else(|| {
+    let message_text = message_text.or_else(|| {
         let rest = message.strip_prefix("ExpressionAttributeValues contains invalid value: ")?;
         Some(rest.rsplit_once(" for key :v")?.0)
     });
-    Error::Validation(words.map(str::to_owned).unwrap_or(message))
+    Error::Validation(message_text.map(str::to_owned).unwrap_or(message))
 }
 
 async fn execute_select<D: Database>(
@@ -231,10 +231,10 @@ async fn execute_select<D: Database>(
     select: &Select,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let keys = keys_of(context, select, request.wish().consistent).await?;
+    let keys = keys_of(context, select, request.options().consistent).await?;
     let mut token = request.token()?;
     // The remaining item and byte limits, shared by all queries of the statement.
-    let (mut limit, mut bytes) = (request.wish().limit, PAGE_BYTES);
+    let (mut limit, mut bytes) = (request.options().limit, PAGE_BYTES);
     let mut items = Vec::new();
     let mut capacity = Capacity::default();
     let values = match plan::read_plan(select, &keys)? {
@@ -245,28 +245,28 @@ async fn execute_select<D: Database>(
     let mut last_key = None;
     while token.query < count {
         let key = token.key.take();
-        let wish = RequestOptions {
+        let options = RequestOptions {
             start: key.as_deref().map(RawValue::get),
             limit,
-            ..request.wish()
+            ..request.options()
         };
         let mut inner = Vec::new();
         match &values {
             None => {
-                let body = plan::scan(select, &wish);
+                let body = plan::scan(select, &options);
                 let done = scan::run(context, body.as_bytes(), &mut inner).await;
-                done.map_err(in_statement)?;
+                done.map_err(strip_expression_names)?;
             }
             Some(values) => {
-                let body = plan::query(select, &keys, values[token.query].as_deref(), &wish);
+                let body = plan::query(select, &keys, values[token.query].as_deref(), &options);
                 let body = body.as_bytes();
                 let done = query::run_filtering_keys(context, body, bytes, &mut inner).await;
-                let looked = done.map_err(in_statement)?;
-                limit = limit.map(|limit| limit.saturating_sub_unsigned(looked.items));
-                bytes = bytes.saturating_sub(looked.bytes);
+                let scanned = done.map_err(strip_expression_names)?;
+                limit = limit.map(|limit| limit.saturating_sub_unsigned(scanned.items));
+                bytes = bytes.saturating_sub(scanned.bytes);
             }
         }
-        let page = answer(&inner)?;
+        let page = parse_response(&inner)?;
         for item in &page.items {
             let mut json = Vec::new();
             projected(context.memory, select.paths.as_deref(), item, &mut json)?;
@@ -332,7 +332,7 @@ fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
         (Value::Object(sum), Value::Object(more)) => {
             for (name, value) in more {
                 match sum.get_mut(name) {
-                    Some(there) => add_numbers(there, value),
+                    Some(existing) => add_numbers(existing, value),
                     None => drop(sum.insert(name.clone(), value.clone())),
                 }
             }
@@ -349,7 +349,7 @@ fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
 async fn planned_write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
-    wish: &RequestOptions<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let keys = keys(
         context,
@@ -360,30 +360,30 @@ async fn planned_write<D: Database>(
     )
     .await?;
     // The item of a failed condition determines the cost, and whether a DELETE failed at all.
-    let must_know = matches!(statement, Statement::Delete { .. })
-        || Report::parse(wish.capacity) != Report::None;
-    let asking = RequestOptions {
-        on_failure: if must_know {
+    let needs_old_item = matches!(statement, Statement::Delete { .. })
+        || Report::parse(options.capacity) != Report::None;
+    let inner_options = RequestOptions {
+        on_failure: if needs_old_item {
             Some("ALL_OLD")
         } else {
-            wish.on_failure
+            options.on_failure
         },
-        ..*wish
+        ..*options
     };
     match statement {
-        Statement::Select(_) => Err(Error::Internal("a read among writes".into())),
-        Statement::Insert { table, item } => plan::insert(table, item, &keys, &asking),
+        Statement::Select(_) => Err(Error::Internal("unexpected read in a write request".into())),
+        Statement::Insert { table, item } => plan::insert(table, item, &keys, &inner_options),
         Statement::Update {
             table,
             changes,
             condition,
             returning,
-        } => plan::update(table, changes, condition, *returning, &keys, &asking),
+        } => plan::update(table, changes, condition, *returning, &keys, &inner_options),
         Statement::Delete {
             table,
             condition,
             returning,
-        } => plan::delete(table, condition, *returning, &keys, &asking),
+        } => plan::delete(table, condition, *returning, &keys, &inner_options),
     }
 }
 
@@ -393,23 +393,23 @@ async fn write<D: Database>(
     context: &Context<'_, D>,
     statement: &Statement,
     body: &str,
-    wish: &RequestOptions<'_>,
+    options: &RequestOptions<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let body = body.as_bytes();
     let done = match statement {
-        Statement::Select(_) => Err(Error::Internal("a read among writes".into())),
-        Statement::Insert { .. } => put_item::run_of_statement(context, body, out).await,
-        Statement::Update { .. } => update_item::run_of_statement(context, body, out).await,
-        Statement::Delete { .. } => delete_item::run_of_statement(context, body, out).await,
+        Statement::Select(_) => Err(Error::Internal("unexpected read in a write request".into())),
+        Statement::Insert { .. } => put_item::run_for_statement(context, body, out).await,
+        Statement::Update { .. } => update_item::run_for_statement(context, body, out).await,
+        Statement::Delete { .. } => delete_item::run_for_statement(context, body, out).await,
     };
     let Err(Error::ConditionalCheckFailed { item }) = done else {
-        return done.map_err(in_statement);
+        return done.map_err(strip_expression_names);
     };
     let size = item.as_deref().map_or(0, get_item::size);
     let units = capacity::write_units(size, size);
     output::object(out, |o| {
-        capacity::report(o, Report::parse(wish.capacity), statement.table(), units);
+        capacity::report(o, Report::parse(options.capacity), statement.table(), units);
     });
     match (statement, item) {
         (Statement::Insert { .. }, _) => Err(Error::Named(
@@ -419,7 +419,7 @@ async fn write<D: Database>(
         // Deleting an item that does not exist succeeds regardless of the condition.
         (Statement::Delete { .. }, None) => Ok(()),
         (_, item) => Err(Error::ConditionalCheckFailed {
-            item: item.filter(|_| wish.on_failure == Some("ALL_OLD")),
+            item: item.filter(|_| options.on_failure == Some("ALL_OLD")),
         }),
     }
 }
@@ -432,9 +432,9 @@ fn internal(error: serde_json::Error) -> Error {
     Error::Internal(error.to_string())
 }
 
-fn answer(inner: &[u8]) -> Result<Answer<'_>, Error> {
+fn parse_response(inner: &[u8]) -> Result<InnerResponse<'_>, Error> {
     if inner.is_empty() {
-        return Ok(Answer::default());
+        return Ok(InnerResponse::default());
     }
     serde_json::from_slice(inner).map_err(internal)
 }
@@ -457,7 +457,7 @@ fn projected(
     let mut writer = ItemWriter::new(memory);
     output::object(out, |o| {
         for (name, value) in &shown {
-            o.value_of(name, |out| {
+            o.value_escaped(name, |out| {
                 writer.write(0, out, |out| {
                     write_value(value, out);
                     Ok(())
@@ -502,7 +502,7 @@ pub async fn batch<D: Database>(
     let returning = request
         .statements
         .iter()
-        .filter(|one| one.wish().on_failure == Some("ALL_OLD"));
+        .filter(|one| one.options().on_failure == Some("ALL_OLD"));
     context
         .memory
         .grow(returning.count() * ITEM_SIZE_MAX)
@@ -517,7 +517,7 @@ pub async fn batch<D: Database>(
                 .map(|statement| statement.table().to_owned())
                 .unwrap_or_default(),
         );
-        let (consistent, on_failure) = (one.wish().consistent, one.wish().on_failure);
+        let (consistent, on_failure) = (one.options().consistent, one.options().on_failure);
         let (on_failure, capacity) = (on_failure.map(str::to_owned), capacity.map(str::to_owned));
         let (database, caller) = (Arc::clone(context.database), context.caller.clone());
         let (operation, is_root) = (context.operation, context.is_root);
@@ -535,20 +535,20 @@ pub async fn batch<D: Database>(
                 deadline,
                 memory: &memory,
             };
-            let wish = RequestOptions {
+            let options = RequestOptions {
                 consistent,
                 capacity: capacity.as_deref(),
                 on_failure: on_failure.as_deref(),
                 ..RequestOptions::default()
             };
             let done = match statement {
-                Ok(statement) => batch_one(&context, statement, &wish).await,
-                Err(error) => Err(Refusal::of_plan(error)),
+                Ok(statement) => batch_one(&context, statement, &options).await,
+                Err(error) => Err(Failure::from_planning(error)),
             };
             (index, done)
         });
     }
-    let mut outcomes: Vec<Option<Result<Done, Refusal>>> = tables.iter().map(|_| None).collect();
+    let mut outcomes: Vec<Option<Result<Success, Failure>>> = tables.iter().map(|_| None).collect();
     while let Some(joined) = tasks.join_next().await {
         let (index, done) = joined.map_err(|error| Error::Internal(error.to_string()))?;
         outcomes[index] = Some(done);
@@ -557,7 +557,7 @@ pub async fn batch<D: Database>(
     for (table, outcome) in tables.iter().zip(&outcomes) {
         let used = match outcome {
             Some(Ok(done)) => done.capacity.as_deref(),
-            Some(Err(refusal)) => refusal.capacity.as_deref(),
+            Some(Err(failure)) => failure.capacity.as_deref(),
             None => None,
         };
         let Some(used) = used else { continue };
@@ -601,7 +601,7 @@ async fn check_distinct<D: Database>(
         let key = plan::key(statement, &keys);
         let key = key.and_then(|json| serde_json::from_str::<Box<RawValue>>(&json).ok());
         let key = key.and_then(|json| values::parse_item(&json, Layer::Older).ok());
-        let row = key.and_then(|key| of_key(&table, &key).ok());
+        let row = key.and_then(|key| encode_key(&table, &key).ok());
         if row.is_some_and(|keyed| !rows.insert(keyed.row)) {
             return Err(Error::validation(
                 "Provided list of item keys contains duplicates",
@@ -612,37 +612,37 @@ async fn check_distinct<D: Database>(
 }
 
 /// The result of a successful statement in a batch.
-struct Done {
+struct Success {
     /// The returned item, as JSON.
     item: Option<String>,
     capacity: Option<Box<RawValue>>,
 }
 
 /// The error of a failed statement in a batch.
-struct Refusal {
+struct Failure {
     error: Error,
     /// Whether the statement itself is invalid. If so, its response has no table name.
-    of_statement: bool,
+    is_invalid_statement: bool,
     /// The capacity that the failed statement consumed.
     capacity: Option<Box<RawValue>>,
 }
 
-impl Refusal {
+impl Failure {
     /// Wraps an error from parsing or planning, before the statement has run.
-    fn of_plan(error: Error) -> Self {
-        Refusal {
-            of_statement: matches!(error, Error::Validation(_)),
+    fn from_planning(error: Error) -> Self {
+        Failure {
+            is_invalid_statement: matches!(error, Error::Validation(_)),
             error,
             capacity: None,
         }
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Refusal {
+        Failure {
             error,
-            of_statement: false,
+            is_invalid_statement: false,
             capacity: None,
         }
     }
@@ -651,47 +651,49 @@ impl From<Error> for Refusal {
 async fn batch_one<D: Database>(
     context: &Context<'_, D>,
     statement: Statement,
-    wish: &RequestOptions<'_>,
-) -> Result<Done, Refusal> {
+    options: &RequestOptions<'_>,
+) -> Result<Success, Failure> {
     let mut inner = Vec::new();
     match statement {
         Statement::Select(select) => {
-            let body = planned_get(context, &select, wish).await;
-            let body = body.map_err(Refusal::of_plan)?;
+            let body = planned_get(context, &select, options).await;
+            let body = body.map_err(Failure::from_planning)?;
             let done = get_item::run(context, body.as_bytes(), &mut inner).await;
-            done.map_err(in_statement)?;
+            done.map_err(strip_expression_names)?;
         }
         statement => {
-            let body = planned_write(context, &statement, wish).await;
-            let body = body.map_err(Refusal::of_plan)?;
-            if let Err(error) = write(context, &statement, &body, wish, &mut inner).await {
-                let capacity = answer(&inner)?.consumed_capacity.map(ToOwned::to_owned);
-                return Err(Refusal {
+            let body = planned_write(context, &statement, options).await;
+            let body = body.map_err(Failure::from_planning)?;
+            if let Err(error) = write(context, &statement, &body, options, &mut inner).await {
+                let capacity = parse_response(&inner)?
+                    .consumed_capacity
+                    .map(ToOwned::to_owned);
+                return Err(Failure {
                     capacity,
                     ..error.into()
                 });
             }
         }
     }
-    let answer = answer(&inner)?;
-    let item = answer.item.or(answer.attributes);
+    let response = parse_response(&inner)?;
+    let item = response.item.or(response.attributes);
     // The item's copy here and the one in the response. A write has happened by now.
     let reserved = context
         .memory
         .try_grow(2 * item.map_or(0, |item| item.get().len()));
-    reserved.map_err(|error| match answer.item {
+    reserved.map_err(|error| match response.item {
         Some(_) => Error::from(error),
         None => Error::Internal(format!(
             "The statement was executed, but its item cannot be returned: {error}"
         )),
     })?;
-    Ok(Done {
+    Ok(Success {
         item: item.map(|item| item.get().to_owned()),
-        capacity: answer.consumed_capacity.map(ToOwned::to_owned),
+        capacity: response.consumed_capacity.map(ToOwned::to_owned),
     })
 }
 
-fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8>) {
+fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec<u8>) {
     let has_room = out.len() < FAILED_ITEMS_BYTES_MAX;
     output::object(out, |o| {
         match outcome {
@@ -700,7 +702,7 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
                     o.value("Item", |out| out.extend_from_slice(item.as_bytes()));
                 }
             }
-            Err(Refusal { error, .. }) => o.object("Error", |o| {
+            Err(Failure { error, .. }) => o.object("Error", |o| {
                 o.string("Code", code(error));
                 write_message(o, "Message", &error.to_string());
                 if let Error::ConditionalCheckFailed { item: Some(item) } = error
@@ -711,7 +713,7 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
             }),
         }
         // A statement that could not be parsed has no table name.
-        if !table.is_empty() && !matches!(outcome, Err(refusal) if refusal.of_statement) {
+        if !table.is_empty() && !matches!(outcome, Err(failure) if failure.is_invalid_statement) {
             o.string("TableName", table);
         }
     });
@@ -721,10 +723,10 @@ fn write_response(table: &str, outcome: &Result<Done, Refusal>, out: &mut Vec<u8
 async fn planned_get<D: Database>(
     context: &Context<'_, D>,
     select: &Select,
-    wish: &RequestOptions<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
-    let keys = keys_of(context, select, wish.consistent).await?;
-    plan::get(select, &keys, wish).ok_or_else(|| {
+    let keys = keys_of(context, select, options.consistent).await?;
+    plan::get(select, &keys, options).ok_or_else(|| {
         Error::validation(
             "Select statements within BatchExecuteStatement must specify the primary key in the where clause.",
         )
@@ -737,8 +739,10 @@ fn code(error: &Error) -> &'static str {
         Error::ConditionalCheckFailed { .. } => "ConditionalCheckFailed",
         Error::ResourceNotFound(_) => "ResourceNotFound",
         Error::AccessDenied(_) => "AccessDenied",
-        Error::Pressed(throttle) if throttle.is_provisioned() => "ProvisionedThroughputExceeded",
-        Error::Throttling(_) | Error::Pressed(_) => "ThrottlingError",
+        Error::WriteThrottled(throttle) if throttle.is_provisioned() => {
+            "ProvisionedThroughputExceeded"
+        }
+        Error::Throttling(_) | Error::WriteThrottled(_) => "ThrottlingError",
         Error::Named("DuplicateItemException", _) => "DuplicateItem",
         Error::Named("ItemCollectionSizeLimitExceededException", _) => {
             "ItemCollectionSizeLimitExceeded"

@@ -5,7 +5,7 @@
 use kv_core::tables::{self, Billing, ExtrasChange, Part, Table};
 
 use super::create_table::{OnDemand, Warm};
-use crate::dynamo::describe::warm_of;
+use crate::dynamo::describe::effective_warm;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Int;
 
@@ -29,7 +29,7 @@ pub fn check_class(class: Option<&str>) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Validation`].
 pub fn check_on_demand(
-    most: Option<OnDemand>,
+    limits: Option<OnDemand>,
     billing: Billing,
     index: Option<&str>,
     is_new: bool,
@@ -41,10 +41,10 @@ pub fn check_on_demand(
     };
     let of = index.map_or_else(String::new, |index| format!(" for index{colon} {index}"));
     let range_of = index.map_or_else(|| "table".to_owned(), |index| format!("index : {index}"));
-    let Some(most) = most else { return Ok(()) };
+    let Some(limits) = limits else { return Ok(()) };
     for (name, units) in [
-        ("MaxReadRequestUnits", most.max_read_request_units),
-        ("MaxWriteRequestUnits", most.max_write_request_units),
+        ("MaxReadRequestUnits", limits.max_read_request_units),
+        ("MaxWriteRequestUnits", limits.max_write_request_units),
     ] {
         let Some(Int(units)) = units else { continue };
         if billing != Billing::PayPerRequest {
@@ -62,18 +62,21 @@ pub fn check_on_demand(
 }
 
 /// Merges the requested on-demand limits of a table or index with the existing ones.
-pub fn bounds(asked: Option<OnDemand>, old: Option<tables::OnDemand>) -> Option<tables::OnDemand> {
-    let asked = asked?;
+pub fn merge_limits(
+    requested: Option<OnDemand>,
+    old: Option<tables::OnDemand>,
+) -> Option<tables::OnDemand> {
+    let requested = requested?;
     let old = old.unwrap_or_default();
-    let units = |asked: Option<Int>, old: i64| asked.map_or(old, |Int(units)| units);
+    let units = |requested: Option<Int>, old: i64| requested.map_or(old, |Int(units)| units);
     Some(tables::OnDemand {
-        read_max: units(asked.max_read_request_units, old.read_max),
-        write_max: units(asked.max_write_request_units, old.write_max),
+        read_max: units(requested.max_read_request_units, old.read_max),
+        write_max: units(requested.max_write_request_units, old.write_max),
     })
 }
 
 /// Converts limits to their stored form, in which a removed limit (-1) is 0.
-pub fn lasting(bounds: tables::OnDemand) -> tables::OnDemand {
+pub fn stored_limits(bounds: tables::OnDemand) -> tables::OnDemand {
     tables::OnDemand {
         read_max: bounds.read_max.max(0),
         write_max: bounds.write_max.max(0),
@@ -82,7 +85,7 @@ pub fn lasting(bounds: tables::OnDemand) -> tables::OnDemand {
 
 /// Clears all on-demand limits when a table leaves on-demand mode. Switching back does not restore
 /// them (observed on DynamoDB in go-to-k/cdkd issue 3403).
-pub fn end_bounds(change: &mut ExtrasChange, table: &Table) {
+pub fn clear_on_demand_limits(change: &mut ExtrasChange, table: &Table) {
     const NONE: tables::OnDemand = tables::OnDemand {
         read_max: 0,
         write_max: 0,
@@ -113,27 +116,27 @@ pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
 }
 
 /// Returns `Read` or `Write` if the requested warm throughput is below `least` in that direction.
-fn lower(asked: &Warm, least: tables::Warm) -> Option<&'static str> {
+fn lower(requested: &Warm, least: tables::Warm) -> Option<&'static str> {
     let units = [
-        ("Read", asked.read_units_per_second, least.read_units),
-        ("Write", asked.write_units_per_second, least.write_units),
+        ("Read", requested.read_units_per_second, least.read_units),
+        ("Write", requested.write_units_per_second, least.write_units),
     ];
     let mut units = units.into_iter();
-    let found = units.find(|(_, asked, least)| {
-        asked.is_some_and(|Int(asked)| i128::from(asked) < i128::from(*least))
+    let found = units.find(|(_, requested, least)| {
+        requested.is_some_and(|Int(requested)| i128::from(requested) < i128::from(*least))
     });
     found.map(|(direction, _, _)| direction)
 }
 
 /// Returns the requested warm throughput, with missing values taken from `least`.
-fn filled(asked: &Warm, least: tables::Warm) -> tables::Warm {
-    let units = |asked: Option<Int>, least: u64| {
-        let asked = asked.and_then(|Int(units)| u64::try_from(units).ok());
-        asked.unwrap_or(least)
+fn with_defaults(requested: &Warm, least: tables::Warm) -> tables::Warm {
+    let units = |requested: Option<Int>, least: u64| {
+        let requested = requested.and_then(|Int(units)| u64::try_from(units).ok());
+        requested.unwrap_or(least)
     };
     tables::Warm {
-        read_units: units(asked.read_units_per_second, least.read_units),
-        write_units: units(asked.write_units_per_second, least.write_units),
+        read_units: units(requested.read_units_per_second, least.read_units),
+        write_units: units(requested.write_units_per_second, least.write_units),
     }
 }
 
@@ -141,15 +144,17 @@ fn filled(asked: &Warm, least: tables::Warm) -> tables::Warm {
 ///
 /// # Errors
 /// [`Error::Validation`] if the throughput is below its initial value.
-pub fn warm_of_new(
-    asked: Option<&Warm>,
+pub fn validate_initial_warm(
+    requested: Option<&Warm>,
     billing: Billing,
     of: &str,
 ) -> Result<Option<tables::Warm>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    let initial = warm_of(billing, None);
-    let Some(direction) = lower(asked, initial) else {
-        return Ok(Some(filled(asked, initial)));
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    let initial = effective_warm(billing, None);
+    let Some(direction) = lower(requested, initial) else {
+        return Ok(Some(with_defaults(requested, initial)));
     };
     let least = match billing {
         Billing::PayPerRequest => {
@@ -169,17 +174,19 @@ pub fn warm_of_new(
 ///
 /// # Errors
 /// [`Error::Validation`] if the throughput would decrease.
-pub fn warm_of_old(
-    asked: Option<&Warm>,
+pub fn validate_warm_update(
+    requested: Option<&Warm>,
     current: tables::Warm,
     of: &str,
 ) -> Result<Option<tables::Warm>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    match lower(asked, current) {
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    match lower(requested, current) {
         Some(direction) => Err(Error::invalid(format_args!(
             "Requested {direction}UnitsPerSecond for WarmThroughput for {of} is lower than current WarmThroughput, \
              decreasing WarmThroughput is not supported"
         ))),
-        None => Ok(Some(filled(asked, current))),
+        None => Ok(Some(with_defaults(requested, current))),
     }
 }

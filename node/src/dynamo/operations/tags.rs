@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kv_core::tables::{self, ExtrasChange, Table, TableChange};
 use serde::Deserialize;
 
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
@@ -47,7 +47,7 @@ pub(super) struct Tag<'a> {
 
 /// Allows Unicode letters and digits, whitespace and some punctuation, as DynamoDB did in October
 /// 2026.
-fn may_be_in_tag(c: char) -> bool {
+fn is_valid_tag_char(c: char) -> bool {
     c.is_alphanumeric() || c.is_whitespace() || "+-=._:/@".contains(c)
 }
 
@@ -61,19 +61,21 @@ fn check_key(key: Option<&str>) -> Result<&str, Error> {
             "Tag Key cannot be prefixed with aws:, Key: {key}"
         )));
     }
-    key.filter(|key| KEY_LENGTHS.contains(&key.chars().count()) && key.chars().all(may_be_in_tag))
-        .ok_or_else(|| {
-            Error::validation(format!(
-                "The Tag Key provided is invalid, Key: {}",
-                key.unwrap_or("null")
-            ))
-        })
+    key.filter(|key| {
+        KEY_LENGTHS.contains(&key.chars().count()) && key.chars().all(is_valid_tag_char)
+    })
+    .ok_or_else(|| {
+        Error::validation(format!(
+            "The Tag Key provided is invalid, Key: {}",
+            key.unwrap_or("null")
+        ))
+    })
 }
 
 fn check_value(value: Option<&str>) -> Result<&str, Error> {
     value
         .filter(|value| value.chars().count() <= VALUE_LEN_MAX)
-        .filter(|value| value.chars().all(may_be_in_tag))
+        .filter(|value| value.chars().all(is_valid_tag_char))
         .ok_or_else(|| {
             Error::validation(format!(
                 "The Tag Value provided is invalid, Value: {}",
@@ -86,7 +88,7 @@ fn check_value(value: Option<&str>) -> Result<&str, Error> {
 ///
 /// # Errors
 /// [`Error::Validation`] for too many tags, a duplicate or reserved key, or invalid characters.
-pub(super) fn kept(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
+pub(super) fn validate(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
     if sent.len() > TAGS_MAX {
         return Err(Error::validation(TOO_MANY));
     }
@@ -116,7 +118,7 @@ pub async fn tag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(
             "Atleast one Tag needs to be provided as Input.",
         ));
     }
-    let tag = kept(&request.tags)?;
+    let tag = validate(&request.tags)?;
     context.catch_up().await?;
     let table = table(context, &request.resource_arn).await?;
     let mut after: BTreeSet<&str> = table.extras.tags.iter().map(|tag| &*tag.key).collect();
@@ -222,11 +224,12 @@ async fn apply<D: Database>(
     let database = context.database;
     let done = database
         .update_table(
-            &context.for_owner_of(table),
+            &context.caller_as_owner(table),
             &table.name,
             change,
             context.deadline,
         )
         .await;
-    done.map(drop).map_err(|error| named(error, &table.name))
+    done.map(drop)
+        .map_err(|error| table_error(error, &table.name))
 }

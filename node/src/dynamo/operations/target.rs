@@ -13,7 +13,7 @@ use kv_model::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX};
 use kv_model::value::{AttributeValue, Item};
 
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::Wanted;
+use crate::dynamo::expressions::Selection;
 use crate::dynamo::{keys, output};
 
 /// A table, or one of its indexes.
@@ -33,7 +33,7 @@ pub struct Bound {
 }
 
 /// The reason why an index cannot be read.
-enum Unread {
+enum Unreadable {
     Missing,
     /// A strongly consistent read was requested, but the index is eventually consistent.
     Consistent,
@@ -80,18 +80,18 @@ impl<'t> Target<'t> {
         consistency: Consistency,
     ) -> Result<Self, Error> {
         let name = index.unwrap_or_default();
-        Self::find(table, index, consistency).map_err(|unread| match unread {
-            Unread::Missing => Error::validation(format!(
+        Self::find(table, index, consistency).map_err(|reason| match reason {
+            Unreadable::Missing => Error::validation(format!(
                 "The table does not have the specified index: {name}"
             )),
-            Unread::Consistent => {
+            Unreadable::Consistent => {
                 Error::validation("Consistent reads are not supported on global secondary indexes")
             }
             // DynamoDB's message has a full stop here.
-            Unread::Vector => {
+            Unreadable::Vector => {
                 Error::validation("Query operation not supported on this index type.")
             }
-            Unread::Creating => backfilling(name),
+            Unreadable::Creating => backfilling(name),
         })
     }
 
@@ -105,13 +105,13 @@ impl<'t> Target<'t> {
         index: Option<&str>,
         consistency: Consistency,
     ) -> Result<Self, Error> {
-        Self::find(table, index, consistency).map_err(|unread| match unread {
-            Unread::Missing => Error::validation("The table does not have the specified index"),
-            Unread::Consistent => Error::validation(
+        Self::find(table, index, consistency).map_err(|reason| match reason {
+            Unreadable::Missing => Error::validation("The table does not have the specified index"),
+            Unreadable::Consistent => Error::validation(
                 "Strongly consistent read is not supported on Global Secondary Indexes",
             ),
-            Unread::Vector => no_scan(),
-            Unread::Creating => backfilling(index.unwrap_or_default()),
+            Unreadable::Vector => no_scan(),
+            Unreadable::Creating => backfilling(index.unwrap_or_default()),
         })
     }
 
@@ -119,23 +119,23 @@ impl<'t> Target<'t> {
         table: &'t Table,
         index: Option<&str>,
         consistency: Consistency,
-    ) -> Result<Self, Unread> {
+    ) -> Result<Self, Unreadable> {
         let Some(name) = index else {
             return Ok(Target { table, index: None });
         };
         let index = table
             .index(name)
             .filter(|index| index.status != TableStatus::Deleting)
-            .ok_or(Unread::Missing)?;
+            .ok_or(Unreadable::Missing)?;
         if !index.schema.is_local() {
             if consistency == Consistency::Strong {
-                return Err(Unread::Consistent);
+                return Err(Unreadable::Consistent);
             }
             if index.is_vector() {
-                return Err(Unread::Vector);
+                return Err(Unreadable::Vector);
             }
             if index.status == TableStatus::Creating {
-                return Err(Unread::Creating);
+                return Err(Unreadable::Creating);
             }
         }
         Ok(Target {
@@ -173,7 +173,7 @@ impl<'t> Target<'t> {
     }
 
     /// Returns whether the hash key or the range key has several attributes.
-    pub fn has_many_keys(&self) -> bool {
+    pub fn has_multi_attribute_key(&self) -> bool {
         self.hash().len() > 1 || self.range().len() > 1
     }
 
@@ -193,7 +193,11 @@ impl<'t> Target<'t> {
     ///
     /// # Errors
     /// Fails if a global index does not project the requested attributes.
-    pub fn fetches(&self, select: Option<&str>, wanted: Option<&Wanted>) -> Result<bool, Error> {
+    pub fn fetches(
+        &self,
+        select: Option<&str>,
+        selection: Option<&Selection>,
+    ) -> Result<bool, Error> {
         let Some(index) = self.index else {
             return Ok(false);
         };
@@ -205,7 +209,10 @@ impl<'t> Target<'t> {
             )));
         }
         let mut missing: Vec<&str> = Vec::new();
-        for path in wanted.iter().flat_map(|wanted| wanted.projection.paths()) {
+        for path in selection
+            .iter()
+            .flat_map(|selection| selection.projection.paths())
+        {
             let head = path.head();
             if !index.schema.projects(&self.table.schema, head) && !missing.contains(&head) {
                 missing.push(head);
@@ -255,14 +262,14 @@ impl<'t> Target<'t> {
         let (hash, range) = (self.hash(), self.range());
         if let ([hash], [] | [_]) = (hash, range) {
             let condition = clauses.bind(hash, range.first())?;
-            return self.sized(Bound {
+            return self.check_sizes(Bound {
                 hash: vec![condition.hash],
                 equal: Vec::new(),
                 test: condition.range,
             });
         }
         let many = clauses.bind_multi(hash, range)?;
-        self.sized(Bound {
+        self.check_sizes(Bound {
             hash: many.hash,
             equal: many.equal,
             test: many.range,
@@ -270,7 +277,7 @@ impl<'t> Target<'t> {
     }
 
     /// Rejects key values that are empty or too long.
-    fn sized(&self, bound: Bound) -> Result<Bound, Error> {
+    fn check_sizes(&self, bound: Bound) -> Result<Bound, Error> {
         let tested = bound.test.iter().flat_map(RangeCondition::operands);
         let tested = tested.filter_map(|value| Some((self.range().get(bound.equal.len())?, value)));
         let hash = self.hash().iter().zip(&bound.hash);
@@ -334,8 +341,8 @@ impl<'t> Target<'t> {
                 test: Some(test),
             };
             // A condition on an invalid key value is left to the filter.
-            if let Ok(more) = self.sized(more) {
-                rows = common(rows, self.rows(&more)?);
+            if let Ok(more) = self.check_sizes(more) {
+                rows = intersect(rows, self.rows(&more)?);
             }
         }
         Ok(rows)
@@ -356,12 +363,12 @@ impl<'t> Target<'t> {
             None => schema.validate_key(key).map(|key| key.row(id).into()),
             Some(index) => index.schema.row_of_key(id, schema, key).map(Into::into),
         };
-        row.map_err(|_| Error::validation(self.why_no_start(key)))
+        row.map_err(|_| Error::validation(self.invalid_start_key_message(key)))
     }
 
     /// Returns the message for an invalid start key. It depends on whether the attribute names, the
     /// target's key types or the table's key are wrong (recorded from DynamoDB by dynalite).
-    fn why_no_start(&self, key: &Item) -> &'static str {
+    fn invalid_start_key_message(&self, key: &Item) -> &'static str {
         let own: Vec<&KeyAttribute> = self.hash().iter().chain(self.range()).collect();
         let count = match self.index {
             None => own.len(),
@@ -412,7 +419,7 @@ impl<'t> Target<'t> {
         let fails = equal.any(|(attribute, value)| key.get(&attribute.name) != Some(value))
             || matches!((&bound.test, tested), (Some(test), Some(value)) if !test.matches(value));
         if fails {
-            return Err(unfit_start());
+            return Err(start_key_out_of_range());
         }
         let mut hash = self.hash().iter().zip(&bound.hash);
         if hash.any(|(attribute, value)| key.get(&attribute.name) != Some(value)) {
@@ -436,7 +443,7 @@ impl<'t> Target<'t> {
         let mut out = Vec::with_capacity(96);
         output::object(&mut out, |o| {
             for (name, value) in &key {
-                o.value_of(name, |out| write_value(value, out));
+                o.value_escaped(name, |out| write_value(value, out));
             }
         });
         Some(out)
@@ -444,7 +451,7 @@ impl<'t> Target<'t> {
 }
 
 /// Returns the intersection of two ranges. Both are within one partition key, and thus bounded.
-fn common(one: Range, other: Range) -> Range {
+fn intersect(one: Range, other: Range) -> Range {
     use std::ops::Bound::{Excluded, Included};
     let starts_later =
         matches!((&one.start, &other.start), (Included(start), Included(later)) if later > start);
@@ -457,7 +464,7 @@ fn common(one: Range, other: Range) -> Range {
 }
 
 /// Returns the error for a start key outside the range condition.
-pub fn unfit_start() -> Error {
+pub fn start_key_out_of_range() -> Error {
     Error::validation("The provided starting key does not match the range key predicate")
 }
 

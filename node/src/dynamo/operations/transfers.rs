@@ -73,7 +73,7 @@ impl Export<'_> {
         let kind = self.export_type.as_deref();
         let is_kms = self.encryption.as_deref() == Some("KMS");
         let filter = self.filter_specification.as_ref();
-        let wrong = match self.incremental_export_specification {
+        let message = match self.incremental_export_specification {
             None if kind == Some("INCREMENTAL_EXPORT") => {
                 "Incremental Export Specification expected when export type is set as Incremental Export"
             }
@@ -96,7 +96,7 @@ impl Export<'_> {
             }
             _ => return Ok(()),
         };
-        Err(Error::validation(format!("Invalid Request: {wrong}")))
+        Err(Error::validation(format!("Invalid Request: {message}")))
     }
 
     /// Validates the export times against `now` and the table's creation time. The order of the
@@ -154,7 +154,7 @@ pub async fn export<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Resul
         return Err(arns::denied());
     }
     let absent = || Error::Named("TableNotFoundException", format!("Table not found: {text}"));
-    if !arn.is_of(context.region) {
+    if !arn.is_in_region(context.region) {
         return Err(absent());
     }
     let table = context.table(text).await.map_err(|error| match error {
@@ -166,7 +166,7 @@ pub async fn export<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Resul
         seconds(context.database.now_ms()),
         seconds(table.created_ms),
     )?;
-    Ok(recovery::recovery_is_off(&table))
+    Ok(recovery::recovery_disabled_error(&table))
 }
 
 #[derive(Deserialize)]
@@ -223,7 +223,7 @@ impl Parameters<'_> {
             range: schema.range.as_ref().map(|range| range.name.as_str()),
         };
         let definitions = indexes::Definitions(&self.attribute_definitions);
-        indexes::of_new_table(None, global, vectors, &keys, &definitions, billing)?;
+        indexes::validate_for_new_table(None, global, vectors, &keys, &definitions, billing)?;
         Ok(billing)
     }
 }

@@ -4,7 +4,7 @@ use kv_core::tables::{TableChange, TableStatus};
 use serde::Deserialize;
 
 use super::describe_table::Request;
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, TABLE_NAME_ONLY, Text, UPDATE_TIME_TO_LIVE};
@@ -73,7 +73,7 @@ pub async fn update<D: Database>(
         .database
         .update_table(&context.caller, &table.name, change, context.deadline)
         .await
-        .map_err(|error| named(error, &table.name))?;
+        .map_err(|error| table_error(error, &table.name))?;
     output::object(out, |o| {
         o.object("TimeToLiveSpecification", |o| {
             o.bool("Enabled", enabled.0);

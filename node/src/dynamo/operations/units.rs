@@ -3,10 +3,10 @@
 
 use kv_core::tables::{Billing, ExtrasChange, Part, Table, UnitChanges, Warm};
 
-use crate::dynamo::describe::{billing_of, units_of, warm_of};
+use crate::dynamo::describe::{effective_warm, index_billing, provisioned_units};
 
 /// Records in `extras` the effects of new billing for a table and for its indexes (by name).
-pub fn note(
+pub fn record_changes(
     extras: &mut ExtrasChange,
     table: &Table,
     billing: Option<Billing>,
@@ -16,7 +16,7 @@ pub fn note(
     let billed = billing.unwrap_or(table.billing);
     if billed != table.billing {
         let changes = table.extras.part("").and_then(|part| part.units);
-        let warm = kept_warm(table.billing, billed, table.extras.warm);
+        let warm = retained_warm(table.billing, billed, table.extras.warm);
         extras.warm = extras.warm.or(warm);
         if let Some(units) = changed(table.billing, billed, changes, now_ms) {
             part(extras, "").units = Some(units);
@@ -24,9 +24,9 @@ pub fn note(
     }
     for index in &table.indexes {
         let name = &index.schema.name;
-        let asked = indexes.iter().find(|(named, _)| named == name);
-        let old = billing_of(table, index);
-        let new = match (billed, asked) {
+        let requested = indexes.iter().find(|(named, _)| named == name);
+        let old = index_billing(table, index);
+        let new = match (billed, requested) {
             (Billing::PayPerRequest, _) => Billing::PayPerRequest,
             (_, Some((_, new))) => *new,
             (_, None) => index.billing,
@@ -34,9 +34,9 @@ pub fn note(
         if index.schema.is_local() || index.is_vector() || old == new {
             continue;
         }
-        let kept = table.extras.part(name);
-        let warm = kept_warm(old, new, kept.and_then(|part| part.warm));
-        let units = changed(old, new, kept.and_then(|part| part.units), now_ms);
+        let stored = table.extras.part(name);
+        let warm = retained_warm(old, new, stored.and_then(|part| part.warm));
+        let units = changed(old, new, stored.and_then(|part| part.units), now_ms);
         if warm.is_some() || units.is_some() {
             let part = part(extras, name);
             part.warm = part.warm.or(warm);
@@ -64,14 +64,14 @@ fn changed(
             lowered_ms: now_ms,
             ..before
         }),
-        _ => Some(before.with(units_of(old), units_of(new), now_ms)),
+        _ => Some(before.with(provisioned_units(old), provisioned_units(new), now_ms)),
     }
 }
 
 /// Returns the previous warm throughput if it must be stored, because the new billing implies less.
-fn kept_warm(old: Billing, new: Billing, kept: Option<Warm>) -> Option<Warm> {
-    let before = warm_of(old, kept);
-    (warm_of(new, kept) != warm_of(new, Some(before))).then_some(before)
+fn retained_warm(old: Billing, new: Billing, stored: Option<Warm>) -> Option<Warm> {
+    let before = effective_warm(old, stored);
+    (effective_warm(new, stored) != effective_warm(new, Some(before))).then_some(before)
 }
 
 fn part<'e>(extras: &'e mut ExtrasChange, name: &str) -> &'e mut Part {

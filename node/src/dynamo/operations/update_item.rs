@@ -9,11 +9,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Context;
-use super::write::{Collection, Surface, answer, counts_indexes, returns, send};
+use super::write::{Collection, Surface, counts_indexes, returns, send, write_response};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{OfWrite, Sent, check_parameters_of_write};
+use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::dynamo::input::{Names, Text, UPDATE_ITEM, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
@@ -50,13 +50,13 @@ struct Request<'a> {
 /// The parts of a request that can be validated without the table.
 struct Parsed {
     key: Item,
-    expressions: OfWrite,
+    expressions: WriteExpressions,
 }
 
 impl Parsed {
     fn of(request: &mut Request<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
-        let old = [
+        let legacy_parameters = [
             ("AttributeUpdates", request.attribute_updates.is_some()),
             ("Expected", request.expected.is_some()),
             (
@@ -64,7 +64,7 @@ impl Parsed {
                 request.conditional_operator.is_some(),
             ),
         ];
-        check_parameters_of_write(
+        check_write_parameters(
             &[
                 ("UpdateExpression", request.update_expression.is_some()),
                 (
@@ -72,7 +72,7 @@ impl Parsed {
                     request.condition_expression.is_some(),
                 ),
             ],
-            &old,
+            &legacy_parameters,
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
@@ -80,13 +80,14 @@ impl Parsed {
         let changes = legacy::updates(request.attribute_updates, layer)?;
         let operator = request.conditional_operator.as_deref();
         let expected = legacy::expected(request.expected, operator, layer)?;
-        let sent = Sent {
+        let sent = RawExpressions {
             update: request.update_expression.as_deref(),
             condition: request.condition_expression.as_deref(),
             names: request.expression_attribute_names.take(),
             values: request.expression_attribute_values.take(),
         };
-        let expressions = OfWrite::new(sent, (changes, expected), layer, surface.limits())?;
+        let expressions =
+            WriteExpressions::new(sent, (changes, expected), layer, surface.limits())?;
         Ok(Parsed { key, expressions })
     }
 }
@@ -96,18 +97,18 @@ pub async fn run<D: Database>(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Api, out).await
+    execute(context, body, Surface::Api, out).await
 }
 
 /// Like [`run`], for PartiQL's `UPDATE`. Only the item's size is limited, not that of the
 /// expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October
 /// 2026).
-pub(super) async fn run_of_statement<D: Database>(
+pub(super) async fn run_for_statement<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    answered(context, body, Surface::Statement, out).await
+    execute(context, body, Surface::Statement, out).await
 }
 
 /// Parses a body and runs all checks that do not need the table.
@@ -122,7 +123,7 @@ fn parse(body: &[u8], surface: Surface) -> Result<(Request<'_>, Parsed), Error> 
     surface.read(&UPDATE_ITEM, body, Parsed::of)
 }
 
-async fn answered<D: Database>(
+async fn execute<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
     surface: Surface,
@@ -132,7 +133,7 @@ async fn answered<D: Database>(
     let table = context
         .active_table(&request.table_name, "UpdateItem")
         .await?;
-    let keyed = keys::of_key(&table, &key)?;
+    let keyed = keys::encode_key(&table, &key)?;
     expressions.check_keys(&table)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let collection = Collection::of(
@@ -156,10 +157,10 @@ async fn answered<D: Database>(
     };
     let written = send(context, &table, write).await;
     let written = written.map_err(|error| match request.attribute_updates {
-        Some(_) => legacy::reworded(error),
+        Some(_) => legacy::translate_error(error),
         None => error,
     })?;
     let name = &request.table_name;
-    answer(&written, report, name, collection.as_ref(), out);
+    write_response(&written, report, name, collection.as_ref(), out);
     Ok(())
 }

@@ -7,17 +7,17 @@ use kv_core::tables::{
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::create_table::{Definition, OnDemand, Stream, StreamWords, Throughput, Warm, extras};
+use super::create_table::{Definition, OnDemand, Stream, StreamErrors, Throughput, Warm, extras};
 use super::encryption::{self, Encryption};
-use super::{Context, indexes, named, read, replicas, table_checks, units, vectors};
+use super::{Context, indexes, read, replicas, table_checks, table_error, units, vectors};
 use crate::database::Database;
-use crate::dynamo::describe::{self, warm_of};
+use crate::dynamo::describe::{self, effective_warm};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, Text, UPDATE_TABLE};
 use crate::dynamo::output;
 
 /// The messages of `UpdateTable`, from a catalogue of DynamoDB's messages of October 2026.
-const STREAM_WORDS: StreamWords = StreamWords {
+const STREAM_ERRORS: StreamErrors = StreamErrors {
     view_missing: "If stream is being enabled then UpdateViewType is required",
     view_given: "If stream is being disabled, then UpdateViewType must not be specified",
 };
@@ -64,11 +64,11 @@ pub async fn run<D: Database>(
     let mut request: Request<'_> = read(&UPDATE_TABLE, body)?;
     drop_empty(&mut request);
     table_checks::check_class(request.table_class.as_deref())?;
-    let asked = request
+    let requested = request
         .provisioned_throughput
         .map(Throughput::billing)
         .transpose()?;
-    check_something(&request)?;
+    check_not_empty(&request)?;
     let updates = request.global_secondary_index_updates.as_deref();
     if updates.is_some_and(<[_]>::is_empty) {
         return Err(Error::invalid(
@@ -81,10 +81,10 @@ pub async fn run<D: Database>(
     let stream = request
         .stream_specification
         .as_ref()
-        .map(|stream| stream.view(&STREAM_WORDS))
+        .map(|stream| stream.view(&STREAM_ERRORS))
         .transpose()?;
     replicas::check(context, &request, changes_something(&request)).await?;
-    refuse_later(&request)?;
+    reject_unsupported(&request)?;
     check_together(&request)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
@@ -100,9 +100,11 @@ pub async fn run<D: Database>(
             return Err(Error::LimitExceeded(indexes::ONE_AT_A_TIME.into()));
         }
         // DynamoDB reports this before it reports that the table is being updated.
-        indexes::check_may_go(changing, &table)?;
+        indexes::check_deletable(changing, &table)?;
     }
-    if table.status != TableStatus::Active && !(is_changing && is_kept_only(&request)) {
+    if table.status != TableStatus::Active
+        && !(is_changing && changes_only_passive_settings(&request))
+    {
         return Err(Error::ResourceInUse(format!(
             "Attempt to change a resource which is still in use: Table is being {}: {}",
             match table.status {
@@ -113,14 +115,14 @@ pub async fn run<D: Database>(
             table.name
         )));
     }
-    let billing = billing(&table, request.billing_mode.as_deref(), asked)?;
+    let billing = billing(&table, request.billing_mode.as_deref(), requested)?;
     let definitions = request.attribute_definitions.as_deref().unwrap_or_default();
     let definitions = indexes::Definitions(definitions);
     let billed = billing.unwrap_or(table.billing);
     table_checks::check_on_demand(request.on_demand_throughput, billed, None, false)?;
     let warm = request.warm_throughput.as_ref();
-    let current = warm_of(table.billing, table.extras.warm);
-    let warm = table_checks::warm_of_old(warm, current, "table")?;
+    let current = effective_warm(table.billing, table.extras.warm);
+    let warm = table_checks::validate_warm_update(warm, current, "table")?;
     if table.indexes.iter().any(Index::is_vector) {
         vectors::check_billing(billed)?;
     }
@@ -139,25 +141,32 @@ pub async fn run<D: Database>(
     }
     let created = updates.iter().filter_map(|update| update.create.as_ref());
     let mut parts = match &index {
-        Some(IndexChange::Create(new)) => indexes::kept_of_new(created, std::slice::from_ref(new))?,
+        Some(IndexChange::Create(new)) => {
+            indexes::settings_for_new(created, std::slice::from_ref(new))?
+        }
         _ => Vec::new(),
     };
-    parts.extend(indexes::kept_of_old(updates, &table, billed)?);
+    parts.extend(indexes::settings_for_updated(updates, &table, billed)?);
     // Setting the default class on a table that never had one is a no-op and adds no summary.
     let class = request.table_class.as_deref();
     let class = class.filter(|class| *class != "STANDARD" || table.extras.has_class());
     let mut extras = ExtrasChange {
-        encryption: encryption::of_old(request.sse_specification.as_ref(), context, &table)?,
+        encryption: encryption::for_existing_table(
+            request.sse_specification.as_ref(),
+            context,
+            &table,
+        )?,
         parts,
         ..extras(class, None, warm)
     };
-    let asked = table_checks::bounds(request.on_demand_throughput, table.extras.on_demand);
-    extras.on_demand = asked.map(table_checks::lasting);
+    let requested =
+        table_checks::merge_limits(request.on_demand_throughput, table.extras.on_demand);
+    extras.on_demand = requested.map(table_checks::stored_limits);
     if table.billing == Billing::PayPerRequest && billed != Billing::PayPerRequest {
-        table_checks::end_bounds(&mut extras, &table);
+        table_checks::clear_on_demand_limits(&mut extras, &table);
     }
     let now_ms = context.database.now_ms();
-    units::note(&mut extras, &table, billing, &index_units, now_ms);
+    units::record_changes(&mut extras, &table, billing, &index_units, now_ms);
     let change = TableChange {
         billing,
         deletion_protection: request.deletion_protection_enabled.map(|enabled| enabled.0),
@@ -170,18 +179,18 @@ pub async fn run<D: Database>(
     let changed = context
         .database
         .update_table(
-            &context.for_owner_of(&table),
+            &context.caller_as_owner(&table),
             &table.name,
             change,
             context.deadline,
         )
         .await
-        .map_err(|error| named(error, &table.name))?;
-    let (shown, warm) = unfinished(&request, &table, &changed, asked);
+        .map_err(|error| table_error(error, &table.name))?;
+    let (shown, warm) = as_in_progress(&request, &table, &changed, requested);
     let view = describe::View {
         is_billing_new: table.billing != Billing::PayPerRequest
             && changed.billing == Billing::PayPerRequest,
-        warm: describe::Warming::More(warm),
+        warm: describe::WarmStatus::Updating(warm),
         ..context.view()
     };
     output::object(out, |o| {
@@ -193,12 +202,12 @@ pub async fn run<D: Database>(
 /// Treats empty throughput parameters as absent (ack-api-quirks, DDB-TABLE-456).
 fn drop_empty(request: &mut Request<'_>) {
     request.warm_throughput.take_if(|warm| warm.is_empty());
-    let bounds = &mut request.on_demand_throughput;
-    bounds.take_if(|bounds| bounds.is_empty());
+    let limits = &mut request.on_demand_throughput;
+    limits.take_if(|limits| limits.is_empty());
 }
 
 /// Returns whether the request leaves the billing, throughput, indexes and stream unchanged.
-fn is_kept_only(request: &Request<'_>) -> bool {
+fn changes_only_passive_settings(request: &Request<'_>) -> bool {
     let Request {
         billing_mode,
         provisioned_throughput,
@@ -224,23 +233,23 @@ fn is_kept_only(request: &Request<'_>) -> bool {
 ///
 /// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-060, -148, -165, -178, -179,
 /// -410).
-fn unfinished<'r>(
+fn as_in_progress<'r>(
     request: &'r Request<'_>,
     before: &Table,
     changed: &Table,
-    bounds: Option<OnDemandUnits>,
+    limits: Option<OnDemandUnits>,
 ) -> (Table, Vec<&'r str>) {
     let mut shown = changed.clone();
     let updates = request.global_secondary_index_updates.as_deref();
     let updates = updates.unwrap_or_default();
-    let comes_or_goes = updates
+    let creates_or_deletes = updates
         .iter()
         .any(|update| update.create.is_some() || update.delete.is_some());
     if request.billing_mode.is_some()
         || request.provisioned_throughput.is_some()
         || request.stream_specification.is_some()
         || request.table_class.is_some()
-        || comes_or_goes
+        || creates_or_deletes
     {
         shown.status = TableStatus::Updating;
     }
@@ -265,8 +274,8 @@ fn unfinished<'r>(
         shown.extras.warm = before.extras.warm;
         warm.push("");
     }
-    if let Some(bounds) = bounds {
-        shown.extras.on_demand = Some(bounds);
+    if let Some(limits) = limits {
+        shown.extras.on_demand = Some(limits);
     }
     for index in &mut shown.indexes {
         // A new index is reported as allocating, even if its backfill has already finished.
@@ -276,9 +285,9 @@ fn unfinished<'r>(
         }
     }
     // A deleted index is reported as deleting, even if it is already gone.
-    let gone = before.indexes.iter();
-    let gone = gone.filter(|index| changed.index(&index.schema.name).is_none());
-    shown.indexes.extend(gone.cloned().map(|index| Index {
+    let deleted = before.indexes.iter();
+    let deleted = deleted.filter(|index| changed.index(&index.schema.name).is_none());
+    shown.indexes.extend(deleted.cloned().map(|index| Index {
         status: TableStatus::Deleting,
         ..index
     }));
@@ -349,9 +358,11 @@ fn changes_something(request: &Request<'_>) -> bool {
 
 /// Rejects a request without a change. Consistency and witness parameters alone do not count
 /// (ack-api-quirks, DDB-TABLE-257, -449).
-fn check_something(request: &Request<'_>) -> Result<(), Error> {
+fn check_not_empty(request: &Request<'_>) -> Result<(), Error> {
     let consistency = "MultiRegionConsistency";
-    let mut later = of_later(request).into_iter().filter(|(_, given)| *given);
+    let mut later = unsupported_parameters(request)
+        .into_iter()
+        .filter(|(_, given)| *given);
     let alone = [consistency, "GlobalTableWitnessUpdates"];
     if changes_something(request) || later.any(|(name, _)| !alone.contains(&name)) {
         return Ok(());
@@ -378,7 +389,7 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
     let creates = updates.iter().any(|update| update.create.is_some());
     let deletes = updates.iter().any(|update| update.delete.is_some());
     let units = request.provisioned_throughput.is_some();
-    let bounds = request.on_demand_throughput.is_some();
+    let limits = request.on_demand_throughput.is_some();
     let stream = request.stream_specification.is_some();
     let warm = request.warm_throughput.is_some();
     let alone = [
@@ -393,21 +404,23 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
         ),
     ];
     let billing = request.billing_mode.is_some();
-    let others = units || billing || bounds || stream || warm || vectors || !updates.is_empty();
-    let mut asked = alone.iter().filter(|(_, asked)| *asked);
-    if let Some((what, _)) = asked.next()
-        && (others || asked.next().is_some())
+    let others = units || billing || limits || stream || warm || vectors || !updates.is_empty();
+    let mut requested = alone.iter().filter(|(_, requested)| *requested);
+    if let Some((what, _)) = requested.next()
+        && (others || requested.next().is_some())
     {
         return Err(Error::invalid(format_args!(
             "{what} modification must be the only operation in the request"
         )));
     }
     // The warm throughput of indexes may change together with the table's.
-    let only_warmer = updates.iter().all(indexes::Update::is_only_warmer);
+    let only_warm_updates = updates
+        .iter()
+        .all(indexes::Update::changes_only_warm_throughput);
     let is_provisioned = request.billing_mode.as_deref() == Some("PROVISIONED");
-    let wrong = [
+    let conflicts = [
         (
-            bounds && (stream || warm),
+            limits && (stream || warm),
             "OnDemandThroughput can only be combined with BillingMode in an UpdateTable request",
         ),
         (
@@ -415,7 +428,7 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
             "Create global secondary index cannot be specified when updating WarmThroughput",
         ),
         (
-            warm && (units || billing || stream || vectors || !only_warmer),
+            warm && (units || billing || stream || vectors || !only_warm_updates),
             "WarmThroughput must be the only operation in the request",
         ),
         (
@@ -431,14 +444,14 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
             "You cannot create or delete index while changing stream status",
         ),
     ];
-    match wrong.iter().find(|(found, _)| *found) {
-        Some((_, words)) => Err(Error::invalid(words)),
+    match conflicts.iter().find(|(found, _)| *found) {
+        Some((_, message)) => Err(Error::invalid(message)),
         None => Ok(()),
     }
 }
 
 /// Returns the unsupported parameters, and whether the request contains each.
-fn of_later(request: &Request<'_>) -> [(&'static str, bool); 5] {
+fn unsupported_parameters(request: &Request<'_>) -> [(&'static str, bool); 5] {
     [
         ("ReplicaUpdates", request.replica_updates.is_some()),
         (
@@ -460,10 +473,10 @@ fn of_later(request: &Request<'_>) -> [(&'static str, bool); 5] {
     ]
 }
 
-fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
-    let mut given = of_later(request).into_iter();
+fn reject_unsupported(request: &Request<'_>) -> Result<(), Error> {
+    let mut given = unsupported_parameters(request).into_iter();
     match given.find(|(_, given)| *given) {
-        Some((name, _)) => Err(Error::later(name)),
+        Some((name, _)) => Err(Error::unsupported_parameter(name)),
         None => Ok(()),
     }
 }
@@ -472,9 +485,9 @@ fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
 fn billing(
     table: &Table,
     mode: Option<&str>,
-    asked: Option<Billing>,
+    requested: Option<Billing>,
 ) -> Result<Option<Billing>, Error> {
-    match (mode, asked) {
+    match (mode, requested) {
         (Some("PAY_PER_REQUEST"), Some(_)) if table.billing != Billing::PayPerRequest => {
             Err(Error::invalid(
                 "ProvisionedThroughput cannot be specified when BillingMode is PAY_PER_REQUEST",
@@ -493,6 +506,6 @@ fn billing(
         (_, Some(same @ Billing::Provisioned { read, write })) if same == table.billing => {
             Err(table_checks::unchanged(None, read, write))
         }
-        (_, asked) => Ok(asked),
+        (_, requested) => Ok(requested),
     }
 }

@@ -9,7 +9,7 @@ use kv_model::schema::KeyAttribute;
 use kv_model::vector::{DIMENSIONS_MAX, Distance, SearchElement, VECTORS_MAX, VectorSchema};
 use serde::Deserialize;
 
-use super::indexes::{self, Definitions, Keys, Named, ONE_AT_A_TIME, ProjectionOf};
+use super::indexes::{self, Definitions, Keys, Named, ONE_AT_A_TIME, ProjectionInput};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, Text};
 
@@ -27,7 +27,7 @@ pub struct Description<'a> {
     #[serde(borrow)]
     search_schema: Option<Vec<Element<'a>>>,
     #[serde(borrow)]
-    projection: ProjectionOf<'a>,
+    projection: ProjectionInput<'a>,
     dimensions: Int,
     #[serde(borrow)]
     distance_function: Text<'a>,
@@ -63,7 +63,7 @@ pub struct Update<'a> {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_new_table(
+pub fn validate_for_new_table(
     all: &[Description<'_>],
     table: &Keys<'_>,
     definitions: &Definitions<'_, '_>,
@@ -91,7 +91,7 @@ pub fn of_new_table(
             "VectorIndex count exceeds the per-table limit of {VECTORS_MAX}"
         )));
     }
-    check_alike(indexes.iter().filter_map(|index| index.vector.as_ref()))?;
+    check_same_dimensions(indexes.iter().filter_map(|index| index.vector.as_ref()))?;
     Ok(indexes)
 }
 
@@ -109,7 +109,7 @@ pub fn check_billing(billing: Billing) -> Result<(), Error> {
 }
 
 /// Checks that all indexes on the same attribute have the same number of dimensions.
-fn check_alike<'v>(all: impl Iterator<Item = &'v VectorSchema>) -> Result<(), Error> {
+fn check_same_dimensions<'v>(all: impl Iterator<Item = &'v VectorSchema>) -> Result<(), Error> {
     let mut known: Vec<&VectorSchema> = Vec::new();
     for vector in all {
         let other = known.iter().find(|k| k.attribute == vector.attribute);
@@ -274,11 +274,11 @@ pub fn check_phase(updates: &[Update<'_>], others: bool, table: &Table) -> Resul
                 .as_ref()
                 .is_some_and(|delete| *delete.index_name == **name)
     };
-    let spared = !others && updates.iter().all(deletes);
+    let deletes_only_it = !others && updates.iter().all(deletes);
     match changing.status {
         _ if updates.is_empty() && !others => Ok(()),
-        _ if !spared => Err(Error::LimitExceeded(ONE_AT_A_TIME.into())),
-        _ => indexes::check_may_go(changing, table),
+        _ if !deletes_only_it => Err(Error::LimitExceeded(ONE_AT_A_TIME.into())),
+        _ => indexes::check_deletable(changing, table),
     }
 }
 
@@ -332,7 +332,7 @@ pub fn change(
             indexes::check_kind(key, &known)?;
         }
     }
-    check_alike(vectors().chain(&new.vector))?;
+    check_same_dimensions(vectors().chain(&new.vector))?;
     let projections = table.indexes.iter().map(|index| &index.schema.projection);
     indexes::check_projected(projections.chain([&new.projection]))?;
     Ok(Some(IndexChange::Create(new)))

@@ -15,7 +15,7 @@ use crate::dynamo::error::Error;
 use crate::dynamo::input::Structure;
 use crate::dynamo::output;
 use crate::dynamo::throttle::Throttle;
-use crate::dynamo::values::{Layer, is_nested_late};
+use crate::dynamo::values::{Layer, needs_older_layer};
 
 /// The origin of a write, which determines its validation and error messages.
 ///
@@ -56,16 +56,16 @@ impl Surface {
         parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
     ) -> Result<(T, P), Error> {
         read_and(input, body, |request| {
-            parse(request, self).map_err(|error| self.refused(error, body))
+            parse(request, self).map_err(|error| self.add_error_count(error, body))
         })
     }
 
     /// Adds the error count to a validation error that precedes the table lookup. Bodies with very
     /// deeply nested values are handled by the older layer, which adds no count.
-    pub(super) fn refused(self, error: Error, body: &[u8]) -> Error {
+    pub(super) fn add_error_count(self, error: Error, body: &[u8]) -> Error {
         match error {
-            Error::Validation(message) if self == Surface::Api && !is_nested_late(body, 1) => {
-                Error::counted(message)
+            Error::Validation(message) if self == Surface::Api && !needs_older_layer(body, 1) => {
+                Error::one_violation(message)
             }
             other => other,
         }
@@ -107,8 +107,8 @@ pub(super) struct Collection {
 
 impl Collection {
     /// Returns the collection of an encoded key if `ReturnItemCollectionMetrics` requests it.
-    pub(super) fn of(table: &Table, key: &[u8], asked: Option<&str>) -> Option<Self> {
-        if asked != Some("SIZE") || !table.has_local_indexes() {
+    pub(super) fn of(table: &Table, key: &[u8], requested: Option<&str>) -> Option<Self> {
+        if requested != Some("SIZE") || !table.has_local_indexes() {
             return None;
         }
         let name = table.schema.hash.name.clone();
@@ -121,7 +121,7 @@ impl Collection {
         let gigabytes = (bytes >> 30) as f64;
         output::object(out, |o| {
             o.object("ItemCollectionKey", |o| {
-                o.value_of(&self.name, |out| write_value(&self.value, out));
+                o.value_escaped(&self.name, |out| write_value(&self.value, out));
             });
             let range = [gigabytes, gigabytes + 1.0];
             o.array("SizeEstimateRangeGB", range, |bound: f64, out| {
@@ -139,7 +139,7 @@ pub(super) fn write_collections<'c>(
     let mut all: Vec<(&Collection, u64)> = Vec::new();
     for (one, bytes) in touched {
         match all.iter_mut().find(|(known, _)| *known == one) {
-            Some((_, most)) => *most = bytes.max(*most),
+            Some((_, largest)) => *largest = bytes.max(*largest),
             None => all.push((one, bytes)),
         }
     }
@@ -159,13 +159,15 @@ pub(super) async fn send<D: Database>(
     let (database, caller) = (context.database, &context.caller);
     let written = database.write(caller, write, context.deadline).await;
     written.map_err(|error| match error {
-        api::Error::Pressed(part) => Error::Pressed(Throttle::of(part, table, context.region)),
+        api::Error::Pressed(part) => {
+            Error::WriteThrottled(Throttle::of(part, table, context.region))
+        }
         error => error.into(),
     })
 }
 
 /// Writes the response to a write.
-pub(super) fn answer(
+pub(super) fn write_response(
     written: &Written,
     report: Report,
     table: &str,
@@ -177,7 +179,7 @@ pub(super) fn answer(
             o.value("Attributes", |out| output::item(attributes, out));
         }
         let units = capacity::write_units(written.old_size, written.new_size);
-        capacity::report_with(o, report, table, units, &written.indexes);
+        capacity::report_with_indexes(o, report, table, units, &written.indexes);
         if let Some(collection) = collection {
             o.value("ItemCollectionMetrics", |out| {
                 collection.write(written.collection_bytes, out);

@@ -25,7 +25,7 @@ pub fn json_object(members: &[(String, String)]) -> String {
 pub fn read(value: &str) -> Result<AttributeValue, Error> {
     match serde_json::from_str::<Checked<AttributeValue>>(value) {
         Ok(checked) => checked.into_result().map_err(|error| match error {
-            json::Error::Serialization(error) => Error::SerializationOf(error.to_string()),
+            json::Error::Serialization(error) => Error::SerializationDetail(error.to_string()),
             json::Error::Validation(error) => Error::Validation(error.decimal_wording()),
         }),
         Err(_) => Err(Error::Serialization(None)),

@@ -19,9 +19,9 @@ use super::create_table::{Definition, KeyElement, OnDemand, Throughput, Warm};
 use crate::dynamo::input::Text;
 
 pub use new_index::{check_kind, check_name, check_projected, projection};
-pub use new_table::of_new_table;
-pub use throughput::{check_units, kept_of_new, kept_of_old};
-pub use updates::{ONE_AT_A_TIME, change, check_known, check_may_go, check_updates};
+pub use new_table::validate_for_new_table;
+pub use throughput::{check_units, settings_for_new, settings_for_updated};
+pub use updates::{ONE_AT_A_TIME, change, check_deletable, check_known, check_updates};
 
 /// An index definition in a request.
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ pub struct Description<'a> {
     #[serde(borrow)]
     key_schema: Vec<KeyElement<'a>>,
     #[serde(borrow)]
-    projection: ProjectionOf<'a>,
+    projection: ProjectionInput<'a>,
     provisioned_throughput: Option<Throughput>,
     on_demand_throughput: Option<OnDemand>,
     warm_throughput: Option<Warm>,
@@ -40,7 +40,7 @@ pub struct Description<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ProjectionOf<'a> {
+pub struct ProjectionInput<'a> {
     #[serde(borrow)]
     projection_type: Option<Text<'a>>,
     #[serde(borrow)]
@@ -52,7 +52,7 @@ pub struct ProjectionOf<'a> {
 #[serde(rename_all = "PascalCase")]
 pub struct Update<'a> {
     #[serde(borrow)]
-    pub update: Option<NewUnits<'a>>,
+    pub update: Option<ThroughputUpdate<'a>>,
     #[serde(borrow)]
     pub create: Option<Description<'a>>,
     #[serde(borrow)]
@@ -61,7 +61,7 @@ pub struct Update<'a> {
 
 impl Update<'_> {
     /// Returns whether the update changes nothing but the warm throughput of an index.
-    pub fn is_only_warmer(&self) -> bool {
+    pub fn changes_only_warm_throughput(&self) -> bool {
         let update = self.update.as_ref();
         update.is_some_and(|update| {
             update.provisioned_throughput.is_none() && update.on_demand_throughput.is_none()
@@ -71,7 +71,7 @@ impl Update<'_> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct NewUnits<'a> {
+pub struct ThroughputUpdate<'a> {
     #[serde(borrow)]
     pub index_name: Text<'a>,
     pub provisioned_throughput: Option<Throughput>,
@@ -79,7 +79,7 @@ pub struct NewUnits<'a> {
     pub warm_throughput: Option<Warm>,
 }
 
-impl NewUnits<'_> {
+impl ThroughputUpdate<'_> {
     /// Returns whether the update requests no change.
     fn is_empty(&self) -> bool {
         self.provisioned_throughput.is_none()

@@ -8,7 +8,7 @@ use kv_model::schema::KeyAttribute;
 
 use super::super::create_table::{self, KeyElement};
 use super::super::vectors;
-use super::{Definitions, Description, Keys, ProjectionOf};
+use super::{Definitions, Description, Keys, ProjectionInput};
 use crate::dynamo::error::Error;
 
 /// The maximum number of attributes in the hash key or the range key of a global index.
@@ -19,7 +19,7 @@ const PARTS_MAX: usize = 4;
 pub(super) fn check_keys(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
-    many: bool,
+    is_global: bool,
 ) -> Result<(Vec<KeyAttribute>, Vec<KeyAttribute>), Error> {
     let keys = &index.key_schema;
     let names: Vec<&str> = keys.iter().map(|key| &*key.attribute_name).collect();
@@ -42,7 +42,7 @@ pub(super) fn check_keys(
     }
     let ranges = &keys[hashes..];
     let ordered = ranges.iter().all(|key| &*key.key_type == "RANGE");
-    if many {
+    if is_global {
         check_parts(hashes, ranges.len(), ordered)?;
     } else if hashes > 1 || !ordered {
         return Err(Error::validation(
@@ -129,8 +129,8 @@ pub fn check_kind(
     )))
 }
 
-pub fn projection(projection: &ProjectionOf<'_>) -> Result<Projection, Error> {
-    let ProjectionOf {
+pub fn projection(projection: &ProjectionInput<'_>) -> Result<Projection, Error> {
+    let ProjectionInput {
         projection_type,
         non_key_attributes,
     } = projection;
@@ -226,11 +226,11 @@ pub(super) fn global_index(
     if is_undefined && index.key_schema.len() == 2 {
         return Err(Error::validation(create_table::UNDEFINED));
     }
-    global_index_of(index, definitions, table, names, false)
+    validate_global_index(index, definitions, table, names, false)
 }
 
 /// Validates a global index. DynamoDB's throughput errors differ for new and existing tables.
-pub(super) fn global_index_of(
+pub(super) fn validate_global_index(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
     table: Billing,

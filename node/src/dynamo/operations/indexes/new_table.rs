@@ -7,7 +7,7 @@ use kv_core::tables::{Billing, NewIndex};
 use kv_model::index::{GLOBAL_MAX, LOCAL_MAX};
 
 use super::super::{table_checks, vectors};
-use super::new_index::{check_keys, check_projected, global_index_of, local_index};
+use super::new_index::{check_keys, check_projected, local_index, validate_global_index};
 use super::{Definitions, Description, Keys};
 use crate::dynamo::error::Error;
 
@@ -15,7 +15,7 @@ use crate::dynamo::error::Error;
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_new_table(
+pub fn validate_for_new_table(
     local: Option<&[Description<'_>]>,
     global: Option<&[Description<'_>]>,
     vectors: Option<&[vectors::Description<'_>]>,
@@ -31,8 +31,8 @@ pub fn of_new_table(
             let global = global.unwrap_or_default().iter();
             local.chain(global.map(|index| (index, true)))
         };
-        for (index, many) in described() {
-            check_keys(index, definitions, many)?;
+        for (index, is_global) in described() {
+            check_keys(index, definitions, is_global)?;
         }
         let keys = described().flat_map(|(index, _)| &index.key_schema);
         check_all_used(table, definitions, keys.map(|key| &*key.attribute_name))?;
@@ -62,9 +62,9 @@ pub fn of_new_table(
             return Err(Error::invalid("List of GlobalSecondaryIndexes is empty"));
         }
         for index in global {
-            let new = global_index_of(index, definitions, billing, &mut names, true)?;
+            let new = validate_global_index(index, definitions, billing, &mut names, true)?;
             let warm = index.warm_throughput.as_ref();
-            table_checks::warm_of_new(warm, new.billing, &format!("index {}", new.name))?;
+            table_checks::validate_initial_warm(warm, new.billing, &format!("index {}", new.name))?;
             indexes.push(new);
         }
         if global.len() > GLOBAL_MAX {
@@ -74,7 +74,8 @@ pub fn of_new_table(
         }
     }
     if let Some(vectors) = vectors {
-        let new = vectors::of_new_table(vectors, table, definitions, billing, &mut names)?;
+        let new =
+            vectors::validate_for_new_table(vectors, table, definitions, billing, &mut names)?;
         indexes.extend(new);
     }
     check_projected(indexes.iter().map(|index| &index.projection))?;

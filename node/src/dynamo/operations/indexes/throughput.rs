@@ -7,7 +7,7 @@ use kv_core::tables::{Billing, Index, NewIndex, Part, Table};
 use super::super::create_table::Throughput;
 use super::super::table_checks;
 use super::{Description, Update};
-use crate::dynamo::describe::{billing_of, warm_of};
+use crate::dynamo::describe::{effective_warm, index_billing};
 use crate::dynamo::error::Error;
 
 /// Returns the warm throughput and the on-demand limits to store for new indexes.
@@ -15,35 +15,35 @@ use crate::dynamo::error::Error;
 /// # Errors
 /// [`Error::Validation`] if the warm throughput is below its initial value, or if a provisioned
 /// index has on-demand limits.
-pub fn kept_of_new<'d, 'a: 'd>(
+pub fn settings_for_new<'d, 'a: 'd>(
     described: impl IntoIterator<Item = &'d Description<'a>>,
-    made: &[NewIndex],
+    created: &[NewIndex],
 ) -> Result<Vec<Part>, Error> {
     let mut parts = Vec::new();
     for index in described {
-        let new = made.iter().find(|new| *new.name == *index.index_name);
+        let new = created.iter().find(|new| *new.name == *index.index_name);
         let Some(new) = new else { continue };
         let of = format!("index {}", new.name);
-        let most = index.on_demand_throughput;
-        table_checks::check_on_demand(most, new.billing, Some(&new.name), true)?;
+        let limits = index.on_demand_throughput;
+        table_checks::check_on_demand(limits, new.billing, Some(&new.name), true)?;
         let warm = index.warm_throughput.as_ref();
         parts.push(Part {
             index: new.name.clone(),
             insights: None,
-            warm: table_checks::warm_of_new(warm, new.billing, &of)?,
-            on_demand: table_checks::bounds(most, None),
+            warm: table_checks::validate_initial_warm(warm, new.billing, &of)?,
+            on_demand: table_checks::merge_limits(limits, None),
             units: None,
         });
     }
-    parts.retain(says_something);
+    parts.retain(has_settings);
     Ok(parts)
 }
 
-/// Like [`kept_of_new`], for updated indexes. `billing` is the table's mode after the update.
+/// Like [`settings_for_new`], for updated indexes. `billing` is the table's mode after the update.
 ///
 /// # Errors
-/// See [`kept_of_new`].
-pub fn kept_of_old(
+/// See [`settings_for_new`].
+pub fn settings_for_updated(
     updates: &[Update<'_>],
     table: &Table,
     billing: Billing,
@@ -55,30 +55,30 @@ pub fn kept_of_old(
         };
         let name = &index.schema.name;
         let of = format!("index {name}");
-        let most = update.on_demand_throughput;
-        table_checks::check_on_demand(most, billing, Some(name), false)?;
+        let limits = update.on_demand_throughput;
+        table_checks::check_on_demand(limits, billing, Some(name), false)?;
         let old = table.extras.part(name);
-        let current = warm_of(billing_of(table, index), old.and_then(|old| old.warm));
+        let current = effective_warm(index_billing(table, index), old.and_then(|old| old.warm));
         let warm = update.warm_throughput.as_ref();
         parts.push(Part {
             index: name.clone(),
             insights: None,
-            warm: table_checks::warm_of_old(warm, current, &of)?,
-            on_demand: table_checks::bounds(most, old.and_then(|old| old.on_demand))
-                .map(table_checks::lasting),
+            warm: table_checks::validate_warm_update(warm, current, &of)?,
+            on_demand: table_checks::merge_limits(limits, old.and_then(|old| old.on_demand))
+                .map(table_checks::stored_limits),
             units: None,
         });
     }
-    parts.retain(says_something);
+    parts.retain(has_settings);
     Ok(parts)
 }
 
-fn says_something(part: &Part) -> bool {
+fn has_settings(part: &Part) -> bool {
     part.warm.is_some() || part.on_demand.is_some()
 }
 
 /// Returns the error for an index update of an on-demand table that is empty or provisions units.
-pub(super) fn only_bounds(name: &str) -> Error {
+pub(super) fn on_demand_update_error(name: &str) -> Error {
     Error::invalid(format_args!(
         "The only Updates for index: {name} when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, WarmThroughput"
     ))
@@ -88,15 +88,15 @@ pub(super) fn only_bounds(name: &str) -> Error {
 /// change.
 pub(super) fn new_units(
     index: &Index,
-    asked: Throughput,
+    requested: Throughput,
     table: &Table,
     billing: Billing,
 ) -> Result<Billing, Error> {
     let name = &index.schema.name;
-    match (billing, asked.billing()?) {
-        (Billing::PayPerRequest, _) => Err(only_bounds(name)),
+    match (billing, requested.billing()?) {
+        (Billing::PayPerRequest, _) => Err(on_demand_update_error(name)),
         // DynamoDB rejects this too (go-to-k/cdkd pull request 1642).
-        (_, same @ Billing::Provisioned { read, write }) if same == billing_of(table, index) => {
+        (_, same @ Billing::Provisioned { read, write }) if same == index_billing(table, index) => {
             Err(table_checks::unchanged(Some(name), read, write))
         }
         (_, new) => Ok(new),

@@ -8,7 +8,7 @@ use kv_model::index::GLOBAL_MAX;
 use super::super::create_table::Warm;
 use super::super::vectors;
 use super::new_index::{check_kinds, check_projected, global_index};
-use super::throughput::{new_units, only_bounds};
+use super::throughput::{new_units, on_demand_update_error};
 use super::{Definitions, Update};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
@@ -87,7 +87,7 @@ fn global<'t>(table: &'t Table, name: &str, change: &str) -> Result<&'t Index, E
 ///
 /// # Errors
 /// [`Error::ResourceInUse`].
-pub fn check_may_go(index: &Index, table: &Table) -> Result<(), Error> {
+pub fn check_deletable(index: &Index, table: &Table) -> Result<(), Error> {
     let name = &index.schema.name;
     match index.status {
         TableStatus::Creating if index.allocating => Err(Error::ResourceInUse(format!(
@@ -152,11 +152,11 @@ pub fn change(
         }
         if let Some(update) = &update.update {
             let index = global(table, &update.index_name, "update")?;
-            if let Some(asked) = update.provisioned_throughput {
-                let new = new_units(index, asked, table, billing)?;
+            if let Some(requested) = update.provisioned_throughput {
+                let new = new_units(index, requested, table, billing)?;
                 units.push((update.index_name.to_string(), new));
             } else if billing == Billing::PayPerRequest && update.is_empty() {
-                return Err(only_bounds(&update.index_name));
+                return Err(on_demand_update_error(&update.index_name));
             }
         }
     }

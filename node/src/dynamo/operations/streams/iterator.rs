@@ -43,7 +43,7 @@ pub struct Iterator {
     pub shard: ShardId,
     /// The position after which to read. If empty, reading starts at the oldest available record.
     pub after: Bytes,
-    pub made_ms: u64,
+    pub created_ms: u64,
 }
 
 impl Iterator {
@@ -52,10 +52,10 @@ impl Iterator {
             arn,
             shard,
             after,
-            made_ms,
+            created_ms,
         } = self;
         let after = number_of(after).map_or_else(String::new, |number| number.to_string());
-        let inner = format!("{shard}|{after}|{made_ms}");
+        let inner = format!("{shard}|{after}|{created_ms}");
         format!("{arn}|1|{}", STANDARD.encode(inner))
     }
 
@@ -68,12 +68,12 @@ impl Iterator {
             "" => Bytes::new(),
             number => position_of(number.parse().ok()?),
         };
-        let made_ms = parts.next()?.parse().ok()?;
+        let created_ms = parts.next()?.parse().ok()?;
         Some(Iterator {
             arn: arn.to_owned(),
             shard,
             after,
-            made_ms,
+            created_ms,
         })
     }
 
@@ -84,9 +84,9 @@ impl Iterator {
     pub fn parse(text: &str, now_ms: u64) -> Result<Self, Error> {
         // A forged date in the future would make an iterator valid forever.
         let found = Iterator::decode(text)
-            .filter(|found| found.made_ms.saturating_sub(now_ms) <= ITERATOR_MS)
+            .filter(|found| found.created_ms.saturating_sub(now_ms) <= ITERATOR_MS)
             .ok_or_else(invalid)?;
-        if now_ms.saturating_sub(found.made_ms) > ITERATOR_MS {
+        if now_ms.saturating_sub(found.created_ms) > ITERATOR_MS {
             return Err(Error::ExpiredIterator(
                 "Iterator expired. The iterator was created more than 15 minutes ago.".into(),
             ));
@@ -107,7 +107,7 @@ pub async fn run<D: Database>(
         arn: found.arn,
         shard: ShardId::parse(&request.shard_id).ok_or_else(no_shard)?,
         after,
-        made_ms: context.database.now_ms(),
+        created_ms: context.database.now_ms(),
     };
     output::object(out, |o| o.string("ShardIterator", &iterator.encode()));
     Ok(())
@@ -271,17 +271,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn iterators_lead_back_and_end() {
+    fn iterators_round_trip_and_expire() {
         let iterator = Iterator {
             arn: "arn:aws:dynamodb:eu-test-1:000000000000:table/t/stream/2026-01-01T00:00:00.000"
                 .into(),
             shard: ShardId {
-                made_ms: 900,
+                created_ms: 900,
                 group: 3,
                 version: 1,
             },
             after: position_of(77),
-            made_ms: 1000,
+            created_ms: 1000,
         };
         assert_eq!(
             Iterator::parse(&iterator.encode(), 2000),

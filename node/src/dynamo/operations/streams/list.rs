@@ -54,8 +54,8 @@ pub async fn run<D: Database>(
             streams.push((arn_of(table, stream, context.region), stream, &table.name));
         }
     }
-    streams.retain(|(arn, ..)| after.is_none_or(|after| place_of(arn) > place_of(after)));
-    streams.sort_by(|a, b| place_of(&a.0).cmp(&place_of(&b.0)));
+    streams.retain(|(arn, ..)| after.is_none_or(|after| sort_key(arn) > sort_key(after)));
+    streams.sort_by(|a, b| sort_key(&a.0).cmp(&sort_key(&b.0)));
     let more = streams.len() > limit;
     streams.truncate(limit);
     output::object(out, |o| {
@@ -75,7 +75,7 @@ pub async fn run<D: Database>(
 
 /// Returns the sort key of a stream. The newest comes first, as in the example in DynamoDB's
 /// reference, because applications assume that a table's first stream is the active one.
-fn place_of(arn: &str) -> (Reverse<&str>, &str) {
+fn sort_key(arn: &str) -> (Reverse<&str>, &str) {
     let (table, label) = arn.rsplit_once("/stream/").unwrap_or_default();
     (Reverse(label), table)
 }

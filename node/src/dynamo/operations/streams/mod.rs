@@ -28,7 +28,7 @@ use kv_core::time::Hybrid;
 use tokio::task::JoinSet;
 
 use super::Context;
-use super::counts::ASKED_MAX;
+use super::counts::CONCURRENCY_MAX;
 use crate::database::Database;
 use crate::dynamo::describe::{arn, label};
 use crate::dynamo::error::Error;
@@ -50,7 +50,7 @@ const POSITION_AT: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId {
     /// The creation time, in milliseconds since 1970.
-    pub made_ms: u64,
+    pub created_ms: u64,
     pub group: u64,
     pub version: u64,
 }
@@ -61,23 +61,23 @@ const VERSION_DIGITS: usize = 8;
 impl std::fmt::Display for ShardId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ShardId {
-            made_ms,
+            created_ms,
             group,
             version,
         } = self;
         write!(
             f,
-            "shardId-{made_ms:020}-{group:08x}{version:0VERSION_DIGITS$x}"
+            "shardId-{created_ms:020}-{group:08x}{version:0VERSION_DIGITS$x}"
         )
     }
 }
 
 impl ShardId {
     fn parse(text: &str) -> Option<Self> {
-        let (made_ms, rest) = text.strip_prefix("shardId-")?.split_once('-')?;
+        let (created_ms, rest) = text.strip_prefix("shardId-")?.split_once('-')?;
         let (group, version) = rest.split_at_checked(rest.len().checked_sub(VERSION_DIGITS)?)?;
         let id = ShardId {
-            made_ms: made_ms.parse().ok()?,
+            created_ms: created_ms.parse().ok()?,
             group: u64::from_str_radix(group, 16).ok()?,
             version: u64::from_str_radix(version, 16).ok()?,
         };
@@ -151,20 +151,20 @@ async fn find_known<D: Database>(
     let parts = stream_arn
         .split_once(":table/")
         .and_then(|(_, rest)| rest.split_once("/stream/"));
-    let Some((name, wanted)) = parts else {
+    let Some((name, requested_label)) = parts else {
         return Err(Error::validation("Invalid StreamArn"));
     };
     let action = context.operation.name();
     let absent = || match context.other_account(stream_arn) {
         None => no_stream(stream_arn),
         Some(owner) => context
-            .asking(action)
-            .not_allowed(owner, &format!("table/{name}/stream/{wanted}")),
+            .policy_request(action)
+            .not_allowed(owner, &format!("table/{name}/stream/{requested_label}")),
     };
     let of_table = stream_arn.split("/stream/").next().unwrap_or(stream_arn);
     let with_stream = |table: Arc<Table>| {
         let mut streams = table.streams.iter();
-        let stream = streams.find(|stream| label(stream.created_ms) == wanted)?;
+        let stream = streams.find(|stream| label(stream.created_ms) == requested_label)?;
         Some((stream.clone(), table))
     };
     let other = context.other_owner(of_table, action)?;
@@ -174,7 +174,8 @@ async fn find_known<D: Database>(
     let (stream, table) = match deleted.into_iter().find_map(with_stream) {
         Some(found) => found,
         None => {
-            let found = context.found(of_table, Part::Table, action, Error::no_table_named);
+            let found =
+                context.find_table(of_table, Part::Table, action, Error::named_table_not_found);
             let table = found.await.map_err(|error| match error {
                 Error::ResourceNotFound(_) | Error::AccessDenied(_) => absent(),
                 other => other,
@@ -182,7 +183,7 @@ async fn find_known<D: Database>(
             with_stream(table).ok_or_else(absent)?
         }
     };
-    context.permit(&table, Part::Stream(&stream), action)?;
+    context.authorize(&table, Part::Stream(&stream), action)?;
     Ok(Found {
         arn: arn_of(&table, &stream, context.region),
         table,
@@ -252,20 +253,20 @@ async fn logs_of<D: Database>(
                 .is_none_or(|log| log.range_version < *version)
         });
         let mut left = unknown.into_iter();
-        let mut asked = JoinSet::new();
+        let mut tasks = JoinSet::new();
         loop {
-            for (group, _) in left.by_ref().take(ASKED_MAX - asked.len()) {
+            for (group, _) in left.by_ref().take(CONCURRENCY_MAX - tasks.len()) {
                 let (database, caller) = (Arc::clone(context.database), context.caller.clone());
                 let deadline = context.deadline;
-                asked.spawn(async move {
+                tasks.spawn(async move {
                     let log = log_of(&*database, &caller, group, deadline).await;
                     log.map(|log| (group, log))
                 });
             }
-            let Some(answered) = asked.join_next().await else {
+            let Some(joined) = tasks.join_next().await else {
                 break;
             };
-            let (group, log) = answered.map_err(|error| Error::Internal(error.to_string()))??;
+            let (group, log) = joined.map_err(|error| Error::Internal(error.to_string()))??;
             logs.insert(group, log);
         }
         let is_behind = |(group, version): &(u64, u64)| logs[group].range_version > *version;
@@ -281,12 +282,12 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     let Some(feed) = log.feeds.iter().find(|feed| feed.id == stream.id) else {
         return Vec::new();
     };
-    let made_ms = |born| match born {
+    let created_ms = |born| match born {
         0 => stream.created_ms,
         born => Hybrid(born).wall_ms(),
     };
     let parent = (feed.parent_group > 0).then_some(ShardId {
-        made_ms: made_ms(feed.parent_born),
+        created_ms: created_ms(feed.parent_born),
         group: feed.parent_group,
         version: feed.parent_version,
     });
@@ -300,7 +301,7 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
             next = (version, None, position(version, 0, 0));
         }
         let id = ShardId {
-            made_ms: made_ms(born),
+            created_ms: created_ms(born),
             group,
             version,
         };
@@ -315,7 +316,7 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     }
     shards.push(Shard {
         id: ShardId {
-            made_ms: made_ms(born),
+            created_ms: created_ms(born),
             group,
             version: next.0,
         },
@@ -340,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequence_numbers_grow_as_positions_do_and_lead_back() {
+    fn sequence_numbers_are_ordered_and_round_trip() {
         let mut last = 0;
         for (version, index, ordinal) in
             [(1, 2, 0), (1, 2, 1), (1, 3, 0), (2, 1, 0), (9, 1 << 40, 7)]
@@ -355,9 +356,9 @@ mod tests {
     }
 
     #[test]
-    fn shard_ids_are_taken_as_they_were_given() {
+    fn shard_ids_round_trip() {
         let id = ShardId {
-            made_ms: 1_414_562_045_508,
+            created_ms: 1_414_562_045_508,
             group: 77,
             version: 18,
         };
@@ -461,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_keep_their_ids_when_older_ones_are_forgotten() {
+    fn shard_ids_are_stable_when_older_shards_expire() {
         let shards = |versions: std::ops::Range<u64>| {
             let closed = versions.map(|version| closed(version, version));
             shards_of(3, &log(closed.collect(), Bytes::new()), &stream())
@@ -473,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disabled_stream_ends_where_its_partition_says() {
+    fn a_disabled_stream_ends_at_the_recorded_position() {
         let ends = |ended: Bytes| {
             let shards = shards_of(3, &log(vec![closed(1, 10)], ended), &stream());
             let ends = shards.into_iter().map(|shard| shard.ended);

@@ -23,7 +23,7 @@ fn item_in(record: Option<&Bytes>) -> Option<&[u8]> {
 }
 
 /// Returns whether a change is visible to clients. Changes that leave the item as it was are not.
-pub fn shows(change: &Change) -> bool {
+pub fn is_visible(change: &Change) -> bool {
     item_in(change.old.as_ref()) != item_in(change.new.as_ref())
 }
 

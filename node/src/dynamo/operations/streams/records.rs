@@ -81,8 +81,8 @@ pub async fn run<D: Database>(
     let shards = shards_of(group.0, &log, &found.stream);
     // The shard's bounds keep a caller from reading changes that were logged for another stream.
     let Some(shard) = shards.iter().find(|shard| shard.id == iterator.shard) else {
-        let is_forgotten = shards.iter().all(|shard| version < shard.id.version);
-        return Err(match is_forgotten && version > 0 {
+        let has_expired = shards.iter().all(|shard| version < shard.id.version);
+        return Err(match has_expired && version > 0 {
             true => iterator::trimmed(),
             false => iterator::invalid(),
         });
@@ -97,18 +97,18 @@ pub async fn run<D: Database>(
         read = read_from(from).await?;
     }
     let mut changes: Vec<(Bytes, Change)> = Vec::new();
-    let mut is_over = read.last.is_none() && ended.is_some();
+    let mut is_finished = read.last.is_none() && ended.is_some();
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
         if ended.as_ref().is_some_and(|ended| at > *ended) {
             // The log continues for other consumers.
-            is_over = true;
+            is_finished = true;
             break;
         }
         let Ok(change) = Change::decode(row.value.clone()) else {
             continue;
         };
-        if at >= *began && record::shows(&change) {
+        if at >= *began && record::is_visible(&change) {
             changes.push((at, change));
         }
     }
@@ -118,7 +118,7 @@ pub async fn run<D: Database>(
     };
     let next = Iterator {
         after,
-        made_ms: now_ms,
+        created_ms: now_ms,
         ..iterator
     };
     let mut records = ItemWriter::new(context.memory);
@@ -129,7 +129,7 @@ pub async fn run<D: Database>(
                 Ok(())
             });
         });
-        if !is_over {
+        if !is_finished {
             o.string("NextShardIterator", &next.encode());
         }
     });

@@ -13,11 +13,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::super::get_item::wanted;
+use super::super::get_item::selection;
 use super::super::write::{Collection, counts_indexes};
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_condition_keys};
+use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys};
 use crate::dynamo::input::{Names, Text, Values};
 use crate::dynamo::keys;
 use crate::dynamo::values::{self, Layer};
@@ -97,18 +97,18 @@ pub struct ParsedWrite<'a> {
 
 /// An error from validating an item against its table.
 #[derive(Debug)]
-pub enum Wrong {
+pub enum PrepareError {
     /// The whole request is rejected.
     Request(Error),
     /// The transaction is cancelled, with this message as the item's reason.
     Item(String),
 }
 
-impl From<Error> for Wrong {
+impl From<Error> for PrepareError {
     fn from(error: Error) -> Self {
         match error {
-            Error::Validation(message) if !is_empty_value(&message) => Wrong::Item(message),
-            error => Wrong::Request(error),
+            Error::Validation(message) if !is_empty_value(&message) => PrepareError::Item(message),
+            error => PrepareError::Request(error),
         }
     }
 }
@@ -150,7 +150,7 @@ impl<'a> WriteItem<'a> {
         };
         let sent = sent.ok_or(Error::Serialization(None))?;
         let item = match values::parse_item(sent, Layer::Older) {
-            Err(error) if is_late(&error, sent) => {
+            Err(error) if is_reported_late(&error, sent) => {
                 if kind == Kind::Put {
                     check_names(sent)?;
                 }
@@ -233,10 +233,10 @@ impl Parsed {
 /// Returns whether a key or item is nested so deeply that DynamoDB reports it only after errors in
 /// attribute names and expressions (paritysuite/dynamodb-conformance,
 /// `validation-ordering/deepRequests`).
-fn is_late(error: &Error, sent: &RawValue) -> bool {
+fn is_reported_late(error: &Error, sent: &RawValue) -> bool {
     let too_deep = value::Error::TooDeep.to_string();
     matches!(error, Error::Validation(message) if *message == too_deep)
-        && values::is_nested_late(sent.get().as_bytes(), 0)
+        && values::needs_older_layer(sent.get().as_bytes(), 0)
 }
 
 /// Rejects an item with an empty attribute name, ignoring any other errors.
@@ -278,13 +278,13 @@ pub struct PreparedWrite<'a> {
 /// Validates a write against its table.
 ///
 /// # Errors
-/// [`Wrong`].
+/// [`PrepareError`].
 pub fn prepare_write<'a>(
     parsed: ParsedWrite<'a>,
     table: &Table,
     report: Report,
     metrics: Option<&str>,
-) -> Result<PreparedWrite<'a>, Wrong> {
+) -> Result<PreparedWrite<'a>, PrepareError> {
     let ParsedWrite {
         kind,
         part,
@@ -294,23 +294,23 @@ pub fn prepare_write<'a>(
         is_too_deep,
     } = parsed;
     let keyed = match kind {
-        Kind::Put => keys::of_item(table, &item)?,
-        _ => keys::of_key(table, &item)?,
+        Kind::Put => keys::key_of_item(table, &item)?,
+        _ => keys::encode_key(table, &item)?,
     };
     let encoded: Bytes = item::encode(&item);
     if kind == Kind::Put {
         keys::check_indexes(table, &encoded)?;
     }
     if let Some((update, _)) = &update {
-        let spared = update.check_no_key_attributes(&keys::names(&table.schema));
-        spared.map_err(Error::from)?;
+        let checked = update.check_no_key_attributes(&keys::names(&table.schema));
+        checked.map_err(Error::from)?;
         keys::check_index_update(table, update)?;
     }
     if let Some((condition, _)) = &condition {
         check_condition_keys(condition, table)?;
     }
     if is_too_deep {
-        return Err(Wrong::Item(value::Error::TooDeep.to_string()));
+        return Err(PrepareError::Item(value::Error::TooDeep.to_string()));
     }
     // A condition check modifies no item collection.
     let metrics = metrics.filter(|_| kind != Kind::Check);
@@ -348,7 +348,7 @@ pub fn prepare_write<'a>(
 pub struct ParsedRead<'a> {
     table_name: Text<'a>,
     key: Item,
-    wanted: Option<Wanted>,
+    selection: Option<Selection>,
 }
 
 impl<'a> ReadItem<'a> {
@@ -365,11 +365,11 @@ impl<'a> ReadItem<'a> {
         } = self.get;
         let key = values::parse_item(key, Layer::Older)?;
         let projection = projection_expression.as_deref();
-        let wanted = wanted(projection, None, expression_attribute_names, limits)?;
+        let selection = selection(projection, None, expression_attribute_names, limits)?;
         Ok(ParsedRead {
             table_name,
             key,
-            wanted,
+            selection,
         })
     }
 }
@@ -385,17 +385,20 @@ impl ParsedRead<'_> {
 pub struct PreparedRead<'a> {
     pub table_name: Text<'a>,
     pub get: Get,
-    pub wanted: Option<Wanted>,
+    pub selection: Option<Selection>,
 }
 
 /// Validates a read against its table.
 ///
 /// # Errors
-/// [`Wrong`].
-pub fn prepare_read<'a>(parsed: ParsedRead<'a>, table: &Table) -> Result<PreparedRead<'a>, Wrong> {
-    let keyed = keys::of_key(table, &parsed.key)?;
-    if let Some(wanted) = &parsed.wanted {
-        wanted.check_keys(table)?;
+/// [`PrepareError`].
+pub fn prepare_read<'a>(
+    parsed: ParsedRead<'a>,
+    table: &Table,
+) -> Result<PreparedRead<'a>, PrepareError> {
+    let keyed = keys::encode_key(table, &parsed.key)?;
+    if let Some(selection) = &parsed.selection {
+        selection.check_keys(table)?;
     }
     let get = Get {
         table: table.id.0,
@@ -407,6 +410,6 @@ pub fn prepare_read<'a>(parsed: ParsedRead<'a>, table: &Table) -> Result<Prepare
     Ok(PreparedRead {
         table_name: parsed.table_name,
         get,
-        wanted: parsed.wanted,
+        selection: parsed.selection,
     })
 }

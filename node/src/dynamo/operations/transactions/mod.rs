@@ -23,7 +23,7 @@ use kv_model::value::{ITEM_SIZE_MAX, item_size};
 use serde::Deserialize;
 
 use self::items::{
-    PreparedRead, ReadItem, WriteItem, Wrong, is_empty_value, prepare_read, prepare_write,
+    PrepareError, PreparedRead, ReadItem, WriteItem, is_empty_value, prepare_read, prepare_write,
 };
 pub use self::statements::execute;
 use super::get_item::size;
@@ -104,7 +104,7 @@ async fn write_all<D: Database>(
         let table = context.active_table(item.table(), item.action()).await?;
         prepared.push((prepare_write(item, &table, report, metrics), table));
     }
-    let all = all_right(prepared, context.operation)?;
+    let all = collect_valid(prepared, context.operation)?;
     check_distinct(all.iter().map(|(item, _)| &item.write.row[..]))?;
     let bytes: u64 = all.iter().map(|(item, _)| item.bytes).sum();
     if bytes > TRANSACTION_BYTES_MAX {
@@ -123,15 +123,17 @@ async fn write_all<D: Database>(
     let transaction = async move { database.transact(&caller, token, writes, deadline).await };
     let done = coordinate(context, returned, transaction)
         .await
-        .map_err(|error| refusal(error, &all, context.region))?;
+        .map_err(|error| transaction_error(error, &all, context.region))?;
     let (written, sizes_before) = match done {
         Transacted::Written(written) => (Some(written), Vec::new()),
         Transacted::Before(sizes) => (None, sizes),
-        Transacted::Read(_) => return Err(Error::Internal("a read among writes".into())),
+        Transacted::Read(_) => {
+            return Err(Error::Internal("unexpected read in a write request".into()));
+        }
     };
     let mut used = Vec::new();
     for (at, (item, table)) in all.iter().enumerate() {
-        let sum = used_of(&mut used, table, &item.table_name);
+        let sum = usage_entry(&mut used, table, &item.table_name);
         match written.as_ref().and_then(|written| written.get(at)) {
             Some(one) => {
                 sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
@@ -163,7 +165,7 @@ async fn write_all<D: Database>(
         if !collections.is_empty() {
             o.object("ItemCollectionMetrics", |o| {
                 for (table, all) in collections {
-                    o.value_of(table, |out| write_collections(all.into_iter(), out));
+                    o.value_escaped(table, |out| write_collections(all.into_iter(), out));
                 }
             });
         }
@@ -192,7 +194,7 @@ async fn coordinate<D: Database>(
 }
 
 /// The capacity that a transaction consumed in one table.
-struct Used<'u> {
+struct Usage<'u> {
     table: &'u Table,
     /// The first name or ARN that the request uses for the table. The response repeats it.
     name: &'u str,
@@ -201,14 +203,14 @@ struct Used<'u> {
 }
 
 /// Returns the entry for a table, adding it if needed. Tables are reported in request order.
-fn used_of<'s, 'u>(
-    used: &'s mut Vec<Used<'u>>,
+fn usage_entry<'s, 'u>(
+    used: &'s mut Vec<Usage<'u>>,
     table: &'u Table,
     name: &'u str,
-) -> &'s mut Used<'u> {
+) -> &'s mut Usage<'u> {
     let at = used.iter().position(|sum| sum.table.id == table.id);
     let at = at.unwrap_or_else(|| {
-        used.push(Used {
+        used.push(Usage {
             table,
             name,
             units: 0.0,
@@ -219,14 +221,14 @@ fn used_of<'s, 'u>(
     &mut used[at]
 }
 
-fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used: &[Used<'_>]) {
+fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used: &[Usage<'_>]) {
     if report == Report::None {
         return;
     }
     o.array("ConsumedCapacity", used, |used, out| {
         // Index writes are not charged double (measured on DynamoDB in nubo-db/dynoxide pull
         // request 188).
-        let indexes = capacity::sum_uses(used.indexes.iter().copied());
+        let indexes = capacity::sum_index_usage(used.indexes.iter().copied());
         output::object(out, |o| {
             capacity::describe_transaction(o, report, direction, used.name, used.units, &indexes);
         });
@@ -248,8 +250,8 @@ fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error>
 /// Returns the items with their tables, or cancels the transaction if any item is invalid. As in
 /// DynamoDB, only the first invalid item gets a reason (Alternator's
 /// `test_transact_write_cancellation_reasons_validationerror`), except in PartiQL, where all do.
-fn all_right<T>(
-    prepared: Vec<(Result<T, Wrong>, Arc<Table>)>,
+fn collect_valid<T>(
+    prepared: Vec<(Result<T, PrepareError>, Arc<Table>)>,
     operation: Operation,
 ) -> Result<Vec<(T, Arc<Table>)>, Error> {
     let mut all = Vec::with_capacity(prepared.len());
@@ -260,13 +262,13 @@ fn all_right<T>(
                 all.push((item, table));
                 reasons.push(Reason::none());
             }
-            Err(Wrong::Item(message))
-                if reasons.len() == all.len() || operation.is_of_statements() =>
+            Err(PrepareError::Item(message))
+                if reasons.len() == all.len() || operation.is_partiql() =>
             {
                 reasons.push(Reason::new("ValidationError", message));
             }
-            Err(Wrong::Item(_)) => reasons.push(Reason::none()),
-            Err(Wrong::Request(error)) => return Err(error),
+            Err(PrepareError::Item(_)) => reasons.push(Reason::none()),
+            Err(PrepareError::Request(error)) => return Err(error),
         }
     }
     match all.len() == reasons.len() {
@@ -303,7 +305,7 @@ async fn get_all<D: Database>(
         let table = context.active_table(item.table(), "GetItem").await?;
         prepared.push((prepare_read(item, &table), table));
     }
-    let all = all_right(prepared, context.operation)?;
+    let all = collect_valid(prepared, context.operation)?;
     check_distinct(all.iter().map(|(item, _)| &item.get.row[..]))?;
     let gets = all.iter().map(|(item, _)| item.get.clone()).collect();
     let (database, caller) = (context.database.clone(), context.caller.clone());
@@ -311,20 +313,20 @@ async fn get_all<D: Database>(
     let transaction = async move { database.transact_read(&caller, gets, deadline).await };
     let done = coordinate(context, 0, transaction)
         .await
-        .map_err(|error| refusal(error, &all, context.region))?;
+        .map_err(|error| transaction_error(error, &all, context.region))?;
     let Transacted::Read(found) = done else {
-        return Err(Error::Internal("a write among reads".into()));
+        return Err(Error::Internal("unexpected write in a read request".into()));
     };
     // Until now, the coordinator's own limit has covered the items.
     let items = found.iter().filter_map(|got| got.item.as_ref());
     context
         .memory
         .try_grow(items.map(|item| item.len()).sum())?;
-    check_shown(&all, &found)?;
+    check_response_size(&all, &found)?;
     let mut used = Vec::new();
     for ((item, table), got) in all.iter().zip(&found) {
         let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
-        let sum = used_of(&mut used, table, &item.table_name);
+        let sum = usage_entry(&mut used, table, &item.table_name);
         sum.units += capacity::read_units(size, true) * FACTOR;
     }
     let mut items = ItemWriter::new(context.memory);
@@ -337,10 +339,12 @@ async fn get_all<D: Database>(
                 let start = out.len();
                 output::object(out, |o| {
                     if let Some(encoded) = &got.item {
-                        o.value("Item", |out| items.item(encoded, item.wanted.as_ref(), out));
+                        o.value("Item", |out| {
+                            items.item(encoded, item.selection.as_ref(), out)
+                        });
                     }
                 });
-                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_of_statements() {
+                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_partiql() {
                     out.truncate(start);
                     out.extend_from_slice(b"{}");
                 }
@@ -353,22 +357,22 @@ async fn get_all<D: Database>(
 /// Rejects a response above the transaction size limit. Each item counts with its projected size
 /// plus its member name. The formula and the message are from DynamoDB Local 2.6, and DynamoDB's
 /// reference confirms the limit.
-fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
-    let there = all.iter().zip(found);
-    let there = there.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
+fn check_response_size(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
+    let present = all.iter().zip(found);
+    let present = present.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
     let member = "Item".len() as u64;
-    let whole: u64 = there.clone().map(|(_, item)| member + size(item)).sum();
+    let whole: u64 = present.clone().map(|(_, item)| member + size(item)).sum();
     if whole <= TRANSACTION_BYTES_MAX {
         return Ok(());
     }
     let mut shown = 0;
-    for (item, encoded) in there {
-        let own = match &item.wanted {
+    for (item, encoded) in present {
+        let own = match &item.selection {
             None => size(encoded),
-            Some(wanted) => {
+            Some(selection) => {
                 let whole = item::decode(encoded);
                 let whole = whole.map_err(|error| Error::Internal(error.to_string()))?;
-                item_size(&wanted.projection.apply(&whole)) as u64
+                item_size(&selection.projection.apply(&whole)) as u64
             }
         };
         shown += member + own;
@@ -382,7 +386,7 @@ fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<
 }
 
 /// Converts the error of a failed transaction to an error response.
-fn refusal<T>(error: TransactError, items: &[(T, Arc<Table>)], region: &str) -> Error {
+fn transaction_error<T>(error: TransactError, items: &[(T, Arc<Table>)], region: &str) -> Error {
     match error {
         TransactError::Failed(error) => error.into(),
         // DynamoDB's actual message (aws/aws-sdk-java-v2 issue 2518) differs from its
@@ -426,7 +430,7 @@ fn reason(error: api::Error, table: &Table, region: &str) -> Reason {
                 true => "ProvisionedThroughputExceeded",
                 false => "ThrottlingError",
             };
-            Reason::new(code, throttle.words())
+            Reason::new(code, throttle.message())
         }
         api::Error::CollectionFull => Reason::new(
             "ItemCollectionSizeLimitExceeded",

@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::{Error, Reason};
 use crate::dynamo::input::{EXECUTE_TRANSACTION, Text};
-use crate::dynamo::operations::statements::{in_statement, keys};
+use crate::dynamo::operations::statements::{keys, strip_expression_names};
 use crate::dynamo::operations::{Context, read};
 use crate::dynamo::output::Object;
 use crate::dynamo::partiql::plan::{self, RequestOptions};
@@ -24,7 +24,7 @@ const TOKEN: &str = "ClientRequestToken of ExecuteTransaction: ";
 #[serde(rename_all = "PascalCase")]
 struct Request<'a> {
     #[serde(borrow)]
-    transact_statements: Vec<One<'a>>,
+    transact_statements: Vec<StatementRequest<'a>>,
     #[serde(borrow)]
     client_request_token: Option<Text<'a>>,
     #[serde(borrow)]
@@ -33,7 +33,7 @@ struct Request<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct One<'a> {
+struct StatementRequest<'a> {
     #[serde(borrow)]
     statement: Text<'a>,
     #[serde(borrow)]
@@ -61,7 +61,7 @@ impl Parsed {
     }
 }
 
-impl One<'_> {
+impl StatementRequest<'_> {
     fn parse(&self) -> Result<Parsed, Error> {
         let parameters = self.parameters.iter().flatten();
         let parameters: Vec<&str> = parameters.map(|value| value.get()).collect();
@@ -74,7 +74,7 @@ impl One<'_> {
 
     /// Adds the statement's index to an error, unless the statement or one of its parameters is
     /// malformed. This follows DynamoDB Local 2.6.
-    fn placed(&self, index: usize, error: Error) -> Error {
+    fn with_index(&self, index: usize, error: Error) -> Error {
         let mut parameters = self.parameters.iter().flatten();
         let is_of_parameter =
             parameters.any(|value| partiql::check_parameter(value.get()).as_ref() == Err(&error));
@@ -89,9 +89,9 @@ impl One<'_> {
     }
 }
 
-fn failed(index: usize, words: &str) -> Error {
+fn failed(index: usize, message: &str) -> Error {
     Error::validation(format!(
-        "Validation failed in TransactStatements[{index}]: {words}"
+        "Validation failed in TransactStatements[{index}]: {message}"
     ))
 }
 
@@ -104,7 +104,7 @@ pub async fn execute<D: Database>(
     let mut parsed = Vec::with_capacity(request.transact_statements.len());
     for (index, one) in request.transact_statements.iter().enumerate() {
         let statement = one.parse();
-        parsed.push(statement.map_err(|error| one.placed(index, error))?);
+        parsed.push(statement.map_err(|error| one.with_index(index, error))?);
     }
     let reads = parsed.iter().filter(|one| one.is_read()).count();
     if reads > 0 && reads < parsed.len() {
@@ -115,17 +115,17 @@ pub async fn execute<D: Database>(
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let mut bodies = Vec::with_capacity(parsed.len());
     for (index, (one, statement)) in request.transact_statements.iter().zip(&parsed).enumerate() {
-        let wish = RequestOptions {
+        let options = RequestOptions {
             on_failure: one.return_values_on_condition_check_failure.as_deref(),
             ..RequestOptions::default()
         };
-        bodies.push(item_of(context, index, statement, &wish).await?);
+        bodies.push(item_of(context, index, statement, &options).await?);
     }
     if reads > 0 {
         let items = bodies.iter().map(|body| serde_json::from_str(body));
         let items: Result<Vec<ReadItem<'_>>, _> = items.collect();
         let done = get_all(context, items.map_err(internal)?, report, out).await;
-        return done.map_err(in_statement);
+        return done.map_err(strip_expression_names);
     }
     let items = bodies.iter().map(|body| serde_json::from_str(body));
     let items: Result<Vec<WriteItem<'_>>, _> = items.collect();
@@ -135,7 +135,7 @@ pub async fn execute<D: Database>(
     // The `Responses` list of a write transaction is empty.
     let lead = |o: &mut Object<'_>| o.array("Responses", std::iter::empty::<()>(), |(), _| {});
     let done = write_all(context, items, token, report, None, lead, out).await;
-    done.map_err(|error| reworded(in_statement(error), &parsed))
+    done.map_err(|error| translate_error(strip_expression_names(error), &parsed))
 }
 
 fn internal(error: serde_json::Error) -> Error {
@@ -143,7 +143,7 @@ fn internal(error: serde_json::Error) -> Error {
 }
 
 /// Replaces the failed condition of an `INSERT` with DynamoDB's `DuplicateItem` reason.
-fn reworded(error: Error, parsed: &[Parsed]) -> Error {
+fn translate_error(error: Error, parsed: &[Parsed]) -> Error {
     let Error::TransactionCanceled(mut reasons) = error else {
         return error;
     };
@@ -164,7 +164,7 @@ async fn item_of<D: Database>(
     context: &Context<'_, D>,
     index: usize,
     parsed: &Parsed,
-    wish: &RequestOptions<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let statement = parsed.statement();
     limits::check(statement).map_err(|error| failed(index, &error.to_string()))?;
@@ -190,21 +190,24 @@ async fn item_of<D: Database>(
     let (kind, body) = match parsed {
         Parsed::Exists(Statement::Select(select)) => {
             let condition = select.condition.as_ref();
-            let body =
-                condition.and_then(|condition| plan::check(&select.table, condition, &keys, wish));
-            let words = "EXISTS() must contain a single item read with additional condition";
-            ("ConditionCheck", body.ok_or_else(|| failed(index, words))?)
+            let body = condition
+                .and_then(|condition| plan::check(&select.table, condition, &keys, options));
+            let message = "EXISTS() must contain a single item read with additional condition";
+            (
+                "ConditionCheck",
+                body.ok_or_else(|| failed(index, message))?,
+            )
         }
         Parsed::Exists(_) => {
             return Err(failed(index, "EXISTS must contain a SELECT statement."));
         }
         Parsed::Statement(Statement::Select(select)) => {
             let body = plan::get(select, &keys, &RequestOptions::default());
-            let words = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
-            ("Get", body.ok_or_else(|| failed(index, words))?)
+            let message = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
+            ("Get", body.ok_or_else(|| failed(index, message))?)
         }
         Parsed::Statement(Statement::Insert { table, item }) => {
-            ("Put", plan::insert(table, item, &keys, wish)?)
+            ("Put", plan::insert(table, item, &keys, options)?)
         }
         Parsed::Statement(Statement::Update {
             table,
@@ -212,8 +215,8 @@ async fn item_of<D: Database>(
             condition,
             returning,
         }) => {
-            refuse_returning(index, returning.is_some())?;
-            let body = plan::update(table, changes, condition, None, &keys, wish)?;
+            reject_returning(index, returning.is_some())?;
+            let body = plan::update(table, changes, condition, None, &keys, options)?;
             ("Update", body)
         }
         Parsed::Statement(Statement::Delete {
@@ -221,17 +224,17 @@ async fn item_of<D: Database>(
             condition,
             returning,
         }) => {
-            refuse_returning(index, returning.is_some())?;
+            reject_returning(index, returning.is_some())?;
             (
                 "Delete",
-                plan::delete_if_exists(table, condition, &keys, wish)?,
+                plan::delete_if_exists(table, condition, &keys, options)?,
             )
         }
     };
     Ok(format!("{{\"{kind}\":{body}}}"))
 }
 
-fn refuse_returning(index: usize, returning: bool) -> Result<(), Error> {
+fn reject_returning(index: usize, returning: bool) -> Result<(), Error> {
     match returning {
         true => Err(failed(
             index,
