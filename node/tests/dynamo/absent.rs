@@ -17,7 +17,7 @@ fn restore(backup: &str) -> Value {
 }
 
 #[tokio::test]
-async fn no_backups_are_listed() {
+async fn lists_no_backups() {
     let server = Server::start().await;
     for body in [
         json!({}),
@@ -25,10 +25,10 @@ async fn no_backups_are_listed() {
         json!({"TimeRangeLowerBound": 1, "TimeRangeUpperBound": 1.0}),
         json!({"ExclusiveStartBackupArn": BACKUP}),
     ] {
-        let answer = server.call("ListBackups", body).await;
-        assert_eq!(answer, json!({"BackupSummaries": []}));
+        let response = server.call("ListBackups", body).await;
+        assert_eq!(response, json!({"BackupSummaries": []}));
     }
-    for (body, words) in [
+    for (body, message) in [
         (
             json!({"Limit": 101}),
             "1 validation error detected: Value '101' at 'limit' failed to satisfy constraint: Member must have value less than or equal to 100",
@@ -46,7 +46,7 @@ async fn no_backups_are_listed() {
             "Invalid Backup ARN",
         ),
     ] {
-        server.invalid("ListBackups", body, words).await;
+        server.assert_invalid("ListBackups", body, message).await;
     }
 }
 
@@ -54,7 +54,7 @@ async fn no_backups_are_listed() {
 async fn no_backup_is_found() {
     let server = Server::start().await;
     for backup in [BACKUP.to_owned(), elsewhere()] {
-        let words = format!("Backup not found: {backup}");
+        let expected_message = format!("Backup not found: {backup}");
         let mut encrypted = restore(&backup);
         encrypted["SSESpecificationOverride"] = json!({"Enabled": true});
         for (operation, body) in [
@@ -62,16 +62,16 @@ async fn no_backup_is_found() {
             ("DeleteBackup", json!({"BackupArn": backup})),
             ("RestoreTableFromBackup", encrypted),
         ] {
-            let (name, message) = server.refused(operation, body).await;
+            let (name, message) = server.call_err(operation, body).await;
             assert_eq!(name, "BackupNotFoundException", "{operation}");
-            assert_eq!(message, words, "{operation}");
+            assert_eq!(message, expected_message, "{operation}");
         }
     }
     let (name, _) = server
-        .refused("RestoreTableFromBackup", restore(BACKUP))
+        .call_err("RestoreTableFromBackup", restore(BACKUP))
         .await;
     assert_eq!(name, "BackupNotFoundException");
-    for (backup, words) in [
+    for (backup, expected_message) in [
         (
             elsewhere(),
             "Invalid Request: sseSpecificationOverride must be provided for cross-region restores",
@@ -79,21 +79,21 @@ async fn no_backup_is_found() {
         (BACKUP.replace("/backup/01", ""), "Invalid Backup ARN"),
     ] {
         server
-            .invalid("RestoreTableFromBackup", restore(&backup), words)
+            .assert_invalid("RestoreTableFromBackup", restore(&backup), expected_message)
             .await;
     }
 }
 
 #[tokio::test]
-async fn no_table_streams_to_kinesis() {
+async fn reports_no_kinesis_destinations() {
     let server = Server::start().await;
     server.hash_table().await;
     let described = json!({"TableName": "hash", "KinesisDataStreamDestinations": []});
     let arn = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash";
     for name in ["hash", arn] {
         let body = json!({"TableName": name});
-        let answer = server.call("DescribeKinesisStreamingDestination", body);
-        assert_eq!(answer.await, described);
+        let response = server.call("DescribeKinesisStreamingDestination", body);
+        assert_eq!(response.await, described);
     }
     let disable = "DisableKinesisStreamingDestination";
     let update = "UpdateKinesisStreamingDestination";
@@ -108,7 +108,7 @@ async fn no_table_streams_to_kinesis() {
     let absent = format!(
         "Table is not in a valid state to enable Kinesis Streaming Destination: No streaming destination with streamArn: {STREAM}"
     );
-    for (operation, configuration, words) in [
+    for (operation, configuration, expected_message) in [
         (update, precise(), &*absent),
         (
             update,
@@ -127,7 +127,9 @@ async fn no_table_streams_to_kinesis() {
         ),
     ] {
         let body = streaming("hash", configuration);
-        server.invalid(operation, body, words).await;
+        server
+            .assert_invalid(operation, body, expected_message)
+            .await;
     }
     for (operation, configuration) in [
         ("DescribeKinesisStreamingDestination", Value::Null),
@@ -135,9 +137,9 @@ async fn no_table_streams_to_kinesis() {
         (update, precise()),
     ] {
         let body = streaming("none", configuration);
-        let (name, message) = server.refused(operation, body).await;
-        let words = "Requested resource not found: Table: none not found";
+        let (name, message) = server.call_err(operation, body).await;
+        let expected_message = "Requested resource not found: Table: none not found";
         assert_eq!(name, "ResourceNotFoundException", "{operation}");
-        assert_eq!(message, words, "{operation}");
+        assert_eq!(message, expected_message, "{operation}");
     }
 }

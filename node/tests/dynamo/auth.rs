@@ -14,8 +14,8 @@ use prost::Message as _;
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
-use crate::connections::{channel, get, native};
-use crate::support::{ANY_SIGNATURE, Answer, Server, target};
+use crate::connections::{channel, get, start_grpc};
+use crate::support::{ANY_SIGNATURE, Server, TestResponse, target};
 
 const BODY: &str = "{}";
 
@@ -86,13 +86,13 @@ impl Signing {
     }
 
     /// Sends a `ListTables` request with the signature in the `Authorization` header.
-    async fn send(&self, server: &Server) -> Answer {
+    async fn send(&self, server: &Server) -> TestResponse {
         self.send_to(server, "DynamoDB_20120810.ListTables", self.body, BODY)
             .await
     }
 
     /// Calls an operation.
-    pub async fn call(&self, server: &Server, operation: &str, body: &str) -> Answer {
+    pub async fn call(&self, server: &Server, operation: &str, body: &str) -> TestResponse {
         self.send_to(server, &target(operation), body, body).await
     }
 
@@ -103,7 +103,7 @@ impl Signing {
         target: &str,
         signed_body: &str,
         sent: &str,
-    ) -> Answer {
+    ) -> TestResponse {
         let host = server.url.trim_start_matches("http://");
         let date = self.date();
         let signed = self.headers;
@@ -139,7 +139,7 @@ fn keys() -> Vec<AccessKey> {
     }]
 }
 
-async fn guarded() -> Server {
+async fn server_with_keys() -> Server {
     Server::start_with(Config {
         keys: keys(),
         ..Config::default()
@@ -148,20 +148,20 @@ async fn guarded() -> Server {
 }
 
 #[tokio::test]
-async fn good_signatures_pass() {
-    let server = guarded().await;
+async fn accepts_valid_signatures() {
+    let server = server_with_keys().await;
     // An offset of 0 comes twice. The second request finds the derived key in the cache.
     for ahead in [0, -600, 600, 0] {
-        let answer = Signing { ahead, ..GOOD }.send(&server).await;
-        assert_eq!(answer.status, 200, "{ahead} s: {}", answer.text);
+        let response = Signing { ahead, ..GOOD }.send(&server).await;
+        assert_eq!(response.status, 200, "{ahead} s: {}", response.text);
     }
 }
 
 #[tokio::test]
-async fn bad_signatures_are_refused_as_the_service_refuses() {
-    let server = guarded().await;
+async fn rejects_invalid_signatures() {
+    let server = server_with_keys().await;
     let invalid = "InvalidSignatureException";
-    for (signing, kind, words) in [
+    for (signing, kind, expected_message) in [
         (
             Signing {
                 secret: "other",
@@ -219,17 +219,17 @@ async fn bad_signatures_are_refused_as_the_service_refuses() {
             "Credential should be scoped to a valid region. ",
         ),
     ] {
-        let answer = signing.send(&server).await;
-        assert_eq!(answer.status, 400, "{}", answer.text);
-        let json = answer.json();
+        let response = signing.send(&server).await;
+        assert_eq!(response.status, 400, "{}", response.text);
+        let json = response.json();
         assert_eq!(json["__type"], format!("com.amazon.coral.service#{kind}"));
         let message = json["message"].as_str().expect("a message");
-        assert!(message.starts_with(words), "{message}");
+        assert!(message.starts_with(expected_message), "{message}");
     }
 }
 
 #[tokio::test]
-async fn signatures_are_held_against_the_time_that_most_nodes_have() {
+async fn checks_signature_dates_against_the_cluster_clock() {
     const AHEAD: i64 = 3600;
     let clock: Arc<WallClock> = Arc::default();
     clock.compare([AHEAD * 1000; 2]);
@@ -243,13 +243,13 @@ async fn signatures_are_held_against_the_time_that_most_nodes_have() {
         ahead: AHEAD,
         ..GOOD
     };
-    let answer = right.send(&server).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    let refused = GOOD.send(&server).await;
-    assert!(refused.text.contains("expired"), "{}", refused.text);
+    let response = right.send(&server).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    let error = GOOD.send(&server).await;
+    assert!(error.text.contains("expired"), "{}", error.text);
     // The client can correct its clock from the Date header.
-    let told = rfc2822::parse(refused.header("date")).expect("a date");
-    let ahead = told.timestamp().as_second() - Timestamp::now().as_second();
+    let reported = rfc2822::parse(error.header("date")).expect("a date");
+    let ahead = reported.timestamp().as_second() - Timestamp::now().as_second();
     assert!((AHEAD - 20..=AHEAD + 1).contains(&ahead), "{ahead} s");
 
     let config = kv::Config {
@@ -257,7 +257,7 @@ async fn signatures_are_held_against_the_time_that_most_nodes_have() {
         clock,
         ..kv::Config::default()
     };
-    let (address, _stop) = native(&server, config).await;
+    let (address, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&address, None).await);
     for (ahead, code) in [(AHEAD, Code::NotFound), (0, Code::Unauthenticated)] {
         let seconds = (Timestamp::now().as_second() + ahead).unsigned_abs();
@@ -266,27 +266,27 @@ async fn signatures_are_held_against_the_time_that_most_nodes_have() {
         let mut call = tonic::Request::new(get("k"));
         let signature = signature.parse().expect("ASCII");
         call.metadata_mut().insert("authorization", signature);
-        let refused = kv.get(call).await.expect_err("there is no table");
-        assert_eq!(refused.code(), code, "{refused:?}");
+        let error = kv.get(call).await.expect_err("there is no table");
+        assert_eq!(error.code(), code, "{error:?}");
     }
 }
 
 #[tokio::test]
-async fn nothing_is_unpacked_before_it_is_known_who_sent_it() {
-    let server = guarded().await;
+async fn authenticates_before_decompressing() {
+    let server = server_with_keys().await;
     let headers = [
         ("content-type", "application/x-amz-json-1.0"),
         ("x-amz-target", "DynamoDB_20120810.ListTables"),
         ("content-encoding", "gzip"),
     ];
-    let answer = server.raw(Method::POST, "/", &headers, "no gzip").await;
+    let response = server.raw(Method::POST, "/", &headers, "no gzip").await;
     let kind = "com.amazon.coral.service#MissingAuthenticationTokenException";
-    assert_eq!(answer.json()["__type"], kind);
+    assert_eq!(response.json()["__type"], kind);
 }
 
 #[tokio::test]
-async fn signatures_in_the_query_string_pass_too() {
-    let server = guarded().await;
+async fn accepts_signatures_in_the_query_string() {
+    let server = server_with_keys().await;
     let host = server.url.trim_start_matches("http://");
     let date = GOOD.date();
     let credential = format!("{}/{}", GOOD.id, GOOD.scope(&date)).replace('/', "%2F");
@@ -305,29 +305,33 @@ async fn signatures_in_the_query_string_pass_too() {
     ];
     for (signature, status) in [(signature.as_str(), 200), ("00", 400)] {
         let path = format!("/?{query}&X-Amz-Signature={signature}");
-        let answer = server.raw(Method::POST, &path, &headers, BODY).await;
-        assert_eq!(answer.status, status, "{}", answer.text);
+        let response = server.raw(Method::POST, &path, &headers, BODY).await;
+        assert_eq!(response.status, status, "{}", response.text);
     }
 }
 
 #[tokio::test]
 async fn the_host_and_the_operation_must_be_signed_exactly_once() {
-    let server = guarded().await;
-    for (headers, words) in [
+    let server = server_with_keys().await;
+    for (headers, message) in [
         ("x-amz-date;x-amz-target", "'Host' must be"),
         ("host;x-amz-date", "'X-Amz-Target' must be"),
         ("host;x-amz-date;x-amz-target;x-amz-target", "only once"),
         ("a;host;x-amz-date;x-amz-target;A", "only once"),
     ] {
-        let answer = Signing { headers, ..GOOD }.send(&server).await;
-        assert_eq!(answer.status, 400, "{headers}");
-        assert!(answer.text.contains(words), "{headers}: {}", answer.text);
+        let response = Signing { headers, ..GOOD }.send(&server).await;
+        assert_eq!(response.status, 400, "{headers}");
+        assert!(
+            response.text.contains(message),
+            "{headers}: {}",
+            response.text
+        );
     }
 }
 
 #[tokio::test]
 async fn a_wrong_signature_gets_a_short_error_however_large_the_signed_headers_are() {
-    let server = guarded().await;
+    let server = server_with_keys().await;
     let date = GOOD.date();
     let large = "x".repeat(30_000);
     for repetitions in [1, 10_000] {
@@ -343,9 +347,9 @@ async fn a_wrong_signature_gets_a_short_error_however_large_the_signed_headers_a
             ("authorization", &authorization),
             ("a", &large),
         ];
-        let answer = server.raw(Method::POST, "/", &headers, BODY).await;
-        assert!(answer.text.contains("SignatureException"));
-        assert!(answer.text.len() < 5_000, "{} bytes", answer.text.len());
+        let response = server.raw(Method::POST, "/", &headers, BODY).await;
+        assert!(response.text.contains("SignatureException"));
+        assert!(response.text.len() < 5_000, "{} bytes", response.text.len());
     }
 }
 
@@ -382,12 +386,12 @@ async fn a_web_origin_must_be_listed_unless_requests_are_signed() {
             ("x-amz-date", "20300101T000000Z"),
             ("authorization", ANY_SIGNATURE),
         ];
-        let answer = server.raw(Method::POST, "/", &headers, BODY).await;
+        let response = server.raw(Method::POST, "/", &headers, BODY).await;
         let expected = if has_keys && status == 200 {
             400
         } else {
             status
         };
-        assert_eq!(answer.status, expected, "{case}: {}", answer.text);
+        assert_eq!(response.status, expected, "{case}: {}", response.text);
     }
 }

@@ -23,10 +23,10 @@ async fn batches_write_and_read_several_tables() {
         },
         "ReturnConsumedCapacity": "TOTAL",
     });
-    let answer = server.call("BatchWriteItem", write).await;
-    assert_eq!(answer["UnprocessedItems"], json!({}));
+    let response = server.call("BatchWriteItem", write).await;
+    assert_eq!(response["UnprocessedItems"], json!({}));
     assert_eq!(
-        answer["ConsumedCapacity"][0],
+        response["ConsumedCapacity"][0],
         json!({"CapacityUnits": 2.0, "TableName": "hash"})
     );
     let delete = json!({"RequestItems": {"hash": [{"DeleteRequest": {"Key": {"a": {"S": "q"}}}}]}});
@@ -38,9 +38,9 @@ async fn batches_write_and_read_several_tables() {
         },
         "ReturnConsumedCapacity": "TOTAL",
     });
-    let answer = server.call("BatchGetItem", read).await;
+    let response = server.call("BatchGetItem", read).await;
     assert_eq!(
-        answer,
+        response,
         json!({
             "Responses": {"hash": [{"a": {"S": "p"}}], "range": [{"a": {"S": "r"}, "b": {"N": "1"}}]},
             "UnprocessedKeys": {},
@@ -53,24 +53,24 @@ async fn batches_write_and_read_several_tables() {
 }
 
 #[tokio::test]
-async fn what_finds_no_room_is_given_back() {
+async fn returns_throttled_writes_as_unprocessed() {
     let server = Server::start().await;
     server.hash_table().await;
     server.database.throttles.store(true, Ordering::Relaxed);
     let mut left = json!({"hash": (0..10).map(|i| put(&i.to_string())).collect::<Vec<_>>()});
     let mut rounds = 0;
     while left != json!({}) {
-        let answer = server
+        let response = server
             .call_text("BatchWriteItem", &json!({"RequestItems": left}).to_string())
             .await;
         rounds += 1;
-        assert!(rounds < 100, "never done: {}", answer.text);
-        if answer.status == 200 {
-            left = answer.json()["UnprocessedItems"].clone();
+        assert!(rounds < 100, "never done: {}", response.text);
+        if response.status == 200 {
+            left = response.json()["UnprocessedItems"].clone();
         } else {
             // Every write in the batch was throttled.
             assert_eq!(
-                answer.json()["__type"],
+                response.json()["__type"],
                 "com.amazon.coral.availability#ThrottlingException"
             );
         }
@@ -83,17 +83,17 @@ async fn what_finds_no_room_is_given_back() {
 }
 
 #[tokio::test]
-async fn what_a_transaction_has_prepared_is_given_back() {
+async fn returns_conflicting_writes_as_unprocessed() {
     let server = Server::start().await;
     server.hash_table().await;
-    *server.database.refuses.lock() = Some(Error::Conflict { same_token: false });
+    *server.database.write_error.lock() = Some(Error::Conflict { same_token: false });
     let writes = json!({"hash": [put("x"), put("y")]});
-    let answer = server.call("BatchWriteItem", json!({"RequestItems": writes}));
-    assert_eq!(answer.await["UnprocessedItems"], writes);
+    let response = server.call("BatchWriteItem", json!({"RequestItems": writes}));
+    assert_eq!(response.await["UnprocessedItems"], writes);
 }
 
 #[tokio::test]
-async fn an_answer_holds_16_mib() {
+async fn limits_a_batch_response_to_16_mib() {
     let server = Server::start().await;
     server.hash_table().await;
     let mut keys = Vec::new();
@@ -105,12 +105,12 @@ async fn an_answer_holds_16_mib() {
         keys.push(json!({"a": {"S": i.to_string()}}));
     }
     let read = json!({"RequestItems": {"hash": {"Keys": keys, "ConsistentRead": true}}});
-    let answer = server.call("BatchGetItem", read).await;
+    let response = server.call("BatchGetItem", read).await;
     assert_eq!(
-        answer["Responses"]["hash"].as_array().map(Vec::len),
+        response["Responses"]["hash"].as_array().map(Vec::len),
         Some(41)
     );
-    let left = &answer["UnprocessedKeys"]["hash"];
+    let left = &response["UnprocessedKeys"]["hash"];
     assert_eq!(
         left["Keys"],
         json!([{"a": {"S": "41"}}, {"a": {"S": "42"}}, {"a": {"S": "43"}}, {"a": {"S": "44"}}])
@@ -119,23 +119,25 @@ async fn an_answer_holds_16_mib() {
 }
 
 #[tokio::test]
-async fn bad_batches_do_nothing() {
+async fn invalid_batches_have_no_effect() {
     let server = Server::start().await;
     server.hash_table().await;
     let twice = json!({"RequestItems": {"hash": [put("p"), {"DeleteRequest": {"Key": {"a": {"S": "p"}}}}]}});
-    let words = "Provided list of item keys contains duplicates";
-    server.invalid("BatchWriteItem", twice, words).await;
+    let message = "Provided list of item keys contains duplicates";
+    server
+        .assert_invalid("BatchWriteItem", twice, message)
+        .await;
     let keys = json!([{"a": {"S": "p"}}, {"a": {"S": "p"}}]);
     server
-        .invalid(
+        .assert_invalid(
             "BatchGetItem",
             json!({"RequestItems": {"hash": {"Keys": keys}}}),
-            words,
+            message,
         )
         .await;
     let empty = "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes";
     server
-        .invalid(
+        .assert_invalid(
             "BatchWriteItem",
             json!({"RequestItems": {"hash": [put("p"), {}]}}),
             empty,
@@ -145,7 +147,7 @@ async fn bad_batches_do_nothing() {
     let many: Vec<_> = (0..100).map(key).collect();
     let over = json!({"RequestItems": {"hash": {"Keys": many}, "hash2": {"Keys": [key(100)]}}});
     server
-        .invalid(
+        .assert_invalid(
             "BatchGetItem",
             over,
             "Too many items requested for the BatchGetItem call",
@@ -157,7 +159,7 @@ async fn bad_batches_do_nothing() {
 
 /// Recorded by paritysuite/dynamodb-conformance, `error-messages/batchGetItem`.
 #[tokio::test]
-async fn a_batch_mixes_no_expressions_with_what_was_before_them() {
+async fn rejects_expressions_mixed_with_legacy_parameters() {
     let server = Server::start().await;
     server.hash_table().await;
     server.range_table().await;
@@ -165,6 +167,6 @@ async fn a_batch_mixes_no_expressions_with_what_was_before_them() {
         "hash": {"Keys": [{"a": {"S": "p"}}], "ProjectionExpression": "a"},
         "range": {"Keys": [{"a": {"S": "r"}, "b": {"N": "1"}}], "AttributesToGet": ["a"]},
     }});
-    let words = "Can not use both expression and non-expression parameters in the same request: Non-expression parameters: {AttributesToGet} Expression parameters: {ProjectionExpression}";
-    server.invalid("BatchGetItem", read, words).await;
+    let message = "Can not use both expression and non-expression parameters in the same request: Non-expression parameters: {AttributesToGet} Expression parameters: {ProjectionExpression}";
+    server.assert_invalid("BatchGetItem", read, message).await;
 }

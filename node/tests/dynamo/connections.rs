@@ -37,7 +37,7 @@ use crate::support::{ANY_SIGNATURE, Server, target};
 const LONG: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn odd_requests_hear_what_the_service_says() {
+async fn malformed_requests_get_dynamodb_errors() {
     let server = Server::start().await;
     let no_operation = "<UnknownOperationException/>\n";
     let json_type = ("content-type", "application/json");
@@ -53,13 +53,13 @@ async fn odd_requests_hear_what_the_service_says() {
             "hi",
         ),
     ] {
-        let answer = server.raw(method.clone(), "/", &headers, body).await;
+        let response = server.raw(method.clone(), "/", &headers, body).await;
         assert_eq!(
-            (answer.status, answer.text.as_str()),
+            (response.status, response.text.as_str()),
             (404, no_operation),
             "{method} {headers:?}"
         );
-        assert_eq!(answer.header("x-amz-crc32"), "3552371480");
+        assert_eq!(response.header("x-amz-crc32"), "3552371480");
     }
     let list = ("x-amz-target", "DynamoDB_20120810.ListTables");
     let unknown = "com.amazon.coral.service#UnknownOperationException";
@@ -137,12 +137,12 @@ async fn odd_requests_hear_what_the_service_says() {
             "3712057481",
         ),
     ] {
-        let answer = server.raw(Method::POST, path, &headers, body).await;
-        assert_eq!(answer.status, 400, "{headers:?} {path}");
-        assert_eq!(answer.json()["__type"], kind, "{headers:?} {path}");
-        assert_eq!(answer.header("x-amz-crc32"), crc, "{}", answer.text);
-        assert_eq!(answer.header("content-type"), "application/json");
-        let id = answer.header("x-amzn-requestid");
+        let response = server.raw(Method::POST, path, &headers, body).await;
+        assert_eq!(response.status, 400, "{headers:?} {path}");
+        assert_eq!(response.json()["__type"], kind, "{headers:?} {path}");
+        assert_eq!(response.header("x-amz-crc32"), crc, "{}", response.text);
+        assert_eq!(response.header("content-type"), "application/json");
+        let id = response.header("x-amzn-requestid");
         assert!(
             id.len() == 52
                 && id
@@ -185,13 +185,16 @@ async fn health_and_cors() {
 }
 
 #[tokio::test]
-async fn answers_are_typed_and_summed() {
+async fn responses_have_a_content_type_and_a_checksum() {
     let server = Server::start().await;
-    let answer = server.call_text("ListTables", "{}").await;
-    assert_eq!(answer.header("content-type"), "application/x-amz-json-1.0");
+    let response = server.call_text("ListTables", "{}").await;
     assert_eq!(
-        answer.header("x-amz-crc32"),
-        crc32fast::hash(answer.text.as_bytes()).to_string()
+        response.header("content-type"),
+        "application/x-amz-json-1.0"
+    );
+    assert_eq!(
+        response.header("x-amz-crc32"),
+        crc32fast::hash(response.text.as_bytes()).to_string()
     );
 }
 
@@ -199,8 +202,8 @@ async fn answers_are_typed_and_summed() {
 async fn requests_are_counted_by_operation_and_error() {
     let server = Server::start().await;
     server.call("ListTables", json!({})).await;
-    server.refused("ListTables", json!({"Limit": 0})).await;
-    server.refused("Nothing", json!({})).await;
+    server.call_err("ListTables", json!({"Limit": 0})).await;
+    server.call_err("Nothing", json!({})).await;
     let metrics = server.metrics();
     for line in [
         "dynamo_requests_total{operation=\"ListTables\"} 2",
@@ -217,13 +220,16 @@ async fn requests_are_counted_by_operation_and_error() {
 }
 
 #[tokio::test]
-async fn bodies_end_at_16_mib() {
+async fn limits_bodies_to_16_mib() {
     let server = Server::start().await;
-    let most = "a".repeat(16 * 1024 * 1024);
-    assert_eq!(server.raw(Method::POST, "/", &[], &most).await.status, 404);
+    let largest = "a".repeat(16 * 1024 * 1024);
+    assert_eq!(
+        server.raw(Method::POST, "/", &[], &largest).await.status,
+        404
+    );
     assert_eq!(
         server
-            .raw(Method::POST, "/", &[], &format!("{most}a"))
+            .raw(Method::POST, "/", &[], &format!("{largest}a"))
             .await
             .status,
         413
@@ -271,7 +277,7 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 /// Sends an HTTP/1.1 request and reads the start of its response.
 async fn exchange(stream: &mut TcpStream, operation: &str, body: &str) -> String {
     stream
-        .write_all(written(operation, body).as_bytes())
+        .write_all(request_text(operation, body).as_bytes())
         .await
         .expect("sent");
     let mut response = Vec::with_capacity(4096);
@@ -292,7 +298,7 @@ async fn bodies_that_are_held_back_do_not_starve_other_clients() {
                 .contains("200 OK")
         );
 
-        let request = written("ListTables", &" ".repeat(60_000));
+        let request = request_text("ListTables", &" ".repeat(60_000));
         let mut holders = Vec::new();
         for _ in 0..100 {
             let mut holder = TcpStream::connect(address).await.expect("connected");
@@ -363,7 +369,7 @@ async fn http2_streams_without_bodies_close_their_connection() {
         limits,
         ..kv::Config::default()
     };
-    let (grpc, _stop) = native(&server, config).await;
+    let (grpc, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&grpc, None).await);
     kv.put(put(10)).await.expect("a put");
     for address in [server.url.trim_start_matches("http://"), &grpc] {
@@ -393,7 +399,7 @@ async fn http2_streams_without_bodies_close_their_connection() {
 #[tokio::test]
 async fn a_grpc_message_is_limited_by_its_decoded_size() {
     let server = Server::start().await;
-    let (address, _stop) = native(&server, kv::Config::default()).await;
+    let (address, _stop) = start_grpc(&server, kv::Config::default()).await;
     let message = b"\x0a\x00".repeat(300_000);
     let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
     let request = Request::post(format!("http://{address}/ringkv.kv.v1.Kv/TransactWrite"));
@@ -415,7 +421,10 @@ async fn unread_responses_are_evicted_for_newer_ones() {
     let server = start_with_limits(limits).await;
     large_items(&server, 2).await;
     let scan = signed(&server, "Scan", r#"{"TableName": "hash"}"#);
-    let unread = deaf().request(scan).await.expect("the head of a response");
+    let unread = stalled_client()
+        .request(scan)
+        .await
+        .expect("the head of a response");
     assert!(metric("client_memory_bytes", "transfers") > 700_000);
     server.call("ListTables", json!({})).await;
 
@@ -436,7 +445,10 @@ async fn the_response_to_a_write_is_never_replaced_with_a_throttling_error() {
     let server = start_with_limits(limits).await;
     large_items(&server, 2).await;
     let scan = signed(&server, "Scan", r#"{"TableName": "hash"}"#);
-    let _unread = deaf().request(scan).await.expect("the head of a response");
+    let _unread = stalled_client()
+        .request(scan)
+        .await
+        .expect("the head of a response");
     let delete = json!({"TableName": "hash", "Key": {"a": {"S": "0"}}, "ReturnValues": "ALL_OLD"});
     assert_eq!(
         server.call("DeleteItem", delete).await["Attributes"]["a"]["S"],
@@ -445,7 +457,7 @@ async fn the_response_to_a_write_is_never_replaced_with_a_throttling_error() {
 }
 
 #[tokio::test]
-async fn whoever_reads_no_answer_loses_the_connection() {
+async fn closes_connections_with_unread_responses() {
     let unread_timeout = Duration::from_millis(100);
     let config = Config {
         unread_timeout,
@@ -457,34 +469,40 @@ async fn whoever_reads_no_answer_loses_the_connection() {
     // Each response is a megabyte, so only a few fit into the socket buffers.
     let address = server.url.trim_start_matches("http://");
     let mut client = TcpStream::connect(address).await.expect("connected");
-    let scan = written("Scan", r#"{"TableName": "hash"}"#);
+    let scan = request_text("Scan", r#"{"TableName": "hash"}"#);
     let sent = client.write_all(scan.repeat(32).as_bytes()).await;
     sent.expect("sent");
     let deadline = Instant::now() + LONG;
     // Empty lines are allowed between requests. Writing one fails once the connection is closed.
     while client.write_all(b"\r\n").await.is_ok() {
-        assert!(Instant::now() < deadline, "HTTP/1.1 is waited for");
+        assert!(
+            Instant::now() < deadline,
+            "the HTTP/1.1 connection was not closed"
+        );
         sleep(Duration::from_millis(10)).await;
     }
 
     // This HTTP/2 client responds to pings, but never opens its flow control window.
     let list = signed(&server, "ListTables", "{}");
-    let answer = deaf().request(list).await.expect("the head of an answer");
-    let ended = timeout(LONG, answer.into_body().collect()).await;
-    assert!(ended.expect("HTTP/2 is not waited for").is_err());
+    let response = stalled_client()
+        .request(list)
+        .await
+        .expect("the head of a response");
+    let ended = timeout(LONG, response.into_body().collect()).await;
+    assert!(ended.expect("the HTTP/2 connection is closed").is_err());
 
     let config = kv::Config {
         unread_timeout,
         ..kv::Config::default()
     };
-    let (address, _stop) = native(&server, config).await;
-    let mut deaf = KvClient::new(channel(&address, Some(0)).await);
-    let ended = timeout(LONG, deaf.get(get("0"))).await;
-    assert!(ended.expect("gRPC is not waited for").is_err());
+    let (address, _stop) = start_grpc(&server, config).await;
+    let mut stalled_client = KvClient::new(channel(&address, Some(0)).await);
+    let ended = timeout(LONG, stalled_client.get(get("0"))).await;
+    assert!(ended.expect("the gRPC connection is closed").is_err());
 }
 
 #[tokio::test]
-async fn a_scan_that_nobody_reads_holds_up_no_other_call() {
+async fn an_unread_scan_does_not_block_other_calls() {
     let server = Server::start().await;
     server.hash_table().await;
     large_items(&server, 16).await;
@@ -492,7 +510,7 @@ async fn a_scan_that_nobody_reads_holds_up_no_other_call() {
         in_flight_max: 1,
         ..kv::Config::default()
     };
-    let (address, _stop) = native(&server, config).await;
+    let (address, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&address, Some(65_535)).await);
     let scan = ScanRequest {
         table: "hash".into(),
@@ -502,7 +520,10 @@ async fn a_scan_that_nobody_reads_holds_up_no_other_call() {
     let deadline = Instant::now() + LONG;
     while let Err(status) = kv.get(get("0")).await {
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
-        assert!(Instant::now() < deadline, "the scan is still in the way");
+        assert!(
+            Instant::now() < deadline,
+            "the scan still blocks other calls"
+        );
     }
     let mut items = 0;
     while let Some(page) = pages.message().await.expect("a page") {
@@ -513,7 +534,7 @@ async fn a_scan_that_nobody_reads_holds_up_no_other_call() {
 
 /// On a socket that is not listening, every `accept` fails with an unexpected error.
 #[tokio::test]
-async fn no_failure_to_accept_ends_the_server() {
+async fn survives_accept_errors() {
     let flags = SocketFlags::NONBLOCK;
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None);
     let socket = std::net::TcpListener::from(socket.expect("a socket"));
@@ -523,7 +544,7 @@ async fn no_failure_to_accept_ends_the_server() {
     let config = Config::default();
     let mut serving = pin!(serve(listener, database, config, metrics, stop.clone()));
     let ended = timeout(Duration::from_millis(100), &mut serving).await;
-    assert!(ended.is_err(), "nobody is served any more");
+    assert!(ended.is_err(), "the server stopped");
     stop.cancel();
     serving.await;
 }
@@ -535,38 +556,38 @@ async fn too_many_requests_at_once_are_throttled() {
         ..Config::default()
     })
     .await;
-    let refused = server.refused("ListTables", json!({})).await;
-    assert_eq!(refused.0, "ThrottlingException");
+    let error = server.call_err("ListTables", json!({})).await;
+    assert_eq!(error.0, "ThrottlingException");
 }
 
 #[tokio::test]
-async fn silent_connections_are_closed() {
+async fn closes_idle_connections() {
     let config = Config {
         idle_timeout: Duration::from_millis(50),
         ..Config::default()
     };
     let server = Server::start_with(config).await;
     let address = server.url.trim_start_matches("http://").to_owned();
-    for said in [
+    for prefix in [
         &b""[..],
         b"PRI * HTTP/2.0\r\n",
         b"POST / HTTP/1.1\r\nHost: x\r\n",
     ] {
-        assert!(is_hung_up_on(&address, said).await, "{said:?}");
+        assert!(is_disconnected(&address, prefix).await, "{prefix:?}");
     }
 
     let config = kv::Config {
         opening_timeout: Duration::from_millis(50),
         ..kv::Config::default()
     };
-    let (address, _stop) = native(&server, config).await;
-    for said in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
-        assert!(is_hung_up_on(&address, said).await, "gRPC: {said:?}");
+    let (address, _stop) = start_grpc(&server, config).await;
+    for prefix in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
+        assert!(is_disconnected(&address, prefix).await, "gRPC: {prefix:?}");
     }
 }
 
 #[tokio::test]
-async fn an_old_connection_ends_behind_an_answer_and_no_request_with_it() {
+async fn closes_old_http1_connections_after_a_response() {
     let config = Config {
         connection_age: Duration::ZERO,
         ..Config::default()
@@ -575,33 +596,35 @@ async fn an_old_connection_ends_behind_an_answer_and_no_request_with_it() {
     let address = server.url.trim_start_matches("http://");
     // A pipelined request is not served, which the client learns from `Connection: close`.
     let mut client = TcpStream::connect(address).await.expect("connected");
-    let requests = written("ListTables", "{}").repeat(2);
+    let requests = request_text("ListTables", "{}").repeat(2);
     client.write_all(requests.as_bytes()).await.expect("sent");
-    let mut answers = String::new();
-    let ended = timeout(LONG, client.read_to_string(&mut answers)).await;
-    ended.expect("HTTP/1.1 goes on").expect("whole answers");
-    assert_eq!(answers.matches("HTTP/1.1 200").count(), 1, "{answers}");
-    assert!(answers.contains("connection: close\r\n"), "{answers}");
+    let mut responses = String::new();
+    let ended = timeout(LONG, client.read_to_string(&mut responses)).await;
+    ended
+        .expect("the HTTP/1.1 connection is closed")
+        .expect("complete responses");
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 1, "{responses}");
+    assert!(responses.contains("connection: close\r\n"), "{responses}");
 
     // An HTTP/2 response cannot tell the client to stop sending, so the connection stays open.
     let stream = TcpStream::connect(address).await.expect("connected");
-    let spoken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (mut client, connection) = spoken.expect("HTTP/2");
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+    let (mut client, connection) = handshake.expect("HTTP/2");
     tokio::spawn(connection);
     for _ in 0..10 {
         let request = signed(&server, "ListTables", "{}");
-        let answer = client.send_request(request).await;
-        assert_eq!(answer.expect("the connection goes on").status(), 200);
+        let response = client.send_request(request).await;
+        assert_eq!(response.expect("the connection stays open").status(), 200);
     }
 }
 
 /// If the connection were closed during calls, a tonic client would fail its next call.
 #[tokio::test]
-async fn no_age_ends_a_connection_over_grpc() {
+async fn grpc_connections_have_no_maximum_age() {
     let server = Server::start().await;
     server.hash_table().await;
     large_items(&server, 16).await;
-    let (address, _stop) = native(&server, kv::Config::default()).await;
+    let (address, _stop) = start_grpc(&server, kv::Config::default()).await;
     let mut kv = KvClient::new(channel(&address, Some(65_535)).await);
     let scan = ScanRequest {
         table: "hash".into(),
@@ -612,7 +635,7 @@ async fn no_age_ends_a_connection_over_grpc() {
     advance(Duration::from_secs(3600)).await;
     resume();
     for _ in 0..10 {
-        kv.get(get("0")).await.expect("the connection goes on");
+        kv.get(get("0")).await.expect("the connection stays open");
     }
     let mut items = 0;
     while let Some(page) = pages.message().await.expect("a page") {
@@ -622,7 +645,7 @@ async fn no_age_ends_a_connection_over_grpc() {
 }
 
 /// Starts the gRPC API on a free port with the same database. It stops when the guard is dropped.
-pub async fn native(server: &Server, config: kv::Config) -> (String, DropGuard) {
+pub async fn start_grpc(server: &Server, config: kv::Config) -> (String, DropGuard) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let metrics = Arc::new(Metrics::new(&mut Registry::default()));
@@ -640,7 +663,7 @@ pub async fn channel(address: &str, window: Option<u32>) -> Channel {
 }
 
 /// Returns an HTTP/2 client that receives response headers, but never accepts a body.
-fn deaf() -> Client<HttpConnector, Full<Bytes>> {
+fn stalled_client() -> Client<HttpConnector, Full<Bytes>> {
     Client::builder(TokioExecutor::new())
         .http2_only(true)
         .http2_initial_stream_window_size(0)
@@ -648,7 +671,7 @@ fn deaf() -> Client<HttpConnector, Full<Bytes>> {
 }
 
 /// Returns the HTTP/1.1 text of a request.
-fn written(operation: &str, body: &str) -> String {
+fn request_text(operation: &str, body: &str) -> String {
     format!(
         "POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-amz-json-1.0\r\nX-Amz-Target: {}\r\n\
          X-Amz-Date: 20300101T000000Z\r\nAuthorization: {ANY_SIGNATURE}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -707,10 +730,10 @@ pub fn get(key: &str) -> GetRequest {
     }
 }
 
-/// Returns whether the server closes the connection of a client that sends only `said`.
-async fn is_hung_up_on(address: &str, said: &[u8]) -> bool {
+/// Returns whether the server closes the connection of a client that sends only `prefix`.
+async fn is_disconnected(address: &str, prefix: &[u8]) -> bool {
     let mut stream = TcpStream::connect(address).await.expect("connected");
-    stream.write_all(said).await.expect("sent");
+    stream.write_all(prefix).await.expect("sent");
     let mut rest = Vec::new();
     let ended = stream.read_to_end(&mut rest);
     tokio::time::timeout(Duration::from_secs(10), ended)
@@ -725,7 +748,7 @@ async fn both_versions_of_http_are_served_on_one_port() {
         .http2_only(true)
         .build_http();
     let request = signed(&server, "DescribeEndpoints", "{}");
-    let response = client.request(request).await.expect("an answer");
+    let response = client.request(request).await.expect("a response");
     assert_eq!(response.version(), http::Version::HTTP_2);
     let body = response
         .into_body()
@@ -733,7 +756,7 @@ async fn both_versions_of_http_are_served_on_one_port() {
         .await
         .expect("a body")
         .to_bytes();
-    let answer: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+    let reply: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
     let address = server.url.trim_start_matches("http://");
-    assert_eq!(answer["Endpoints"][0]["Address"], address);
+    assert_eq!(reply["Endpoints"][0]["Address"], address);
 }

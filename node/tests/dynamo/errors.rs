@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::{Server, create};
 
 #[tokio::test]
-async fn wrong_types_are_told_first() {
+async fn reports_type_errors_first() {
     let server = Server::start().await;
     let map = "Unrecognized collection type java.util.Map<java.lang.String, com.amazonaws.dynamodb.v20120810.AttributeValue>";
     let cases: &[(&str, Value, &str)] = &[
@@ -121,22 +121,25 @@ async fn wrong_types_are_told_first() {
             map,
         ),
     ];
-    for (operation, body, words) in cases {
-        let refused = server.refused(operation, body.clone()).await;
+    for (operation, body, message) in cases {
+        let error = server.call_err(operation, body.clone()).await;
         assert_eq!(
-            refused,
-            ("SerializationException".into(), (*words).into()),
+            error,
+            ("SerializationException".into(), (*message).into()),
             "{operation} {body}"
         );
     }
-    let (_, words) = server
-        .refused("BatchWriteItem", json!({"RequestItems": {"a": 1}}))
+    let (_, message) = server
+        .call_err("BatchWriteItem", json!({"RequestItems": {"a": 1}}))
         .await;
-    assert!(words.starts_with("class sun.reflect.generics."), "{words}");
+    assert!(
+        message.starts_with("class sun.reflect.generics."),
+        "{message}"
+    );
 }
 
 #[tokio::test]
-async fn all_broken_constraints_are_told_together() {
+async fn reports_all_constraint_violations_together() {
     let server = Server::start().await;
     let null = |member: &str| {
         format!("Value null at '{member}' failed to satisfy constraint: Member must not be null")
@@ -246,36 +249,42 @@ async fn all_broken_constraints_are_told_together() {
     ];
     for (operation, body, violations) in cases {
         let plural = if violations.len() == 1 { "" } else { "s" };
-        let words = format!(
+        let message = format!(
             "{} validation error{plural} detected: {}",
             violations.len(),
             violations.join("; ")
         );
-        server.invalid(operation, body.clone(), &words).await;
+        server
+            .assert_invalid(operation, body.clone(), &message)
+            .await;
     }
     let early = "The parameter 'TableName' is required but was not present in the request";
-    server.invalid("DescribeTable", json!({}), early).await;
-    server.invalid("CreateTable", json!({}), early).await;
+    server
+        .assert_invalid("DescribeTable", json!({}), early)
+        .await;
+    server.assert_invalid("CreateTable", json!({}), early).await;
     let early = "TableName must be at least 3 characters long and at most 255 characters long";
     let short = json!({"GlobalTableName": "a;"});
-    server.invalid("DescribeGlobalTable", short, early).await;
+    server
+        .assert_invalid("DescribeGlobalTable", short, early)
+        .await;
     // The length comes first (ack-api-quirks, DDB-TABLE-457).
     let both = format!(
         "2 validation errors detected: Value 'a;' at 'tableName' failed to satisfy constraint: Member must have length greater than or equal to 3; Value 'a;' at 'tableName' failed to satisfy constraint: Member must satisfy regular expression pattern: {}",
         "[a-zA-Z0-9_.-]+"
     );
     server
-        .invalid("DescribeTable", json!({"TableName": "a;"}), &both)
+        .assert_invalid("DescribeTable", json!({"TableName": "a;"}), &both)
         .await;
     let index = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash/index/of_a";
-    let words = format!("1 validation error detected: Invalid resource type in '{index}'");
+    let message = format!("1 validation error detected: Invalid resource type in '{index}'");
     server
-        .invalid("DescribeTable", json!({"TableName": index}), &words)
+        .assert_invalid("DescribeTable", json!({"TableName": index}), &message)
         .await;
 }
 
 #[tokio::test]
-async fn what_the_newer_layer_finds_is_told_alone() {
+async fn the_newer_layer_reports_one_violation() {
     let server = Server::start().await;
     let at = |place: &str, constraint: &str| {
         format!(
@@ -333,13 +342,15 @@ async fn what_the_newer_layer_finds_is_told_alone() {
             at("RequestItems.abc.member.Keys", "length less than or equal to 100"),
         ),
     ];
-    for (operation, body, words) in cases {
-        server.invalid(operation, body.clone(), words).await;
+    for (operation, body, message) in cases {
+        server
+            .assert_invalid(operation, body.clone(), message)
+            .await;
     }
 }
 
 #[tokio::test]
-async fn meaning_is_checked_before_the_table() {
+async fn checks_semantics_before_the_table() {
     let server = Server::start().await;
     let one = json!({":v": {"S": "x"}});
     let cases: &[(&str, Value, &str)] = &[
@@ -434,14 +445,16 @@ async fn meaning_is_checked_before_the_table() {
             "Invalid ConditionExpression: An expression attribute value used in expression is not defined; attribute value: :w",
         ),
     ];
-    for (operation, body, words) in cases {
-        server.invalid(operation, body.clone(), words).await;
+    for (operation, body, message) in cases {
+        server
+            .assert_invalid(operation, body.clone(), message)
+            .await;
     }
 }
 
 /// The cases of paritysuite/dynamodb-conformance, `error-messages/valueLayers`.
 #[tokio::test]
-async fn values_are_told_of_in_the_words_of_the_operations_layer() {
+async fn value_errors_depend_on_the_validation_layer() {
     let server = Server::start().await;
     let numeric = "The parameter cannot be converted to a numeric value";
     let overflow =
@@ -499,7 +512,7 @@ async fn values_are_told_of_in_the_words_of_the_operations_layer() {
     ];
     for (value, current, older) in &cases {
         for (at, (operation, body)) in sent(value).into_iter().enumerate() {
-            let words = match at {
+            let message = match at {
                 0..3 => format!("1 validation error detected: {current}"),
                 3..6 => current.clone(),
                 6..9 => older.clone(),
@@ -507,13 +520,13 @@ async fn values_are_told_of_in_the_words_of_the_operations_layer() {
                     format!("ExpressionAttributeValues contains invalid value: {older} for key :v")
                 }
             };
-            server.invalid(operation, body, &words).await;
+            server.assert_invalid(operation, body, &message).await;
         }
     }
 }
 
 #[tokio::test]
-async fn the_table_comes_before_the_key() {
+async fn checks_the_table_before_the_key() {
     let server = Server::start().await;
     server.range_table().await;
     for (operation, body) in [
@@ -525,12 +538,12 @@ async fn the_table_comes_before_the_key() {
         ),
         ("Scan", json!({"TableName": "none"})),
     ] {
-        let refused = server.refused(operation, body).await;
+        let error = server.call_err(operation, body).await;
         let expected = (
             "ResourceNotFoundException".into(),
             "Requested resource not found".into(),
         );
-        assert_eq!(refused, expected, "{operation}");
+        assert_eq!(error, expected, "{operation}");
     }
     let mismatch = "The provided key element does not match the schema";
     for key in [
@@ -540,7 +553,7 @@ async fn the_table_comes_before_the_key() {
         json!({"a": {"S": "x"}, "b": {"N": "1"}, "c": {"N": "1"}}),
     ] {
         server
-            .invalid(
+            .assert_invalid(
                 "GetItem",
                 json!({"TableName": "range", "Key": key}),
                 mismatch,
@@ -549,7 +562,7 @@ async fn the_table_comes_before_the_key() {
     }
     let missing = "One or more parameter values were invalid: Missing the key b in the item";
     server
-        .invalid(
+        .assert_invalid(
             "PutItem",
             json!({"TableName": "range", "Item": {"a": {"S": "x"}}}),
             missing,
@@ -559,21 +572,23 @@ async fn the_table_comes_before_the_key() {
         "One or more parameter values were invalid: Type mismatch for key b expected: N actual: S";
     let item = json!({"a": {"S": "x"}, "b": {"S": "x"}});
     server
-        .invalid(
+        .assert_invalid(
             "PutItem",
             json!({"TableName": "range", "Item": item}),
             wrong,
         )
         .await;
     let batch = json!({"RequestItems": {"range": [{"PutRequest": {"Item": item}}]}});
-    server.invalid("BatchWriteItem", batch, mismatch).await;
+    server
+        .assert_invalid("BatchWriteItem", batch, mismatch)
+        .await;
     let update = json!({
         "TableName": "range",
         "Key": {"a": {"S": "x"}, "b": {"N": "1"}},
         "UpdateExpression": "REMOVE b",
     });
-    let words = "One or more parameter values were invalid: Cannot update attribute b. This attribute is part of the key";
-    server.invalid("UpdateItem", update, words).await;
+    let message = "One or more parameter values were invalid: Cannot update attribute b. This attribute is part of the key";
+    server.assert_invalid("UpdateItem", update, message).await;
 }
 
 /// Returns a value of `levels` nested maps.
@@ -583,26 +598,28 @@ fn deep(levels: usize) -> Value {
 
 /// The cases of paritysuite/dynamodb-conformance, `validation-ordering/deepRequests`.
 #[tokio::test]
-async fn bodies_may_be_nested_as_deep_as_they_like() {
+async fn rejects_deeply_nested_bodies_safely() {
     let server = Server::start().await;
     let nested = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";
     let item = |value: Value| json!({"TableName": "abc", "Item": {"a": {"S": "k"}, "d": value}});
     // Beyond 62 levels, the older layer reports the error, without an error count.
     let counted = format!("1 validation error detected: {nested}");
-    for (levels, words) in [(32, &*counted), (40, &counted), (63, nested), (100, nested)] {
-        server.invalid("PutItem", item(deep(levels)), words).await;
+    for (levels, message) in [(32, &*counted), (40, &counted), (63, nested), (100, nested)] {
+        server
+            .assert_invalid("PutItem", item(deep(levels)), message)
+            .await;
     }
     let operator = "1 validation error detected: Value 'XOR' at 'conditionalOperator' failed to satisfy constraint: Member must satisfy enum value set: [OR, AND]";
     let mut expecting = item(json!({"S": "x"}));
     expecting["Expected"] = json!({"a": {"Value": deep(100)}, "b": {"Exists": false}});
     expecting["ConditionalOperator"] = json!("XOR");
-    server.invalid("PutItem", expecting, operator).await;
+    server.assert_invalid("PutItem", expecting, operator).await;
     // A deep value is truncated in the error message.
     let put = json!({"PutRequest": {"Item": {"d": deep(100)}}});
     let named = json!({"RequestItems": {"a": [put]}});
-    let (name, words) = server.refused("BatchWriteItem", named).await;
+    let (name, message) = server.call_err("BatchWriteItem", named).await;
     assert_eq!(name, "ValidationException");
-    assert!(words.contains("'requestItems' failed"), "{words}");
+    assert!(message.contains("'requestItems' failed"), "{message}");
     let brackets = "[".repeat(1 << 20);
     for body in [
         brackets.clone(),
@@ -610,21 +627,24 @@ async fn bodies_may_be_nested_as_deep_as_they_like() {
         format!("{{\"TableName\":\"abc\",\"Item\":{{\"a\":{{\"L\":{brackets}"),
         "{\"Item\":{\"a\":".to_owned() + &"{\"M\":{\"a\":".repeat(1 << 17),
     ] {
-        let answer = server.call_text("PutItem", &body).await;
-        assert_eq!(answer.status, 400, "{}", answer.text);
-        let kind = answer.json()["__type"].as_str().expect("a type").to_owned();
+        let response = server.call_text("PutItem", &body).await;
+        assert_eq!(response.status, 400, "{}", response.text);
+        let kind = response.json()["__type"]
+            .as_str()
+            .expect("a type")
+            .to_owned();
         assert!(kind.ends_with("#SerializationException"), "{kind}");
     }
 }
 
 #[tokio::test]
-async fn a_transaction_finds_what_is_far_too_deep_after_names_and_expressions() {
+async fn transactions_report_extreme_nesting_last() {
     let server = Server::start().await;
     let nested = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";
     let put = |item: Value| json!({"Put": {"TableName": "abc", "Item": item}});
     let delete = |levels: usize, condition: &str| json!({"Delete": {"TableName": "abc", "Key": {"a": deep(levels)}, "ConditionExpression": condition}});
     let syntax = "Invalid ConditionExpression: Syntax error; token: \"=\", near: \"= = b\"";
-    for (one, words) in [
+    for (one, message) in [
         (
             put(json!({"a": {"S": "k"}, "": {"S": "x"}, "d": deep(100)})),
             "Empty attribute name",
@@ -639,14 +659,16 @@ async fn a_transaction_finds_what_is_far_too_deep_after_names_and_expressions() 
         (delete(40, "a = = b"), nested),
     ] {
         let request = json!({"TransactItems": [one]});
-        server.invalid("TransactWriteItems", request, words).await;
+        server
+            .assert_invalid("TransactWriteItems", request, message)
+            .await;
     }
 }
 
 #[tokio::test]
-async fn a_throttle_names_the_part_of_the_table_that_it_is_about() {
+async fn throttling_errors_name_the_table_or_index() {
     let server = Server::start().await;
-    let mut table = create("pressed", &[("a", "S"), ("b", "S")]);
+    let mut table = create("throttled", &[("a", "S"), ("b", "S")]);
     table["KeySchema"] = json!([{"AttributeName": "a", "KeyType": "HASH"}]);
     table["GlobalSecondaryIndexes"] = json!([{
         "IndexName": "by_b",
@@ -654,10 +676,10 @@ async fn a_throttle_names_the_part_of_the_table_that_it_is_about() {
         "Projection": {"ProjectionType": "ALL"},
     }]);
     server.call("CreateTable", table).await;
-    let put = json!({"TableName": "pressed", "Item": {"a": {"S": "k"}}}).to_string();
-    let of_table = "arn:aws:dynamodb:eu-test-1:000000000000:table/pressed";
+    let put = json!({"TableName": "throttled", "Item": {"a": {"S": "k"}}}).to_string();
+    let of_table = "arn:aws:dynamodb:eu-test-1:000000000000:table/throttled";
     let provisioned = json!({
-        "TableName": "pressed",
+        "TableName": "throttled",
         "BillingMode": "PROVISIONED",
         "ProvisionedThroughput": {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1},
         "GlobalSecondaryIndexUpdates": [{"Update": {
@@ -665,7 +687,7 @@ async fn a_throttle_names_the_part_of_the_table_that_it_is_about() {
             "ProvisionedThroughput": {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1},
         }}],
     });
-    for (update, exception, member, words) in [
+    for (update, exception, member, expected_message) in [
         (
             None,
             "com.amazon.coral.availability#ThrottlingException",
@@ -688,29 +710,29 @@ async fn a_throttle_names_the_part_of_the_table_that_it_is_about() {
         if let Some(update) = update {
             server.call("UpdateTable", update).await;
         }
-        for (part, words, reason, resource) in [
+        for (part, expected_message, reason, resource) in [
             (
                 Pressed::Item,
-                words[0],
+                expected_message[0],
                 "TableWriteKeyRangeThroughputExceeded",
                 of_table.to_owned(),
             ),
             (
                 Pressed::Index,
-                words[1],
+                expected_message[1],
                 "IndexWriteKeyRangeThroughputExceeded",
                 format!("{of_table}/index/by_b"),
             ),
         ] {
-            *server.database.refuses.lock() = Some(Error::Pressed(part));
-            let refused = server.call_text("PutItem", &put).await;
-            assert_eq!(refused.status, 400, "{part:?}");
-            let refused = refused.json();
-            assert_eq!(refused["__type"], exception, "{part:?}");
-            let message = refused["message"].as_str().expect("a message");
-            assert!(message.starts_with(words), "{message}");
+            *server.database.write_error.lock() = Some(Error::Pressed(part));
+            let error = server.call_text("PutItem", &put).await;
+            assert_eq!(error.status, 400, "{part:?}");
+            let error = error.json();
+            assert_eq!(error["__type"], exception, "{part:?}");
+            let message = error["message"].as_str().expect("a message");
+            assert!(message.starts_with(expected_message), "{message}");
             assert_eq!(
-                refused[member],
+                error[member],
                 json!([{"reason": reason, "resource": resource}])
             );
         }
@@ -718,7 +740,7 @@ async fn a_throttle_names_the_part_of_the_table_that_it_is_about() {
 }
 
 #[tokio::test]
-async fn a_scan_alone_tells_how_large_its_expression_is() {
+async fn only_scan_reports_the_expression_size() {
     let server = Server::start().await;
     server.range_table().await;
     let large = format!("{:4097}", "n = :n");
@@ -727,12 +749,12 @@ async fn a_scan_alone_tells_how_large_its_expression_is() {
         "TableName": "range", "Item": {"a": {"S": "x"}, "b": one}, "ConditionExpression": large,
         "ExpressionAttributeValues": {":n": one},
     });
-    let words = "Expression size has exceeded the maximum allowed size;";
+    let message = "Expression size has exceeded the maximum allowed size;";
     for (operation, request, expected) in [
         (
             "Scan",
             json!({"TableName": "range", "FilterExpression": large, "ExpressionAttributeValues": {":n": one}}),
-            format!("Invalid FilterExpression: {words} expression size: 4097"),
+            format!("Invalid FilterExpression: {message} expression size: 4097"),
         ),
         (
             "Query",
@@ -740,19 +762,19 @@ async fn a_scan_alone_tells_how_large_its_expression_is() {
                 "TableName": "range", "KeyConditionExpression": "a = :a", "FilterExpression": large,
                 "ExpressionAttributeValues": {":a": {"S": "x"}, ":n": one},
             }),
-            format!("Invalid FilterExpression: {words}"),
+            format!("Invalid FilterExpression: {message}"),
         ),
         (
             "TransactWriteItems",
             json!({"TransactItems": [{"Put": put}]}),
-            format!("Invalid ConditionExpression: {words}"),
+            format!("Invalid ConditionExpression: {message}"),
         ),
         (
             "PutItem",
             put,
-            format!("1 validation error detected: Invalid ConditionExpression: {words}"),
+            format!("1 validation error detected: Invalid ConditionExpression: {message}"),
         ),
     ] {
-        server.invalid(operation, request, &expected).await;
+        server.assert_invalid(operation, request, &expected).await;
     }
 }

@@ -6,19 +6,19 @@ use crate::support::Server;
 
 /// The request has a byte order mark, a duplicate member and a lone surrogate.
 #[tokio::test]
-async fn what_strict_parsers_refuse_is_read_as_the_service_reads_it() {
+async fn accepts_lenient_json_like_dynamodb() {
     let server = Server::start().await;
     server.hash_table().await;
     let put = r#"{"TableName": "none", "Item": {"a": {"S": "party \ud83c"}}, "TableName": "hash"}"#;
-    let answer = server.call_text("PutItem", &format!("\u{feff}{put}")).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    let response = server.call_text("PutItem", &format!("\u{feff}{put}")).await;
+    assert_eq!(response.status, 200, "{}", response.text);
     let key = json!({"a": {"S": "party ?"}});
     let get = json!({"TableName": "hash", "Key": key});
     assert_eq!(server.call("GetItem", get).await, json!({"Item": key}));
 }
 
 #[tokio::test]
-async fn an_item_of_all_types_comes_back() {
+async fn all_attribute_types_round_trip() {
     let server = Server::start().await;
     server.hash_table().await;
     let item = json!({
@@ -59,7 +59,7 @@ async fn an_item_of_all_types_comes_back() {
 }
 
 #[tokio::test]
-async fn updates_answer_with_what_was_asked_for() {
+async fn updates_honour_return_values() {
     let server = Server::start().await;
     server.hash_table().await;
     let put =
@@ -82,12 +82,13 @@ async fn updates_answer_with_what_was_asked_for() {
         ("ALL_OLD", whole("4")),
         ("ALL_NEW", whole("6")),
     ] {
-        let answer = server.call("UpdateItem", update(returns)).await;
-        assert_eq!(answer["Attributes"], expected, "{returns}");
+        let response = server.call("UpdateItem", update(returns)).await;
+        assert_eq!(response["Attributes"], expected, "{returns}");
     }
-    let made = json!({"TableName": "hash", "Key": {"a": {"S": "new"}}, "ReturnValues": "ALL_NEW"});
-    let answer = server.call("UpdateItem", made).await;
-    assert_eq!(answer, json!({"Attributes": {"a": {"S": "new"}}}));
+    let created =
+        json!({"TableName": "hash", "Key": {"a": {"S": "new"}}, "ReturnValues": "ALL_NEW"});
+    let response = server.call("UpdateItem", created).await;
+    assert_eq!(response, json!({"Attributes": {"a": {"S": "new"}}}));
 }
 
 #[tokio::test]
@@ -104,10 +105,10 @@ async fn conditions_guard_writes() {
         })
     };
     server.call("PutItem", put("5")).await;
-    let answer = server.call_text("PutItem", &put("4").to_string()).await;
-    assert_eq!(answer.status, 400);
+    let response = server.call_text("PutItem", &put("4").to_string()).await;
+    assert_eq!(response.status, 400);
     assert_eq!(
-        answer.json(),
+        response.json(),
         json!({
             "__type": "com.amazonaws.dynamodb.v20120810#ConditionalCheckFailedException",
             "message": "The conditional request failed",
@@ -115,10 +116,10 @@ async fn conditions_guard_writes() {
         })
     );
     let delete = |condition: &str| json!({"TableName": "hash", "Key": {"a": {"S": "k"}}, "ConditionExpression": condition, "ReturnValues": "ALL_OLD"});
-    let refused = server
-        .refused("DeleteItem", delete("attribute_exists(zz)"))
+    let error = server
+        .call_err("DeleteItem", delete("attribute_exists(zz)"))
         .await;
-    assert_eq!(refused.0, "ConditionalCheckFailedException");
+    assert_eq!(error.0, "ConditionalCheckFailedException");
     let deleted = server
         .call("DeleteItem", delete("attribute_exists(n)"))
         .await;
@@ -128,14 +129,14 @@ async fn conditions_guard_writes() {
 }
 
 #[tokio::test]
-async fn capacity_counts_started_units() {
+async fn rounds_capacity_up() {
     let server = Server::start().await;
     server.hash_table().await;
     let big = "x".repeat(5000);
     let put = json!({"TableName": "hash", "Item": {"a": {"S": "k"}, "v": {"S": big}}, "ReturnConsumedCapacity": "TOTAL"});
-    let answer = server.call("PutItem", put).await;
+    let response = server.call("PutItem", put).await;
     assert_eq!(
-        answer,
+        response,
         json!({"ConsumedCapacity": {"CapacityUnits": 5.0, "TableName": "hash"}})
     );
     let get = |consistent: bool| {
@@ -148,17 +149,17 @@ async fn capacity_counts_started_units() {
         })
     };
     for (consistent, units) in [(true, 2.0), (false, 1.0)] {
-        let answer = server.call("GetItem", get(consistent)).await;
+        let response = server.call("GetItem", get(consistent)).await;
         assert_eq!(
-            answer["ConsumedCapacity"],
+            response["ConsumedCapacity"],
             json!({"CapacityUnits": units, "TableName": "hash", "Table": {"CapacityUnits": units}})
         );
     }
     // The larger of the old and the new item is charged.
     let delete =
         json!({"TableName": "hash", "Key": {"a": {"S": "k"}}, "ReturnConsumedCapacity": "TOTAL"});
-    let answer = server.call("DeleteItem", delete).await;
-    assert_eq!(answer["ConsumedCapacity"]["CapacityUnits"], 5.0);
+    let response = server.call("DeleteItem", delete).await;
+    assert_eq!(response["ConsumedCapacity"]["CapacityUnits"], 5.0);
 }
 
 #[tokio::test]
@@ -169,7 +170,7 @@ async fn items_have_a_size_limit() {
     // The other names and values (a, k, b) take three bytes.
     server.call("PutItem", item(400 * 1024 - 3)).await;
     server
-        .invalid(
+        .assert_invalid(
             "PutItem",
             item(400 * 1024 - 2),
             "1 validation error detected: Item size has exceeded the maximum allowed size",
@@ -181,12 +182,12 @@ async fn items_have_a_size_limit() {
         "UpdateExpression": "SET c = :c",
         "ExpressionAttributeValues": {":c": {"S": "c"}},
     });
-    let words = "Item size to update has exceeded the maximum allowed size";
-    server.invalid("UpdateItem", grow, words).await;
+    let message = "Item size to update has exceeded the maximum allowed size";
+    server.assert_invalid("UpdateItem", grow, message).await;
 }
 
 #[tokio::test]
-async fn an_update_is_measured_by_its_statement_too() {
+async fn limits_the_size_of_update_expressions() {
     let server = Server::start().await;
     server.hash_table().await;
     // The expression counts 3 bytes, plus 19 and the name for SET. That exceeds the key and the
@@ -202,13 +203,13 @@ async fn an_update_is_measured_by_its_statement_too() {
         })
     };
     server.call("UpdateItem", update("u", largest)).await;
-    let words = "Item size to update has exceeded the maximum allowed size";
+    let message = "Item size to update has exceeded the maximum allowed size";
     server
-        .invalid("UpdateItem", update("u", largest + 1), words)
+        .assert_invalid("UpdateItem", update("u", largest + 1), message)
         .await;
     let mut failing = update("u", largest + 1);
     failing["ConditionExpression"] = json!("attribute_not_exists(a)");
-    server.invalid("UpdateItem", failing, words).await;
+    server.assert_invalid("UpdateItem", failing, message).await;
     let legacy = json!({
         "TableName": "hash",
         "Key": {"a": {"S": "v"}},
@@ -226,7 +227,7 @@ async fn an_update_is_measured_by_its_statement_too() {
 
 /// DynamoDB's limits on expressions do not apply to the legacy parameters.
 #[tokio::test]
-async fn an_update_without_an_expression_has_no_limit_of_one() {
+async fn legacy_parameters_ignore_expression_limits() {
     let server = Server::start().await;
     server.hash_table().await;
     let each = |value: fn(usize) -> Value| -> Value {
@@ -255,6 +256,6 @@ async fn an_update_without_an_expression_has_no_limit_of_one() {
         "Expected": each(|n| json!({"Value": {"N": n.to_string()}})),
         "ReturnValues": "ALL_OLD",
     });
-    let gone = server.call("DeleteItem", delete).await;
-    assert_eq!(gone["Attributes"], items[0]);
+    let deleted = server.call("DeleteItem", delete).await;
+    assert_eq!(deleted["Attributes"], items[0]);
 }

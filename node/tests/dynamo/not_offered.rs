@@ -15,26 +15,33 @@ fn with(mut body: Value, more: Value) -> Value {
     body
 }
 
-fn invalid(words: &str) -> String {
-    format!("One or more parameter values were invalid: {words}")
+fn invalid(message: &str) -> String {
+    format!("One or more parameter values were invalid: {message}")
 }
 
-async fn refused(server: &Server, operation: &str, body: Value, name: &str, words: &str) {
-    let expected = (name.to_owned(), words.to_owned());
+async fn assert_error(server: &Server, operation: &str, body: Value, name: &str, message: &str) {
+    let expected = (name.to_owned(), message.to_owned());
     assert_eq!(
-        server.refused(operation, body).await,
+        server.call_err(operation, body).await,
         expected,
         "{operation}"
     );
 }
 
-async fn not_offered(server: &Server, operation: &str, body: Value) {
-    let words = format!("The operation {operation} is not offered here");
-    refused(server, operation, body, "UnknownOperationException", &words).await;
+async fn assert_unsupported(server: &Server, operation: &str, body: Value) {
+    let message = format!("The operation {operation} is not offered here");
+    assert_error(
+        server,
+        operation,
+        body,
+        "UnknownOperationException",
+        &message,
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn what_is_off_or_absent_says_so() {
+async fn reports_disabled_features_and_missing_resources() {
     let server = Server::start().await;
     server.hash_table().await;
     let latest = json!({"UseLatestRestorableTime": true, "TargetTableName": "new"});
@@ -67,18 +74,18 @@ async fn what_is_off_or_absent_says_so() {
         ("DescribeBackup", json!({}), "ValidationException"),
         ("CreateVault", json!({}), "UnknownOperationException"),
     ] {
-        let (refused, _) = server.refused(operation, body).await;
-        assert_eq!(refused, name, "{operation}");
+        let (error, _) = server.call_err(operation, body).await;
+        assert_eq!(error, name, "{operation}");
     }
-    for (operation, body, answer) in [
+    for (operation, body, response) in [
         ("ListExports", json!({}), json!({"ExportSummaries": []})),
         ("ListImports", json!({}), json!({"ImportSummaryList": []})),
         ("ListGlobalTables", json!({}), json!({"GlobalTables": []})),
     ] {
-        assert_eq!(server.call(operation, body).await, answer, "{operation}");
+        assert_eq!(server.call(operation, body).await, response, "{operation}");
     }
     server
-        .invalid(
+        .assert_invalid(
             "ListBackups",
             json!({"Limit": 0, "BackupType": "x"}),
             "2 validation errors detected: Value '0' at 'limit' failed to satisfy constraint: Member must have value greater than or equal to 1; \
@@ -89,7 +96,7 @@ async fn what_is_off_or_absent_says_so() {
 
 /// The error must not say "unavailable", because Terraform would retry for minutes.
 #[tokio::test]
-async fn what_would_make_something_is_not_offered() {
+async fn rejects_creating_unsupported_resources() {
     let server = Server::start().await;
     server.hash_table().await;
     let stream = "arn:aws:kinesis:eu-test-1:000000000000:stream/abcdefghijklmnop";
@@ -108,14 +115,14 @@ async fn what_would_make_something_is_not_offered() {
             json!({"TableName": "hash", "StreamArn": stream}),
         ),
     ] {
-        not_offered(&server, operation, body).await;
+        assert_unsupported(&server, operation, body).await;
     }
     let off = recovery(json!({"PointInTimeRecoveryEnabled": false}));
     let off = server.call("UpdateContinuousBackups", off).await;
     let backups = &off["ContinuousBackupsDescription"];
     assert_eq!(backups["ContinuousBackupsStatus"], "ENABLED");
     server
-        .invalid(
+        .assert_invalid(
             "UpdateContinuousBackups",
             recovery(json!({"PointInTimeRecoveryEnabled": false, "RecoveryPeriodInDays": 7})),
             "Invalid Request: Cannot specify RecoveryPeriodInDays when disabling point-in-time recovery.",
@@ -124,11 +131,11 @@ async fn what_would_make_something_is_not_offered() {
 }
 
 #[tokio::test]
-async fn arns_of_what_is_not_there_are_told_apart() {
+async fn validates_arns_of_missing_resources() {
     let server = Server::start().await;
     server.hash_table().await;
     let none = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx";
-    for (operation, member, part, words) in [
+    for (operation, member, part, message) in [
         (
             "DescribeBackup",
             "BackupArn",
@@ -150,11 +157,20 @@ async fn arns_of_what_is_not_there_are_told_apart() {
         ),
     ] {
         for arn in [none.to_owned(), ARN.into(), format!("{ARN}/other/01")] {
-            server.invalid(operation, json!({member: arn}), words).await;
+            server
+                .assert_invalid(operation, json!({member: arn}), message)
+                .await;
         }
         let foreign = json!({member: format!("{FOREIGN}/{part}/01")});
-        let words = "Access is denied";
-        refused(&server, operation, foreign, "AccessDeniedException", words).await;
+        let message = "Access is denied";
+        assert_error(
+            &server,
+            operation,
+            foreign,
+            "AccessDeniedException",
+            message,
+        )
+        .await;
     }
     for wrong in [
         "aws:dynamodb:xx-fake-1",
@@ -162,13 +178,13 @@ async fn arns_of_what_is_not_there_are_told_apart() {
         "aws:s3:us-east-1",
     ] {
         let arn = format!("arn:{wrong}:000000000000:table/hash/backup/01");
-        let words = "Invalid Request: BackupArn is not valid";
+        let message = "Invalid Request: BackupArn is not valid";
         server
-            .invalid("DescribeBackup", json!({"BackupArn": arn}), words)
+            .assert_invalid("DescribeBackup", json!({"BackupArn": arn}), message)
             .await;
     }
     let export = format!("{ARN}/export/01");
-    for (arn, words) in [
+    for (arn, message) in [
         (
             export.clone(),
             format!("Export not found: Export not found: {export}"),
@@ -179,26 +195,26 @@ async fn arns_of_what_is_not_there_are_told_apart() {
         ),
     ] {
         let body = json!({"ExportArn": arn});
-        refused(
+        assert_error(
             &server,
             "DescribeExport",
             body,
             "ExportNotFoundException",
-            &words,
+            &message,
         )
         .await;
     }
 }
 
 #[tokio::test]
-async fn exports_are_checked_before_they_are_unavailable() {
+async fn validates_export_requests() {
     let server = Server::start().await;
     server.hash_table().await;
     let export = |more: Value| with(json!({"TableArn": ARN, "S3Bucket": "abc"}), more);
     let incremental = |times: Value| {
         export(json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": times}))
     };
-    for (body, words) in [
+    for (body, message) in [
         (
             export(json!({"TableArn": "hash"})),
             invalid("tableArn is not a valid ARN"),
@@ -236,10 +252,10 @@ async fn exports_are_checked_before_they_are_unavailable() {
             "Invalid Request: Invalid FilterSpecification: The specification can not be empty".into(),
         ),
     ] {
-        server.invalid("ExportTableToPointInTime", body, &words).await;
+        server.assert_invalid("ExportTableToPointInTime", body, &message).await;
     }
     // The table was created at 22:13:20.5, and the current time is 22:13:22.
-    for (body, words) in [
+    for (body, message) in [
         (export(json!({"ExportTime": -1})), "Export Time is invalid"),
         (
             incremental(json!({"ExportFromTime": 1_700_000_001, "ExportToTime": 1_700_000_060})),
@@ -255,9 +271,9 @@ async fn exports_are_checked_before_they_are_unavailable() {
         ),
     ] {
         let name = "InvalidExportTimeException";
-        refused(&server, "ExportTableToPointInTime", body, name, words).await;
+        assert_error(&server, "ExportTableToPointInTime", body, name, message).await;
     }
-    for (arn, name, words) in [
+    for (arn, name, message) in [
         (FOREIGN, "AccessDeniedException", "Access is denied".into()),
         (
             ELSEWHERE,
@@ -271,12 +287,12 @@ async fn exports_are_checked_before_they_are_unavailable() {
         ),
     ] {
         let body = export(json!({"TableArn": arn}));
-        refused(&server, "ExportTableToPointInTime", body, name, &words).await;
+        assert_error(&server, "ExportTableToPointInTime", body, name, &message).await;
     }
 }
 
 #[tokio::test]
-async fn imports_are_checked_before_they_are_refused() {
+async fn validates_import_requests() {
     let server = Server::start().await;
     server.hash_table().await;
     let import = |table: Value| {
@@ -295,7 +311,7 @@ async fn imports_are_checked_before_they_are_refused() {
     unpaid.as_object_mut().unwrap().remove("BillingMode");
     let token = "0123456789abcdef".repeat(7);
     let unknown = format!("Invalid Request: Provided nextToken is invalid: {token}");
-    for (operation, body, words) in [
+    for (operation, body, message) in [
         ("ListExports", json!({"NextToken": token}), &*unknown),
         ("ListImports", json!({"NextToken": token}), &unknown),
         (
@@ -319,28 +335,28 @@ async fn imports_are_checked_before_they_are_refused() {
             "One or more parameter values were invalid: ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED",
         ),
     ] {
-        server.invalid(operation, body, words).await;
+        server.assert_invalid(operation, body, message).await;
     }
-    not_offered(&server, "ImportTable", import(new())).await;
+    assert_unsupported(&server, "ImportTable", import(new())).await;
     let taken = import(create("hash", &[("a", "S")]));
-    let words = "Table already exists: hash";
-    refused(
+    let message = "Table already exists: hash";
+    assert_error(
         &server,
         "ImportTable",
         taken,
         "ResourceInUseException",
-        words,
+        message,
     )
     .await;
 }
 
 #[tokio::test]
-async fn restores_are_checked_before_they_are_unavailable() {
+async fn validates_restore_requests() {
     let server = Server::start().await;
     server.hash_table().await;
     let restore = |more: Value| with(json!({"TargetTableName": "new"}), more);
     let latest = |more: Value| with(restore(json!({"UseLatestRestorableTime": true})), more);
-    for (body, words) in [
+    for (body, message) in [
         (
             latest(json!({"SourceTableName": "none", "RestoreDateTime": 1})),
             "Invalid Request: Both RestoreDateTime and UseLatestRestorableTime cannot be set for point-in-time restore request.".to_owned(),
@@ -374,10 +390,10 @@ async fn restores_are_checked_before_they_are_unavailable() {
             "Invalid Request: sseSpecificationOverride must be provided for cross-region restores".into(),
         ),
     ] {
-        server.invalid("RestoreTableToPointInTime", body, &words).await;
+        server.assert_invalid("RestoreTableToPointInTime", body, &message).await;
     }
     let none = "arn:aws:dynamodb:eu-test-1:000000000000:table/none";
-    for (source, words) in [
+    for (source, message) in [
         (json!({"SourceTableName": "none"}), "Table not found: none"),
         (json!({"SourceTableArn": none}), "Table not found"),
         (
@@ -386,12 +402,12 @@ async fn restores_are_checked_before_they_are_unavailable() {
         ),
     ] {
         let name = "TableNotFoundException";
-        refused(
+        assert_error(
             &server,
             "RestoreTableToPointInTime",
             latest(source),
             name,
-            words,
+            message,
         )
         .await;
     }
@@ -406,7 +422,7 @@ async fn there_are_no_global_tables() {
     let old = invalid(
         "DynamoDB global tables version 2017.11.29 is not supported. We recommend using DynamoDB global tables version 2019.11.21, instead of version 2017.11.29 (Legacy).",
     );
-    for (operation, body, words) in [
+    for (operation, body, message) in [
         (
             "CreateGlobalTable",
             json!({"GlobalTableName": "none", "ReplicationGroup": group}),
@@ -428,14 +444,14 @@ async fn there_are_no_global_tables() {
             "One or more parameter values were invalid",
         ),
     ] {
-        server.invalid(operation, body, words).await;
+        server.assert_invalid(operation, body, message).await;
     }
     let absent = "Global table with name: 'hash' does not exist.";
-    let told = format!("Global table not found: {absent}");
+    let reported = format!("Global table not found: {absent}");
     let legacy = "GlobalTableNotFoundException";
     let hash = || json!({"GlobalTableName": "hash"});
-    for (operation, body, name, words) in [
-        ("DescribeGlobalTable", hash(), legacy, &*told),
+    for (operation, body, name, message) in [
+        ("DescribeGlobalTable", hash(), legacy, &*reported),
         ("DescribeGlobalTableSettings", hash(), legacy, absent),
         ("UpdateGlobalTableSettings", hash(), legacy, absent),
         (
@@ -457,16 +473,16 @@ async fn there_are_no_global_tables() {
             "Global table with name: 'none' does not exist.",
         ),
     ] {
-        refused(&server, operation, body, name, words).await;
+        assert_error(&server, operation, body, name, message).await;
     }
 }
 
 #[tokio::test]
-async fn empty_names_have_words_of_their_own() {
+async fn rejects_empty_names() {
     let server = Server::start().await;
     let short = "TableName must be at least 3 characters long and at most 255 characters long";
     let backup = format!("{ARN}/backup/01");
-    for (operation, body, words) in [
+    for (operation, body, message) in [
         ("DescribeGlobalTable", json!({"GlobalTableName": ""}), short),
         (
             "RestoreTableFromBackup",
@@ -484,6 +500,6 @@ async fn empty_names_have_words_of_their_own() {
             "Invalid TableArn: Invalid Table ARN",
         ),
     ] {
-        server.invalid(operation, body, words).await;
+        server.assert_invalid(operation, body, message).await;
     }
 }

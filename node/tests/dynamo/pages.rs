@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use crate::support::Server;
 
 /// Returns the sort keys of the items in a response.
-fn sorts(answer: &Value) -> Vec<i64> {
-    let items = answer["Items"].as_array().expect("items");
+fn sorts(response: &Value) -> Vec<i64> {
+    let items = response["Items"].as_array().expect("items");
     items
         .iter()
         .map(|item| {
@@ -21,7 +21,7 @@ fn sorts(answer: &Value) -> Vec<i64> {
         .collect()
 }
 
-async fn filled() -> Server {
+async fn populated_server() -> Server {
     let server = Server::start().await;
     server.range_table().await;
     for hash in ["x", "y", "z", "w"] {
@@ -47,7 +47,7 @@ fn query(condition: &str, values: Value) -> Value {
 
 #[tokio::test]
 async fn queries_find_ranges_of_sort_keys_in_order() {
-    let server = filled().await;
+    let server = populated_server().await;
     let number = |n: i64| json!({"N": n.to_string()});
     for (condition, values, expected) in [
         ("", json!({}), (-3..=6).collect::<Vec<_>>()),
@@ -62,8 +62,8 @@ async fn queries_find_ranges_of_sort_keys_in_order() {
             vec![-1, 0, 1],
         ),
     ] {
-        let answer = server.call("Query", query(condition, values.clone())).await;
-        assert_eq!(sorts(&answer), expected, "{condition}");
+        let response = server.call("Query", query(condition, values.clone())).await;
+        assert_eq!(sorts(&response), expected, "{condition}");
         let mut backwards = query(condition, values);
         backwards["ScanIndexForward"] = json!(false);
         let mut reversed = sorts(&server.call("Query", backwards).await);
@@ -73,8 +73,8 @@ async fn queries_find_ranges_of_sort_keys_in_order() {
 }
 
 #[tokio::test]
-async fn queries_go_on_from_the_last_key() {
-    let server = filled().await;
+async fn queries_resume_from_the_last_key() {
+    let server = populated_server().await;
     for forward in [true, false] {
         let mut request = query("", json!({}));
         request["Limit"] = json!(4);
@@ -82,19 +82,19 @@ async fn queries_go_on_from_the_last_key() {
         let mut found = Vec::new();
         let mut pages = 0;
         loop {
-            let answer = server.call("Query", request.clone()).await;
-            found.extend(sorts(&answer));
+            let response = server.call("Query", request.clone()).await;
+            found.extend(sorts(&response));
             pages += 1;
-            assert_eq!(answer["Count"], answer["ScannedCount"]);
-            if answer["LastEvaluatedKey"].is_null() {
+            assert_eq!(response["Count"], response["ScannedCount"]);
+            if response["LastEvaluatedKey"].is_null() {
                 break;
             }
             let last = found.last().expect("an item").to_string();
             assert_eq!(
-                answer["LastEvaluatedKey"],
+                response["LastEvaluatedKey"],
                 json!({"a": {"S": "x"}, "b": {"N": last}})
             );
-            request["ExclusiveStartKey"] = answer["LastEvaluatedKey"].clone();
+            request["ExclusiveStartKey"] = response["LastEvaluatedKey"].clone();
         }
         if !forward {
             found.reverse();
@@ -107,22 +107,22 @@ async fn queries_go_on_from_the_last_key() {
     }
     let mut outside = query("", json!({}));
     outside["ExclusiveStartKey"] = json!({"a": {"S": "y"}, "b": {"N": "1"}});
-    let words =
+    let message =
         "The provided starting key is outside query boundaries based on provided conditions";
-    server.invalid("Query", outside, words).await;
+    server.assert_invalid("Query", outside, message).await;
     let mut beside = query(" AND b > :l", json!({":l": {"N": "3"}}));
     beside["ExclusiveStartKey"] = json!({"a": {"S": "x"}, "b": {"N": "1"}});
-    let words = "The provided starting key does not match the range key predicate";
-    server.invalid("Query", beside, words).await;
+    let message = "The provided starting key does not match the range key predicate";
+    server.assert_invalid("Query", beside, message).await;
 }
 
 /// Nothing can follow an inclusive bound, so the page has no `LastEvaluatedKey`, and a query may
 /// not start after the bound (aws/aws-sdk-ruby issue 2456).
 #[tokio::test]
-async fn a_page_that_ends_with_an_included_bound_is_the_last() {
-    let server = filled().await;
+async fn a_page_that_reaches_an_inclusive_bound_is_the_last() {
+    let server = populated_server().await;
     let number = |n: i64| json!({"N": n.to_string()});
-    let asked = |condition: &str, values: &Value, forward: bool| {
+    let build_request = |condition: &str, values: &Value, forward: bool| {
         let mut request = query(condition, values.clone());
         request["ScanIndexForward"] = json!(forward);
         request
@@ -135,20 +135,20 @@ async fn a_page_that_ends_with_an_included_bound_is_the_last() {
         (" AND b >= :l", &low, false, 5),
         (" AND b <= :l", &high, true, -2),
     ] {
-        let mut request = asked(condition, values, forward);
+        let mut request = build_request(condition, values, forward);
         request["Limit"] = json!(2);
-        let answer = server.call("Query", request.clone()).await;
+        let response = server.call("Query", request.clone()).await;
         assert_eq!(
-            (answer["Count"].clone(), sorts(&answer).last()),
+            (response["Count"].clone(), sorts(&response).last()),
             (json!(2), Some(&bound))
         );
         assert!(
-            answer["LastEvaluatedKey"].is_null(),
-            "{condition}: {answer}"
+            response["LastEvaluatedKey"].is_null(),
+            "{condition}: {response}"
         );
         request["ExclusiveStartKey"] = json!({"a": {"S": "x"}, "b": number(bound)});
-        let words = "The provided starting key does not match the range key predicate";
-        server.invalid("Query", request, words).await;
+        let message = "The provided starting key does not match the range key predicate";
+        server.assert_invalid("Query", request, message).await;
     }
     // An exclusive bound or an equality still yields a LastEvaluatedKey.
     for (condition, values, forward) in [
@@ -156,41 +156,45 @@ async fn a_page_that_ends_with_an_included_bound_is_the_last() {
         (" AND b > :l", json!({":l": number(4)}), false),
         (" AND b = :l", json!({":l": number(1)}), true),
     ] {
-        let mut request = asked(condition, &values, forward);
+        let mut request = build_request(condition, &values, forward);
         request["Limit"] = json!(if condition.contains('=') { 1 } else { 2 });
-        let answer = server.call("Query", request.clone()).await;
-        let last = answer["LastEvaluatedKey"].clone();
-        assert!(last.is_object(), "{condition}: {answer}");
+        let response = server.call("Query", request.clone()).await;
+        let last = response["LastEvaluatedKey"].clone();
+        assert!(last.is_object(), "{condition}: {response}");
         request["ExclusiveStartKey"] = last;
         assert_eq!(server.call("Query", request).await["Count"], 0);
     }
 }
 
 #[tokio::test]
-async fn scans_and_queries_word_what_select_lacks_each_in_its_way() {
-    let server = filled().await;
-    let words = "Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES";
-    let mut asked = query("", json!({}));
-    asked["Select"] = json!("SPECIFIC_ATTRIBUTES");
-    let counted = format!("1 validation error detected: {words}");
-    server.invalid("Query", asked.clone(), &counted).await;
-    let scan = json!({"TableName": asked["TableName"], "Select": "SPECIFIC_ATTRIBUTES"});
-    server.invalid("Scan", scan, words).await;
+async fn select_errors_differ_between_scan_and_query() {
+    let server = populated_server().await;
+    let message = "Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES";
+    let mut request = query("", json!({}));
+    request["Select"] = json!("SPECIFIC_ATTRIBUTES");
+    let counted = format!("1 validation error detected: {message}");
+    server
+        .assert_invalid("Query", request.clone(), &counted)
+        .await;
+    let scan = json!({"TableName": request["TableName"], "Select": "SPECIFIC_ATTRIBUTES"});
+    server.assert_invalid("Scan", scan, message).await;
 }
 
 #[tokio::test]
-async fn filters_count_what_they_drop() {
-    let server = filled().await;
+async fn scanned_count_includes_filtered_items() {
+    let server = populated_server().await;
     let mut request = query("", json!({":t": {"BOOL": true}}));
     request["FilterExpression"] = json!("even = :t");
     request["ProjectionExpression"] = json!("b");
-    let answer = server.call("Query", request.clone()).await;
-    assert_eq!(answer["Count"], 5);
-    assert_eq!(answer["ScannedCount"], 10);
-    assert_eq!(answer["Items"][0], json!({"b": {"N": "-2"}}));
+    let response = server.call("Query", request.clone()).await;
+    assert_eq!(response["Count"], 5);
+    assert_eq!(response["ScannedCount"], 10);
+    assert_eq!(response["Items"][0], json!({"b": {"N": "-2"}}));
     request["Select"] = json!("COUNT");
-    let words = "1 validation error detected: Cannot specify the ProjectionExpression when choosing to get only the Count";
-    server.invalid("Query", request.clone(), words).await;
+    let message = "1 validation error detected: Cannot specify the ProjectionExpression when choosing to get only the Count";
+    server
+        .assert_invalid("Query", request.clone(), message)
+        .await;
     request
         .as_object_mut()
         .expect("an object")
@@ -206,21 +210,24 @@ async fn filters_count_what_they_drop() {
         })
     );
     request["FilterExpression"] = json!("b = :t");
-    let words =
+    let message =
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: b";
-    server.invalid("Query", request, words).await;
+    server.assert_invalid("Query", request, message).await;
 }
 
 /// See `ConsumedCapacity` in DynamoDB's API reference.
 #[tokio::test]
-async fn a_table_that_is_named_by_its_arn_is_told_of_by_that() {
-    let server = filled().await;
+async fn consumed_capacity_repeats_the_table_arn() {
+    let server = populated_server().await;
     let arn = "arn:aws:dynamodb:eu-test-1:000000000000:table/range";
-    for (operation, mut asked) in [("Query", query("", json!({}))), ("Scan", json!({}))] {
-        asked["TableName"] = json!(arn);
-        asked["ReturnConsumedCapacity"] = json!("TOTAL");
-        let answer = server.call(operation, asked).await;
-        assert_eq!(answer["ConsumedCapacity"]["TableName"], arn, "{operation}");
+    for (operation, mut request) in [("Query", query("", json!({}))), ("Scan", json!({}))] {
+        request["TableName"] = json!(arn);
+        request["ReturnConsumedCapacity"] = json!("TOTAL");
+        let response = server.call(operation, request).await;
+        assert_eq!(
+            response["ConsumedCapacity"]["TableName"], arn,
+            "{operation}"
+        );
     }
 }
 
@@ -228,24 +235,24 @@ async fn a_table_that_is_named_by_its_arn_is_told_of_by_that() {
 async fn scan(server: &Server, mut request: Value) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     loop {
-        let answer = server.call("Scan", request.clone()).await;
-        for item in answer["Items"].as_array().expect("items") {
+        let response = server.call("Scan", request.clone()).await;
+        for item in response["Items"].as_array().expect("items") {
             let text = |value: &Value| value.as_str().expect("a string").to_owned();
             assert!(
                 found.insert((text(&item["a"]["S"]), text(&item["b"]["N"]))),
                 "twice: {item}"
             );
         }
-        if answer["LastEvaluatedKey"].is_null() {
+        if response["LastEvaluatedKey"].is_null() {
             return found;
         }
-        request["ExclusiveStartKey"] = answer["LastEvaluatedKey"].clone();
+        request["ExclusiveStartKey"] = response["LastEvaluatedKey"].clone();
     }
 }
 
 #[tokio::test]
 async fn scans_find_everything_once() {
-    let server = filled().await;
+    let server = populated_server().await;
     for limit in [1, 3, 7, 40, 100] {
         let found = scan(&server, json!({"TableName": "range", "Limit": limit})).await;
         assert_eq!(found.len(), 40, "limit {limit}");
@@ -276,7 +283,7 @@ async fn a_page_ends_after_a_mebibyte() {
             .call("PutItem", json!({"TableName": "range", "Item": item}))
             .await;
     }
-    let answer = server.call("Query", query("", json!({}))).await;
-    assert_eq!(answer["Count"], 3);
-    assert_eq!(answer["LastEvaluatedKey"]["b"], json!({"N": "2"}));
+    let response = server.call("Query", query("", json!({}))).await;
+    assert_eq!(response["Count"], 3);
+    assert_eq!(response["LastEvaluatedKey"]["b"], json!({"N": "2"}));
 }

@@ -46,7 +46,7 @@ fn put(policy: &str) -> Value {
 }
 
 /// Starts a server with the keys of two accounts. The owner's account has the table `hash`.
-async fn guarded() -> Server {
+async fn server_with_keys() -> Server {
     let key = |id: &str, account: &str| AccessKey {
         id: id.into(),
         secret: GOOD.secret.into(),
@@ -65,25 +65,30 @@ async fn guarded() -> Server {
     let mut new = create("hash", &[("a", "S")]);
     new["StreamSpecification"] =
         json!({"StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES"});
-    done(&server, &OWNER, "CreateTable", new).await;
+    call_ok(&server, &OWNER, "CreateTable", new).await;
     server
 }
 
 /// Calls an operation and expects it to succeed.
-async fn done(server: &Server, who: &Signing, operation: &str, body: Value) -> Value {
-    let answer = who.call(server, operation, &body.to_string()).await;
-    assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
-    match answer.text.is_empty() {
+async fn call_ok(server: &Server, caller: &Signing, operation: &str, body: Value) -> Value {
+    let response = caller.call(server, operation, &body.to_string()).await;
+    assert_eq!(response.status, 200, "{operation}: {}", response.text);
+    match response.text.is_empty() {
         true => Value::Null,
-        false => answer.json(),
+        false => response.json(),
     }
 }
 
 /// Calls an operation and expects it to fail. Returns the exception's name and message.
-async fn refused(server: &Server, who: &Signing, operation: &str, body: Value) -> (String, String) {
-    let answer = who.call(server, operation, &body.to_string()).await;
-    assert_eq!(answer.status, 400, "{operation}: {}", answer.text);
-    let json = answer.json();
+async fn call_err(
+    server: &Server,
+    caller: &Signing,
+    operation: &str,
+    body: Value,
+) -> (String, String) {
+    let response = caller.call(server, operation, &body.to_string()).await;
+    assert_eq!(response.status, 400, "{operation}: {}", response.text);
+    let json = response.json();
     let kind = json["__type"].as_str().expect("a type");
     let message = json["message"].as_str().or(json["Message"].as_str());
     (
@@ -94,7 +99,7 @@ async fn refused(server: &Server, who: &Signing, operation: &str, body: Value) -
 
 async fn owner_puts(server: &Server, statements: Value) {
     let body = json!({"ResourceArn": OWNED, "Policy": policy(statements)});
-    done(server, &OWNER, "PutResourcePolicy", body).await;
+    call_ok(server, &OWNER, "PutResourcePolicy", body).await;
 }
 
 #[tokio::test]
@@ -105,33 +110,33 @@ async fn a_policy_is_kept_until_it_is_deleted() {
         denying("dynamodb:DeleteTable"),
         denying("dynamodb:UpdateTable"),
     );
-    let made = server.call("PutResourcePolicy", put(&first)).await;
-    let revision = made["RevisionId"].as_str().expect("a revision");
+    let created = server.call("PutResourcePolicy", put(&first)).await;
+    let revision = created["RevisionId"].as_str().expect("a revision");
     assert_eq!(revision.len(), 13, "milliseconds since 1970: {revision}");
     let got = server.call("GetResourcePolicy", json!({"ResourceArn": ARN}));
     assert_eq!(
         got.await,
-        json!({"Policy": first, "RevisionId": made["RevisionId"]})
+        json!({"Policy": first, "RevisionId": created["RevisionId"]})
     );
     let again = server.call("PutResourcePolicy", put(&first)).await;
-    assert_eq!(again, made, "the same document is the same revision");
+    assert_eq!(again, created, "the same document is the same revision");
     let mut next = put(&second);
-    next["ExpectedRevisionId"] = made["RevisionId"].clone();
+    next["ExpectedRevisionId"] = created["RevisionId"].clone();
     let changed = server.call("PutResourcePolicy", next).await;
-    assert_ne!(changed, made);
-    let gone = server.call("DeleteResourcePolicy", json!({"ResourceArn": ARN}));
-    assert_eq!(gone.await, changed);
+    assert_ne!(changed, created);
+    let deleted = server.call("DeleteResourcePolicy", json!({"ResourceArn": ARN}));
+    assert_eq!(deleted.await, changed);
     let none = server.call("DeleteResourcePolicy", json!({"ResourceArn": ARN}));
     assert_eq!(none.await, json!({}));
     let (name, message) = server
-        .refused("GetResourcePolicy", json!({"ResourceArn": ARN}))
+        .call_err("GetResourcePolicy", json!({"ResourceArn": ARN}))
         .await;
     assert_eq!(name, "PolicyNotFoundException");
     assert_eq!(message, format!("{NOT_FOUND} {ARN}"));
 }
 
 #[tokio::test]
-async fn a_policy_that_says_the_same_is_the_same() {
+async fn equivalent_policies_share_a_revision() {
     let server = Server::start().await;
     server.hash_table().await;
     let canonical = format!(
@@ -144,12 +149,12 @@ async fn a_policy_that_says_the_same_is_the_same() {
         ARN,
     );
     one["Sid"] = json!("one");
-    let made = server
+    let created = server
         .call("PutResourcePolicy", put(&policy(one.clone())))
         .await;
     let pretty = json!({"Version": "2012-10-17", "Statement": [one]});
     for same in [format!("{pretty:#}"), canonical.clone()] {
-        assert_eq!(server.call("PutResourcePolicy", put(&same)).await, made);
+        assert_eq!(server.call("PutResourcePolicy", put(&same)).await, created);
         let got = server.call("GetResourcePolicy", json!({"ResourceArn": ARN}));
         assert_eq!(got.await["Policy"], json!(canonical));
     }
@@ -157,7 +162,7 @@ async fn a_policy_that_says_the_same_is_the_same() {
     // returned as the same text.
     let without = canonical.replace(r#""Version":"2012-10-17","#, "");
     let with = canonical.replace("2012", "2008");
-    let mut last = made;
+    let mut last = created;
     for sent in [&without, &with] {
         let next = server.call("PutResourcePolicy", put(sent)).await;
         assert_ne!(next, last);
@@ -168,26 +173,26 @@ async fn a_policy_that_says_the_same_is_the_same() {
 }
 
 #[tokio::test]
-async fn nobody_lets_in_everyone() {
+async fn rejects_public_policies() {
     let server = Server::start().await;
     server.hash_table().await;
-    let words = "Resource-based policy grants unbounded access in one or more elements. Please revise the policy to ensure least-privilege form of access";
+    let message = "Resource-based policy grants unbounded access in one or more elements. Please revise the policy to ensure least-privilege form of access";
     for everyone in [json!("*"), json!({"AWS": "*"})] {
         let mut open = statement("Allow", everyone, json!("dynamodb:GetItem"), ARN);
         let document = policy(open.clone());
         server
-            .invalid("PutResourcePolicy", put(&document), words)
+            .assert_invalid("PutResourcePolicy", put(&document), message)
             .await;
         let mut new = create("open", &[("a", "S")]);
         new["ResourcePolicy"] = json!(document);
-        server.invalid("CreateTable", new, words).await;
+        server.assert_invalid("CreateTable", new, message).await;
         open["Condition"] = json!({"StringEquals": {"aws:PrincipalAccount": "222222222222"}});
         server.call("PutResourcePolicy", put(&policy(open))).await;
     }
 }
 
 #[tokio::test]
-async fn another_revision_than_the_expected_one_is_refused() {
+async fn rejects_a_revision_mismatch() {
     let server = Server::start().await;
     server.hash_table().await;
     let document = denying("dynamodb:DeleteTable");
@@ -201,21 +206,26 @@ async fn another_revision_than_the_expected_one_is_refused() {
         "{NOT_FOUND} Requested update for policy with revision id 7, but table hash has no associated policy."
     );
     assert_eq!(
-        server.refused("PutResourcePolicy", expecting("7")).await,
+        server.call_err("PutResourcePolicy", expecting("7")).await,
         not_found(none.clone())
     );
     let delete = json!({"ResourceArn": ARN, "ExpectedRevisionId": "7"});
     assert_eq!(
-        server.refused("DeleteResourcePolicy", delete.clone()).await,
+        server
+            .call_err("DeleteResourcePolicy", delete.clone())
+            .await,
         not_found(none)
     );
-    let made = server
+    let created = server
         .call("PutResourcePolicy", expecting("NO_POLICY"))
         .await;
-    let revision = made["RevisionId"].as_str().expect("a revision").to_owned();
+    let revision = created["RevisionId"]
+        .as_str()
+        .expect("a revision")
+        .to_owned();
     assert_eq!(
         server
-            .refused("PutResourcePolicy", expecting("NO_POLICY"))
+            .call_err("PutResourcePolicy", expecting("NO_POLICY"))
             .await,
         not_found(format!(
             "{NOT_FOUND} Requested policy update expecting none to be present for table hash, but a policy exists with revision id {revision}."
@@ -225,16 +235,16 @@ async fn another_revision_than_the_expected_one_is_refused() {
         "{NOT_FOUND} Requested update for policy with revision id 7, but the policy associated to target table hash has revision id {revision}."
     );
     assert_eq!(
-        server.refused("DeleteResourcePolicy", delete).await,
+        server.call_err("DeleteResourcePolicy", delete).await,
         not_found(other)
     );
 }
 
 #[tokio::test]
-async fn what_is_no_policy_of_a_table_is_refused() {
+async fn rejects_invalid_policies() {
     let server = Server::start().await;
     server.hash_table().await;
-    for (arn, document, words) in [
+    for (arn, document, expected_message) in [
         (
             ARN,
             "{".to_owned(),
@@ -262,20 +272,22 @@ async fn what_is_no_policy_of_a_table_is_refused() {
         ),
     ] {
         let body = json!({"ResourceArn": arn, "Policy": document});
-        let whole = format!("One or more parameter values were invalid: {words}");
-        server.invalid("PutResourcePolicy", body, &whole).await;
+        let whole = format!("One or more parameter values were invalid: {expected_message}");
+        server
+            .assert_invalid("PutResourcePolicy", body, &whole)
+            .await;
     }
     let role = json!({"AWS": "arn:aws:iam::000000000000:role/reader"});
     let document = policy(statement("Deny", role, json!("dynamodb:*"), ARN));
     server
-        .invalid(
+        .assert_invalid(
             "PutResourcePolicy",
             put(&document),
             "One or more parameter values were invalid: Invalid principal in policy document.",
         )
         .await;
     let body = json!({"ResourceArn": format!("{ARN}x"), "Policy": denying("dynamodb:*")});
-    let (name, message) = server.refused("PutResourcePolicy", body).await;
+    let (name, message) = server.call_err("PutResourcePolicy", body).await;
     assert_eq!(name, "ResourceNotFoundException");
     assert_eq!(
         message,
@@ -284,7 +296,7 @@ async fn what_is_no_policy_of_a_table_is_refused() {
 }
 
 #[tokio::test]
-async fn a_denial_hits_the_account_itself_but_for_its_policies() {
+async fn a_deny_applies_to_root_except_for_policy_operations() {
     let server = Server::start().await;
     server.hash_table().await;
     let get = json!({"TableName": "hash", "Key": {"a": {"S": "1"}}});
@@ -295,12 +307,12 @@ async fn a_denial_hits_the_account_itself_but_for_its_policies() {
     ] {
         let document = policy(statement("Deny", principal, json!("dynamodb:*"), ARN));
         let mut body = put(&document);
-        let (name, message) = server.refused("PutResourcePolicy", body.clone()).await;
+        let (name, message) = server.call_err("PutResourcePolicy", body.clone()).await;
         assert_eq!(name, "AccessDeniedException");
         assert_eq!(message, LOCKED_OUT);
         body["ConfirmRemoveSelfResourceAccess"] = json!(true);
         server.call("PutResourcePolicy", body).await;
-        let (name, message) = server.refused("GetItem", get.clone()).await;
+        let (name, message) = server.call_err("GetItem", get.clone()).await;
         assert_eq!(name, "AccessDeniedException");
         assert_eq!(
             message,
@@ -319,7 +331,7 @@ async fn a_denial_hits_the_account_itself_but_for_its_policies() {
 }
 
 #[tokio::test]
-async fn every_operation_is_asked_by_the_action_that_it_is() {
+async fn authorizes_each_operation_by_its_action() {
     let server = Server::start().await;
     server.hash_table().await;
     let key = json!({"a": {"S": "1"}});
@@ -401,10 +413,14 @@ async fn every_operation_is_asked_by_the_action_that_it_is() {
                 put(&denying(&format!("dynamodb:{action}"))),
             )
             .await;
-        let (name, message) = server.refused(operation, body.clone()).await;
+        let (name, message) = server.call_err(operation, body.clone()).await;
         assert_eq!(name, "AccessDeniedException", "{operation}");
-        let words = format!("is not authorized to perform: dynamodb:{action} on resource: {ARN} ");
-        assert!(message.contains(&words), "{operation}: {message}");
+        let expected_message =
+            format!("is not authorized to perform: dynamodb:{action} on resource: {ARN} ");
+        assert!(
+            message.contains(&expected_message),
+            "{operation}: {message}"
+        );
         // Denying another action does not affect the operation.
         server
             .call("PutResourcePolicy", put(&denying("dynamodb:TagResource")))
@@ -415,12 +431,12 @@ async fn every_operation_is_asked_by_the_action_that_it_is() {
         .call("PutResourcePolicy", put(&denying("dynamodb:PartiQLSelect")))
         .await;
     let batch = json!({"Statements": [{"Statement": select}]});
-    let answer = server.call("BatchExecuteStatement", batch).await;
-    assert_eq!(answer["Responses"][0]["Error"]["Code"], "AccessDenied");
+    let response = server.call("BatchExecuteStatement", batch).await;
+    assert_eq!(response["Responses"][0]["Error"]["Code"], "AccessDenied");
 }
 
 #[tokio::test]
-async fn an_index_is_a_resource_of_its_own() {
+async fn an_index_is_a_separate_resource() {
     let server = Server::start().await;
     let mut new = create("hash", &[("a", "S")]);
     new["AttributeDefinitions"] = json!([
@@ -443,7 +459,7 @@ async fn an_index_is_a_resource_of_its_own() {
     server.call("PutResourcePolicy", put(&document)).await;
     server.call("Scan", json!({"TableName": "hash"})).await;
     let scan = json!({"TableName": "hash", "IndexName": "by_b"});
-    let (name, message) = server.refused("Scan", scan).await;
+    let (name, message) = server.call_err("Scan", scan).await;
     assert_eq!(name, "AccessDeniedException");
     assert!(
         message.contains(&format!("on resource: {index} ")),
@@ -452,8 +468,8 @@ async fn an_index_is_a_resource_of_its_own() {
 }
 
 #[tokio::test]
-async fn another_account_is_let_in_by_a_policy_alone() {
-    let server = guarded().await;
+async fn cross_account_access_requires_a_policy() {
+    let server = server_with_keys().await;
     let key = json!({"a": {"S": "1"}});
     let get = json!({"TableName": OWNED, "Key": key});
     let because = |resource: &str| {
@@ -463,13 +479,13 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     };
     let denied = |message: String| ("AccessDeniedException".to_owned(), message);
     assert_eq!(
-        refused(&server, &STRANGER, "GetItem", get.clone()).await,
+        call_err(&server, &STRANGER, "GetItem", get.clone()).await,
         denied(because(OWNED))
     );
     // The error does not reveal whether the table exists.
     let absent = format!("{OWNED}x");
     assert_eq!(
-        refused(
+        call_err(
             &server,
             &STRANGER,
             "GetItem",
@@ -486,13 +502,13 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     )
     .await;
     let put = json!({"TableName": OWNED, "Item": key});
-    done(&server, &STRANGER, "PutItem", put).await;
-    let got = done(&server, &STRANGER, "GetItem", get).await;
+    call_ok(&server, &STRANGER, "PutItem", put).await;
+    let got = call_ok(&server, &STRANGER, "GetItem", get).await;
     assert_eq!(got, json!({"Item": key}));
     let batch = json!({"RequestItems": {OWNED: {"Keys": [key]}}});
-    let got = done(&server, &STRANGER, "BatchGetItem", batch).await;
+    let got = call_ok(&server, &STRANGER, "BatchGetItem", batch).await;
     assert_eq!(got["Responses"][OWNED], json!([key]));
-    let table = done(
+    let table = call_ok(
         &server,
         &STRANGER,
         "DescribeTable",
@@ -501,7 +517,7 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     .await;
     assert_eq!(table["Table"]["TableArn"], OWNED);
     // A plain table name refers to the caller's own account.
-    let (name, _) = refused(
+    let (name, _) = call_err(
         &server,
         &STRANGER,
         "GetItem",
@@ -509,16 +525,16 @@ async fn another_account_is_let_in_by_a_policy_alone() {
     )
     .await;
     assert_eq!(name, "ResourceNotFoundException");
-    let (name, _) = refused(&server, &STRANGER, "Scan", json!({"TableName": OWNED})).await;
+    let (name, _) = call_err(&server, &STRANGER, "Scan", json!({"TableName": OWNED})).await;
     assert_eq!(name, "AccessDeniedException");
     // Users in the owner's account need no policy statement.
     let own = json!({"TableName": "hash", "Key": key});
-    done(&server, &COLLEAGUE, "GetItem", own).await;
+    call_ok(&server, &COLLEAGUE, "GetItem", own).await;
 }
 
 #[tokio::test]
-async fn what_is_the_owners_alone_no_policy_allows() {
-    let server = guarded().await;
+async fn policies_cannot_grant_owner_only_operations() {
+    let server = server_with_keys().await;
     owner_puts(
         &server,
         json!([statement(
@@ -529,7 +545,7 @@ async fn what_is_the_owners_alone_no_policy_allows() {
         )]),
     )
     .await;
-    let words =
+    let message =
         "This action is only supported by accounts that match the resource owner\u{2019}s account.";
     for (operation, body) in [
         ("GetResourcePolicy", json!({"ResourceArn": OWNED})),
@@ -537,29 +553,29 @@ async fn what_is_the_owners_alone_no_policy_allows() {
         ("DescribeTimeToLive", json!({"TableName": OWNED})),
     ] {
         assert_eq!(
-            refused(&server, &STRANGER, operation, body).await,
-            ("ValidationException".to_owned(), words.to_owned()),
+            call_err(&server, &STRANGER, operation, body).await,
+            ("ValidationException".to_owned(), message.to_owned()),
             "{operation}"
         );
     }
     // Cross-account changes apply to the owner's table.
     let tag = json!({"ResourceArn": OWNED, "Tags": [{"Key": "k", "Value": "v"}]});
-    done(&server, &STRANGER, "TagResource", tag).await;
-    let listed = done(
+    call_ok(&server, &STRANGER, "TagResource", tag).await;
+    let listed = call_ok(
         &server,
         &OWNER,
         "ListTagsOfResource",
         json!({"ResourceArn": OWNED}),
     );
     assert_eq!(listed.await["Tags"], json!([{"Key": "k", "Value": "v"}]));
-    done(
+    call_ok(
         &server,
         &STRANGER,
         "DeleteTable",
         json!({"TableName": OWNED}),
     )
     .await;
-    let (name, _) = refused(
+    let (name, _) = call_err(
         &server,
         &OWNER,
         "DescribeTable",
@@ -570,8 +586,8 @@ async fn what_is_the_owners_alone_no_policy_allows() {
 }
 
 #[tokio::test]
-async fn nobody_locks_himself_out_unless_he_says_so() {
-    let server = guarded().await;
+async fn a_lockout_requires_confirmation() {
+    let server = server_with_keys().await;
     let document = policy(statement(
         "Deny",
         json!("*"),
@@ -580,32 +596,32 @@ async fn nobody_locks_himself_out_unless_he_says_so() {
     ));
     let mut body = json!({"ResourceArn": OWNED, "Policy": document});
     assert_eq!(
-        refused(&server, &OWNER, "PutResourcePolicy", body.clone()).await,
+        call_err(&server, &OWNER, "PutResourcePolicy", body.clone()).await,
         ("AccessDeniedException".to_owned(), LOCKED_OUT.to_owned())
     );
     body["ConfirmRemoveSelfResourceAccess"] = json!(true);
-    done(&server, &OWNER, "PutResourcePolicy", body.clone()).await;
-    let (name, message) = refused(&server, &OWNER, "PutResourcePolicy", body).await;
+    call_ok(&server, &OWNER, "PutResourcePolicy", body.clone()).await;
+    let (name, message) = call_err(&server, &OWNER, "PutResourcePolicy", body).await;
     assert_eq!(name, "AccessDeniedException");
     assert!(message.ends_with("with an explicit deny in a resource-based policy"));
     // Denying another user does not count as a lockout.
     let colleague = json!({"AWS": "arn:aws:iam::111111111111:user/COLLEAGUE"});
     let body = json!({"ResourceArn": OWNED});
-    done(&server, &OWNER, "DeleteResourcePolicy", body).await;
+    call_ok(&server, &OWNER, "DeleteResourcePolicy", body).await;
     owner_puts(
         &server,
         json!([statement("Deny", colleague, json!("dynamodb:*"), OWNED)]),
     )
     .await;
     let get = json!({"TableName": "hash", "Key": {"a": {"S": "1"}}});
-    let (name, _) = refused(&server, &COLLEAGUE, "GetItem", get.clone()).await;
+    let (name, _) = call_err(&server, &COLLEAGUE, "GetItem", get.clone()).await;
     assert_eq!(name, "AccessDeniedException");
-    done(&server, &OWNER, "GetItem", get).await;
+    call_ok(&server, &OWNER, "GetItem", get).await;
 }
 
 #[tokio::test]
-async fn a_region_to_sign_for_is_no_way_around() {
-    let server = guarded().await;
+async fn another_signing_region_does_not_bypass_a_policy() {
+    let server = server_with_keys().await;
     owner_puts(
         &server,
         json!([statement(
@@ -621,14 +637,14 @@ async fn a_region_to_sign_for_is_no_way_around() {
         ..COLLEAGUE
     };
     let get = json!({"TableName": "hash", "Key": {"a": {"S": "1"}}});
-    let (name, _) = refused(&server, &elsewhere, "GetItem", get).await;
+    let (name, _) = call_err(&server, &elsewhere, "GetItem", get).await;
     assert_eq!(name, "AccessDeniedException");
 }
 
 #[tokio::test]
-async fn a_stream_has_a_policy_of_its_own() {
-    let server = guarded().await;
-    let table = done(
+async fn a_stream_has_a_separate_policy() {
+    let server = server_with_keys().await;
+    let table = call_ok(
         &server,
         &OWNER,
         "DescribeTable",
@@ -644,10 +660,11 @@ async fn a_stream_has_a_policy_of_its_own() {
         format!("{arn}0"),
     ] {
         let body = json!({"StreamArn": absent});
-        let (name, message) = refused(&server, &STRANGER, "DescribeStream", body).await;
+        let (name, message) = call_err(&server, &STRANGER, "DescribeStream", body).await;
         assert_eq!(name, "AccessDeniedException");
-        let words = format!("on resource: {absent} because no resource-based policy allows");
-        assert!(message.contains(&words), "{message}");
+        let expected_message =
+            format!("on resource: {absent} because no resource-based policy allows");
+        assert!(message.contains(&expected_message), "{message}");
     }
     let allow = statement(
         "Allow",
@@ -656,16 +673,16 @@ async fn a_stream_has_a_policy_of_its_own() {
         &arn,
     );
     let body = json!({"ResourceArn": arn, "Policy": policy(allow)});
-    let made = done(&server, &OWNER, "PutResourcePolicy", body).await;
-    done(&server, &STRANGER, "DescribeStream", describe).await;
-    let got = done(
+    let created = call_ok(&server, &OWNER, "PutResourcePolicy", body).await;
+    call_ok(&server, &STRANGER, "DescribeStream", describe).await;
+    let got = call_ok(
         &server,
         &OWNER,
         "GetResourcePolicy",
         json!({"ResourceArn": arn}),
     );
-    assert_eq!(got.await["RevisionId"], made["RevisionId"]);
-    let (name, _) = refused(
+    assert_eq!(got.await["RevisionId"], created["RevisionId"]);
+    let (name, _) = call_err(
         &server,
         &OWNER,
         "GetResourcePolicy",
@@ -673,12 +690,12 @@ async fn a_stream_has_a_policy_of_its_own() {
     )
     .await;
     assert_eq!(name, "PolicyNotFoundException");
-    let gone = format!("{OWNED}/stream/2000-01-01T00:00:00.000");
-    let (name, message) = refused(
+    let deleted = format!("{OWNED}/stream/2000-01-01T00:00:00.000");
+    let (name, message) = call_err(
         &server,
         &OWNER,
         "GetResourcePolicy",
-        json!({"ResourceArn": gone}),
+        json!({"ResourceArn": deleted}),
     )
     .await;
     assert_eq!(name, "ResourceNotFoundException");
@@ -689,12 +706,12 @@ async fn a_stream_has_a_policy_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_table_is_made_with_a_policy_and_takes_it_along() {
+async fn a_policy_is_created_and_deleted_with_its_table() {
     let server = Server::start().await;
     let mut new = create("hash", &[("a", "S")]);
     new["ResourcePolicy"] = json!("{}");
     server
-        .invalid(
+        .assert_invalid(
             "CreateTable",
             new.clone(),
             "One or more parameter values were invalid: Invalid policy document: Syntax error at position (1,3)",
@@ -709,7 +726,7 @@ async fn a_table_is_made_with_a_policy_and_takes_it_along() {
     let again = server.call("PutResourcePolicy", put(&document)).await;
     assert_eq!(again["RevisionId"], got["RevisionId"]);
     let get = json!({"TableName": "hash", "Key": {"a": {"S": "1"}}});
-    let (name, _) = server.refused("GetItem", get.clone()).await;
+    let (name, _) = server.call_err("GetItem", get.clone()).await;
     assert_eq!(name, "AccessDeniedException");
     server
         .call("DeleteTable", json!({"TableName": "hash"}))
@@ -717,7 +734,7 @@ async fn a_table_is_made_with_a_policy_and_takes_it_along() {
     server.hash_table().await;
     server.call("GetItem", get).await;
     let (name, _) = server
-        .refused("GetResourcePolicy", json!({"ResourceArn": ARN}))
+        .call_err("GetResourcePolicy", json!({"ResourceArn": ARN}))
         .await;
     assert_eq!(name, "PolicyNotFoundException");
 }

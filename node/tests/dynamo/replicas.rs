@@ -29,7 +29,7 @@ const NOT_OFFERED: &str =
     "One or more parameter values were invalid: ReplicaUpdates is not supported yet";
 
 #[tokio::test]
-async fn replicas_are_checked_before_they_are_refused() {
+async fn validates_replica_updates() {
     let server = Server::start().await;
     server.hash_table().await;
     let mut protected = update(&[create_in("us-east-1"), create_in("us-east-2")]);
@@ -46,7 +46,7 @@ async fn replicas_are_checked_before_they_are_refused() {
             "Update global table operation failed because one or more replicas were not part of the global table. Please retry the request without these replicas: [{region}]."
         )
     };
-    for (body, words) in [
+    for (body, message) in [
         (
             protected,
             "One or more parameter values were invalid: Replica modification must be the only operation in the request",
@@ -86,43 +86,43 @@ async fn replicas_are_checked_before_they_are_refused() {
             "Value 'ENABLED_WITH_OVERRIDES' at 'GlobalTableSettingsReplicationMode' failed to satisfy constraint: Only ENABLED and DISABLED settings replication are supported for a Regional Table.",
         ),
     ] {
-        server.invalid("UpdateTable", body, words).await;
+        server.assert_invalid("UpdateTable", body, message).await;
     }
     for region in ["us-fake-1", "EU-WEST-1", ""] {
         let body = update(&[delete_in(region)]);
-        let (name, words) = server.refused("UpdateTable", body).await;
+        let (name, message) = server.call_err("UpdateTable", body).await;
         assert_eq!(name, "ValidationException");
-        let told = format!(
+        let reported = format!(
             "Region {region} is not supported. The latest version of global tables are only supported in the following regions: [ap-south-2, ap-south-1, "
         );
-        assert!(words.starts_with(&told), "{words}");
+        assert!(message.starts_with(&reported), "{message}");
     }
     let mut absent = update(&[create_in("us-east-1")]);
     absent["TableName"] = json!("none");
-    let (name, _) = server.refused("UpdateTable", absent).await;
+    let (name, _) = server.call_err("UpdateTable", absent).await;
     assert_eq!(name, "ResourceNotFoundException");
 }
 
 #[tokio::test]
-async fn what_is_provisioned_would_have_to_scale() {
+async fn provisioned_replicas_require_auto_scaling() {
     let server = Server::start().await;
     let mut new = create("hash", &[("a", "S")]);
     new["BillingMode"] = json!("PROVISIONED");
     new["ProvisionedThroughput"] = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 1});
     server.call("CreateTable", new).await;
-    let words = "Table write capacity should either be Pay-Per-Request or AutoScaled.";
+    let message = "Table write capacity should either be Pay-Per-Request or AutoScaled.";
     server
-        .invalid("UpdateTable", update(&[create_in("us-east-1")]), words)
+        .assert_invalid("UpdateTable", update(&[create_in("us-east-1")]), message)
         .await;
 }
 
 #[tokio::test]
-async fn strong_consistency_takes_three_regions() {
+async fn strong_consistency_requires_three_regions() {
     let server = Server::start().await;
     server.hash_table().await;
     let mut weak = strong(&[create_in("us-east-1")], Some("us-east-2"));
     weak["MultiRegionConsistency"] = json!("EVENTUAL");
-    for (body, words) in [
+    for (body, message) in [
         (
             weak,
             "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
@@ -156,6 +156,6 @@ async fn strong_consistency_takes_three_regions() {
             NOT_OFFERED,
         ),
     ] {
-        server.invalid("UpdateTable", body, words).await;
+        server.assert_invalid("UpdateTable", body, message).await;
     }
 }

@@ -12,7 +12,7 @@ async fn run(server: &Server, statement: &str, parameters: Value) -> Value {
     server.call("ExecuteStatement", body).await
 }
 
-async fn filled() -> Server {
+async fn populated_server() -> Server {
     let server = Server::start().await;
     server.range_table().await;
     for (hash, range, n) in [("p", "1", 1), ("p", "2", 2), ("p", "3", 3), ("q", "1", 4)] {
@@ -27,8 +27,8 @@ async fn filled() -> Server {
     server
 }
 
-fn numbers(answer: &Value) -> Vec<&str> {
-    let items = answer["Items"].as_array().expect("items");
+fn numbers(response: &Value) -> Vec<&str> {
+    let items = response["Items"].as_array().expect("items");
     items
         .iter()
         .map(|item| item["n"]["N"].as_str().expect("a number"))
@@ -36,8 +36,8 @@ fn numbers(answer: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn selects_read_what_they_name() {
-    let server = filled().await;
+async fn selects_return_matching_items() {
+    let server = populated_server().await;
     for (statement, expected) in [
         ("SELECT * FROM \"range\" WHERE a = 'p'", vec!["1", "2", "3"]),
         (
@@ -71,8 +71,8 @@ async fn selects_read_what_they_name() {
             vec!["4"],
         ),
     ] {
-        let answer = run(&server, statement, json!([])).await;
-        assert_eq!(numbers(&answer), expected, "{statement}");
+        let response = run(&server, statement, json!([])).await;
+        assert_eq!(numbers(&response), expected, "{statement}");
     }
     let inner = run(
         &server,
@@ -86,8 +86,8 @@ async fn selects_read_what_they_name() {
 }
 
 #[tokio::test]
-async fn pages_go_on_where_they_stopped_and_tokens_are_of_their_statement() {
-    let server = filled().await;
+async fn next_tokens_resume_only_their_own_statement() {
+    let server = populated_server().await;
     for statement in [
         "SELECT n FROM \"range\" WHERE a = 'p'",
         "SELECT n FROM \"range\" WHERE a IN ('p', 'q')",
@@ -109,7 +109,7 @@ async fn pages_go_on_where_they_stopped_and_tokens_are_of_their_statement() {
         if body["NextToken"] != Value::Null {
             body["Statement"] = json!("SELECT * FROM \"range\"");
             server
-                .invalid("ExecuteStatement", body, "NextToken does not match request")
+                .assert_invalid("ExecuteStatement", body, "NextToken does not match request")
                 .await;
         }
     }
@@ -117,8 +117,8 @@ async fn pages_go_on_where_they_stopped_and_tokens_are_of_their_statement() {
 
 /// Clients in some languages serialize the members of a map in a different order each time.
 #[tokio::test]
-async fn a_token_holds_however_its_parameters_are_written() {
-    let server = filled().await;
+async fn next_tokens_ignore_parameter_formatting() {
+    let server = populated_server().await;
     let (mut token, mut seen) = (String::new(), Vec::new());
     for parameter in [
         r#"{"M":{"x":{"N":"1"},"y":{"N":"2"}}}"#,
@@ -135,8 +135,8 @@ async fn a_token_holds_however_its_parameters_are_written() {
 }
 
 #[tokio::test]
-async fn no_page_looks_behind_a_bound_of_the_sort_key() {
-    let server = filled().await;
+async fn sort_key_conditions_bound_the_scanned_range() {
+    let server = populated_server().await;
     for (bounds, expected) in [
         ("b >= 1 AND b < 3", vec![vec!["2"], vec!["1"], vec![]]),
         ("b < 9 AND b <= 2 AND b > 1", vec![vec!["2"], vec![]]),
@@ -162,7 +162,7 @@ async fn no_page_looks_behind_a_bound_of_the_sort_key() {
 /// `Limit` and the 1 MiB page size apply to the scanned items of all queries of the statement.
 #[tokio::test]
 async fn a_page_ends_in_the_middle_of_a_list_of_keys() {
-    let server = filled().await;
+    let server = populated_server().await;
     for range in [2, 3] {
         let statement = format!("INSERT INTO \"range\" VALUE {{'a': 'q', 'b': {range}, 'n': 4}}");
         run(&server, &statement, json!([])).await;
@@ -202,8 +202,8 @@ async fn a_page_ends_in_the_middle_of_a_list_of_keys() {
 }
 
 #[tokio::test]
-async fn writes_change_one_item_that_is_there() {
-    let server = filled().await;
+async fn writes_change_one_existing_item() {
+    let server = populated_server().await;
     let changed = run(
         &server,
         "UPDATE \"range\" SET n = n + 10 SET s = ? REMOVE m WHERE a = 'p' AND b = 1 AND n = 1 RETURNING ALL NEW *",
@@ -236,15 +236,15 @@ async fn writes_change_one_item_that_is_there() {
         ),
     ] {
         let body = json!({"Statement": statement});
-        let (kind, _) = server.refused("ExecuteStatement", body).await;
+        let (kind, _) = server.call_err("ExecuteStatement", body).await;
         assert!(kind.ends_with(exception), "{statement}: {kind}");
     }
-    let gone = run(
+    let deleted = run(
         &server,
         "DELETE FROM \"range\" WHERE a = 'p' AND b = 2 RETURNING ALL OLD *",
         json!([]),
     );
-    assert_eq!(numbers(&gone.await), ["2"]);
+    assert_eq!(numbers(&deleted.await), ["2"]);
     let nothing = run(
         &server,
         "DELETE FROM \"range\" WHERE a = 'p' AND b = 2",
@@ -258,13 +258,13 @@ async fn writes_change_one_item_that_is_there() {
     );
     assert_eq!(never.await, json!({"Items": []}));
     let (kind, _) = server
-        .refused(
+        .call_err(
             "ExecuteStatement",
             json!({"Statement": "DELETE FROM \"range\" WHERE a = 'p' AND b = 3 AND n = 1"}),
         )
         .await;
     assert_eq!(kind, "ConditionalCheckFailedException");
-    for (statement, words) in [
+    for (statement, message) in [
         (
             "DELETE FROM \"range\" WHERE a = 'p'",
             "Where clause does not contain a mandatory equality on all key attributes",
@@ -287,15 +287,15 @@ async fn writes_change_one_item_that_is_there() {
         ),
     ] {
         server
-            .invalid("ExecuteStatement", json!({"Statement": statement}), words)
+            .assert_invalid("ExecuteStatement", json!({"Statement": statement}), message)
             .await;
     }
 }
 
 #[tokio::test]
-async fn expressions_are_judged_before_the_table_is_looked_for() {
-    let server = filled().await;
-    for (rest, words) in [
+async fn validates_expressions_before_the_table() {
+    let server = populated_server().await;
+    for (rest, expected_message) in [
         (
             "SET n = n + 'a' WHERE a = 'p' AND b = 1",
             "Incorrect operand type for operator or function; operator or function: +, operand type: S",
@@ -307,7 +307,9 @@ async fn expressions_are_judged_before_the_table_is_looked_for() {
     ] {
         for table in ["range", "nowhere"] {
             let one = json!({"Statement": format!("UPDATE \"{table}\" {rest}")});
-            server.invalid("ExecuteStatement", one.clone(), words).await;
+            server
+                .assert_invalid("ExecuteStatement", one.clone(), expected_message)
+                .await;
             // The statement itself is invalid, so a batch response names no table, and a
             // transaction error names the statement's index.
             let batch = server
@@ -315,22 +317,24 @@ async fn expressions_are_judged_before_the_table_is_looked_for() {
                 .await;
             assert_eq!(
                 batch,
-                json!({"Responses": [{"Error": {"Code": "ValidationError", "Message": words}}]})
+                json!({"Responses": [{"Error": {"Code": "ValidationError", "Message": expected_message}}]})
             );
             let two = json!({"TransactStatements": [{"Statement": "DELETE FROM \"range\" WHERE a = 'p' AND b = 2"}, one]});
-            let placed = format!("Validation failed in TransactStatements[1]: {words}");
-            server.invalid("ExecuteTransaction", two, &placed).await;
+            let placed = format!("Validation failed in TransactStatements[1]: {expected_message}");
+            server
+                .assert_invalid("ExecuteTransaction", two, &placed)
+                .await;
         }
     }
     // A syntax error does not name the statement's index.
     let broken = json!({"TransactStatements": [{"Statement": "DELETE FROM"}]});
-    let (_, message) = server.refused("ExecuteTransaction", broken).await;
+    let (_, message) = server.call_err("ExecuteTransaction", broken).await;
     assert!(message.starts_with("Statement wasn't"), "{message}");
 }
 
 #[tokio::test]
-async fn a_batch_has_an_item_once() {
-    let server = filled().await;
+async fn rejects_duplicate_items_in_a_batch() {
+    let server = populated_server().await;
     for (one, other) in [
         (
             "SELECT n FROM \"range\" WHERE a = 'p' AND b = 1",
@@ -342,16 +346,18 @@ async fn a_batch_has_an_item_once() {
         ),
     ] {
         let batch = json!({"Statements": [{"Statement": one}, {"Statement": other}]});
-        let words = "Provided list of item keys contains duplicates";
-        server.invalid("BatchExecuteStatement", batch, words).await;
+        let message = "Provided list of item keys contains duplicates";
+        server
+            .assert_invalid("BatchExecuteStatement", batch, message)
+            .await;
     }
     let whole = run(&server, "SELECT n FROM \"range\"", json!([])).await;
     assert_eq!(numbers(&whole).len(), 4);
 }
 
 #[tokio::test]
-async fn a_batch_answers_for_each_statement() {
-    let server = filled().await;
+async fn a_batch_has_one_response_per_statement() {
+    let server = populated_server().await;
     let batch = |statements: &[&str]| {
         let all: Vec<Value> = statements
             .iter()
@@ -384,10 +390,10 @@ async fn a_batch_answers_for_each_statement() {
         "INSERT INTO \"range\" VALUE {'a': 'p', 'b': 1}",
         "DELETE FROM \"range\" WHERE a = 'p' AND b = 2",
     ]);
-    let answer = server.call("BatchExecuteStatement", write).await;
-    assert_eq!(answer["Responses"][0]["Error"]["Code"], "DuplicateItem");
-    assert_eq!(answer["Responses"][0]["TableName"], "range");
-    assert_eq!(answer["Responses"][1], json!({"TableName": "range"}));
+    let response = server.call("BatchExecuteStatement", write).await;
+    assert_eq!(response["Responses"][0]["Error"]["Code"], "DuplicateItem");
+    assert_eq!(response["Responses"][0]["TableName"], "range");
+    assert_eq!(response["Responses"][1], json!({"TableName": "range"}));
     let unplanned = batch(&["DELETE FROM \"range\" WHERE a = 'p'"]);
     assert_eq!(
         server.call("BatchExecuteStatement", unplanned).await,
@@ -401,7 +407,7 @@ async fn a_batch_answers_for_each_statement() {
         "DELETE FROM \"range\" WHERE a = 'p' AND b = 1",
     ]);
     server
-        .invalid(
+        .assert_invalid(
             "BatchExecuteStatement",
             mixed,
             "Batch statements must be either all reads or all writes",
@@ -411,8 +417,8 @@ async fn a_batch_answers_for_each_statement() {
 
 /// As for conditional writes (developer guide, "DynamoDB read and write operations").
 #[tokio::test]
-async fn a_write_that_fails_costs_what_it_found() {
-    let server = filled().await;
+async fn a_failed_write_is_charged_by_the_existing_item() {
+    let server = populated_server().await;
     let large = json!({"a": {"S": "large"}, "b": {"N": "1"}, "v": {"S": "v".repeat(1500)}});
     let put = json!({"TableName": "range", "Item": large});
     server.call("PutItem", put).await;
@@ -430,12 +436,12 @@ async fn a_write_that_fails_costs_what_it_found() {
         // This statement is rejected before it writes, so it costs nothing.
         {"Statement": "DELETE FROM \"range\" WHERE a = 'p'"},
     ], "ReturnConsumedCapacity": "TOTAL"});
-    let answer = server.call("BatchExecuteStatement", batch).await;
-    assert_eq!(answer["ConsumedCapacity"], json!([used(4.0)]));
+    let response = server.call("BatchExecuteStatement", batch).await;
+    assert_eq!(response["ConsumedCapacity"], json!([used(4.0)]));
 }
 
 #[tokio::test]
-async fn indexes_are_told_as_the_service_does() {
+async fn rejects_invalid_index_reads() {
     let server = Server::start().await;
     let global = |name: &str, keys: Value| json!({"IndexName": name, "KeySchema": keys, "Projection": {"ProjectionType": "ALL"}});
     let mut table = create("indexed", &[("a", "S"), ("b", "S")]);
@@ -449,7 +455,7 @@ async fn indexes_are_told_as_the_service_does() {
     ]);
     server.call("CreateTable", table).await;
     let many = "PartiQL statements cannot be executed on tables with multi-attribute HASH keys or multi-attribute RANGE keys.";
-    for (statement, consistent, words) in [
+    for (statement, consistent, message) in [
         (
             "SELECT * FROM indexed.none",
             true,
@@ -469,9 +475,11 @@ async fn indexes_are_told_as_the_service_does() {
         ),
     ] {
         let body = json!({"Statement": statement, "ConsistentRead": consistent});
-        server.invalid("ExecuteStatement", body, words).await;
+        server
+            .assert_invalid("ExecuteStatement", body, message)
+            .await;
     }
-    for (statement, words) in [
+    for (statement, message) in [
         (
             "SELECT * FROM indexed.one WHERE b = 'x'",
             "Validation failed in TransactStatements[0]: Reads on indices are not supported within transactions.",
@@ -482,33 +490,35 @@ async fn indexes_are_told_as_the_service_does() {
         ),
     ] {
         let body = json!({"TransactStatements": [{"Statement": statement}]});
-        server.invalid("ExecuteTransaction", body, words).await;
+        server
+            .assert_invalid("ExecuteTransaction", body, message)
+            .await;
     }
 }
 
 #[tokio::test]
-async fn parameters_are_refused_before_their_table_is_looked_for() {
+async fn validates_parameters_before_the_table() {
     let server = Server::start().await;
-    let words = "The parameter cannot be converted to a numeric value: 1e99999999999";
+    let message = "The parameter cannot be converted to a numeric value: 1e99999999999";
     let wrong = json!({"Statement": "SELECT * FROM nowhere WHERE a = ?", "Parameters": [{"N": "1e99999999999"}]});
     server
-        .invalid("ExecuteStatement", wrong.clone(), words)
+        .assert_invalid("ExecuteStatement", wrong.clone(), message)
         .await;
     let transaction = json!({"TransactStatements": [wrong]});
     server
-        .invalid("ExecuteTransaction", transaction, words)
+        .assert_invalid("ExecuteTransaction", transaction, message)
         .await;
     let batch = json!({"Statements": [wrong]});
     assert_eq!(
         server.call("BatchExecuteStatement", batch).await,
-        json!({"Responses": [{"Error": {"Code": "ValidationError", "Message": words}}]})
+        json!({"Responses": [{"Error": {"Code": "ValidationError", "Message": message}}]})
     );
     let compared = json!({
         "Statement": "SELECT * FROM nowhere WHERE a = 'x' AND n < ?",
         "Parameters": [{"BOOL": true}],
     });
     server
-        .invalid(
+        .assert_invalid(
             "ExecuteStatement",
             compared,
             "Incorrect operand type for operator or function; operator or function: <, operand type: BOOL",
@@ -519,8 +529,8 @@ async fn parameters_are_refused_before_their_table_is_looked_for() {
 /// A statement is limited by its length and by the operators in its condition. The limits of
 /// expressions do not apply to those that are generated from it.
 #[tokio::test]
-async fn a_statement_may_say_more_than_an_expression() {
-    let server = filled().await;
+async fn statements_ignore_expression_size_limits() {
+    let server = populated_server().await;
     let each = |count: usize, text: fn(usize) -> String, by: &str| {
         let all: Vec<String> = (0..count).map(text).collect();
         all.join(by)
@@ -531,8 +541,11 @@ async fn a_statement_may_say_more_than_an_expression() {
     let attributes = each(400, |n| format!("x{n}"), ", ");
     let whole = format!("SELECT {attributes} FROM \"range\" WHERE a = 'p' AND b = 1");
     let batch = json!({"Statements": [{"Statement": whole}]});
-    let answer = server.call("BatchExecuteStatement", batch).await;
-    assert_eq!(answer["Responses"][0]["Item"]["x399"], json!({"N": "399"}));
+    let response = server.call("BatchExecuteStatement", batch).await;
+    assert_eq!(
+        response["Responses"][0]["Item"]["x399"],
+        json!({"N": "399"})
+    );
 
     // With the key conditions, 147 terms make 299 operators, and 148 make 301.
     let tests = |count| each(count, |n| format!("z.a.b.c.d = {n}"), " OR ");
@@ -546,10 +559,10 @@ async fn a_statement_may_say_more_than_an_expression() {
             holds(count)
         )
     };
-    let words = "The expression contains too many operators; operator count: 301";
+    let message = "The expression contains too many operators; operator count: 301";
     for statement in [delete(148), format!("{few}{})", tests(148))] {
         server
-            .invalid("ExecuteStatement", json!({"Statement": statement}), words)
+            .assert_invalid("ExecuteStatement", json!({"Statement": statement}), message)
             .await;
     }
     let transaction = |count| {
@@ -559,9 +572,9 @@ async fn a_statement_may_say_more_than_an_expression() {
         ]})
     };
     server.call("ExecuteTransaction", transaction(147)).await;
-    let words = format!("Validation failed in TransactStatements[1]: {words}");
+    let message = format!("Validation failed in TransactStatements[1]: {message}");
     server
-        .invalid("ExecuteTransaction", transaction(148), &words)
+        .assert_invalid("ExecuteTransaction", transaction(148), &message)
         .await;
     assert_eq!(numbers(&run(&server, &delete(147), json!([])).await), ["1"]);
 }

@@ -15,15 +15,15 @@ use kv_model::value::AttributeValue;
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
-use crate::support::memory::{Logged, MADE_MS};
+use crate::support::memory::{CREATED_MS, Logged};
 use crate::support::{Server, create};
 
 /// Creates a table with a stream and returns the stream's ARN.
-async fn streamed(server: &Server) -> Value {
+async fn create_with_stream(server: &Server) -> Value {
     let mut table = create("streamed", &[("a", "S")]);
     table["StreamSpecification"] = json!({"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"});
-    let made = server.call("CreateTable", table).await;
-    made["TableDescription"]["LatestStreamArn"].clone()
+    let created = server.call("CreateTable", table).await;
+    created["TableDescription"]["LatestStreamArn"].clone()
 }
 
 /// Returns the stream's consumer state in a partition, starting at `at`.
@@ -48,7 +48,7 @@ fn log(feed: Feed, range_version: u64) -> LogState {
 }
 
 /// Gives the table the single partition 7, with this consumer state.
-fn is_logged(server: &Server, feed: Feed) {
+fn set_consumer(server: &Server, feed: Feed) {
     *server.database.logged.lock() = Logged {
         logs: [(7, log(feed, 1))].into(),
         known: vec![(7, 1)],
@@ -57,7 +57,7 @@ fn is_logged(server: &Server, feed: Feed) {
 }
 
 /// Gives the table `count` partitions, numbered from 7.
-fn has_partitions(server: &Server, count: u64) {
+fn set_partitions(server: &Server, count: u64) {
     let groups = || 7..7 + count;
     let known: Vec<(u64, u64)> = groups().map(|group| (group, 1)).collect();
     *server.database.logged.lock() = Logged {
@@ -88,14 +88,14 @@ async fn shards(server: &Server, stream: &Value) -> Vec<Value> {
 }
 
 async fn oldest(server: &Server, stream: &Value, shard: &Value) -> Value {
-    let asked = json!({"StreamArn": stream, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"});
-    server.call("GetShardIterator", asked).await["ShardIterator"].clone()
+    let request = json!({"StreamArn": stream, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"});
+    server.call("GetShardIterator", request).await["ShardIterator"].clone()
 }
 
 /// Reads the next records, advances the iterator and returns the keys of their items.
 async fn records(server: &Server, iterator: &mut Value, limit: u32) -> Vec<String> {
-    let asked = json!({"ShardIterator": iterator, "Limit": limit});
-    let read = server.call("GetRecords", asked).await;
+    let request = json!({"ShardIterator": iterator, "Limit": limit});
+    let read = server.call("GetRecords", request).await;
     *iterator = read["NextShardIterator"].clone();
     let records = read["Records"].as_array().expect("records");
     let names = records.iter().map(|record| {
@@ -106,10 +106,10 @@ async fn records(server: &Server, iterator: &mut Value, limit: u32) -> Vec<Strin
 }
 
 #[tokio::test]
-async fn a_split_is_told_of_with_both_parts() {
+async fn lists_both_children_of_a_split() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    let split_at = Hybrid::from_wall(MADE_MS + 10).0;
+    let stream = create_with_stream(&server).await;
+    let split_at = Hybrid::from_wall(CREATED_MS + 10).0;
     let closed = Closed {
         range_version: 1,
         end: position(1, 90, u32::MAX),
@@ -147,52 +147,52 @@ async fn a_split_is_told_of_with_both_parts() {
 }
 
 #[tokio::test]
-async fn what_was_logged_before_a_stream_is_passed_over_at_once() {
+async fn skips_changes_from_before_the_stream() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    write(&server, (1..=2_501).map(|index| (index, MADE_MS)));
-    is_logged(&server, feed(position(1, 2_500, 0)));
+    let stream = create_with_stream(&server).await;
+    write(&server, (1..=2_501).map(|index| (index, CREATED_MS)));
+    set_consumer(&server, feed(position(1, 2_500, 0)));
     let shard = &shards(&server, &stream).await[0];
     let mut iterator = oldest(&server, &stream, shard).await;
     assert_eq!(records(&server, &mut iterator, 1_000).await, ["2501"]);
 }
 
 #[tokio::test]
-async fn who_begins_with_the_oldest_record_is_not_overtaken_by_the_end_of_the_log() {
+async fn trim_horizon_starts_ahead_of_trimming() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    let made = [1, 2, 60_000, 60_001].map(|after_ms| MADE_MS + after_ms);
-    write(&server, (4..).zip(made));
+    let stream = create_with_stream(&server).await;
+    let created = [1, 2, 60_000, 60_001].map(|after_ms| CREATED_MS + after_ms);
+    write(&server, (4..).zip(created));
     let trimmed = |index| Feed {
         at: position(1, index, 0),
         ..feed(position(1, 3, 0))
     };
-    is_logged(&server, trimmed(3));
+    set_consumer(&server, trimmed(3));
     let ahead_ms = &server.database.ahead_ms;
     ahead_ms.store(STREAM_MS, Ordering::Relaxed);
     let shard = &shards(&server, &stream).await[0];
     let mut iterator = oldest(&server, &stream, shard).await;
     assert_eq!(records(&server, &mut iterator, 1).await, ["6"]);
-    is_logged(&server, trimmed(5));
+    set_consumer(&server, trimmed(5));
     assert_eq!(records(&server, &mut iterator, 1).await, ["7"]);
     // A consumer that has fallen behind gets an error.
-    is_logged(&server, trimmed(8));
-    let asked = json!({"ShardIterator": iterator});
-    let (kind, _) = server.refused("GetRecords", asked).await;
+    set_consumer(&server, trimmed(8));
+    let request = json!({"ShardIterator": iterator});
+    let (kind, _) = server.call_err("GetRecords", request).await;
     assert_eq!(kind, "TrimmedDataAccessException");
 }
 
 #[tokio::test]
 async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    write(&server, (4..=7).map(|index| (index, MADE_MS)));
+    let stream = create_with_stream(&server).await;
+    write(&server, (4..=7).map(|index| (index, CREATED_MS)));
     let trimmed = Feed {
         at: position(1, 6, 0),
         ..feed(position(1, 3, 0))
     };
     for ended in [Bytes::new(), position(1, 8, 0)] {
-        is_logged(
+        set_consumer(
             &server,
             Feed {
                 ended,
@@ -212,7 +212,7 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
             request("AFTER_SEQUENCE_NUMBER", 5),
             request("AT_SEQUENCE_NUMBER", 6),
         ] {
-            let (error, _) = server.refused("GetShardIterator", missed).await;
+            let (error, _) = server.call_err("GetShardIterator", missed).await;
             assert_eq!(error, "TrimmedDataAccessException");
         }
         // This consumer has read the last trimmed record, so it has lost nothing.
@@ -223,31 +223,31 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
 }
 
 #[tokio::test]
-async fn partitions_are_asked_for_their_shards_at_a_time() {
+async fn queries_partitions_concurrently() {
     const PARTITIONS: u64 = 32;
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    has_partitions(&server, PARTITIONS);
+    let stream = create_with_stream(&server).await;
+    set_partitions(&server, PARTITIONS);
     let barrier = Barrier::new(PARTITIONS as usize);
-    *server.database.together.lock() = Some(Arc::new(barrier));
+    *server.database.log_read_barrier.lock() = Some(Arc::new(barrier));
     let shards = tokio::time::timeout(Duration::from_secs(20), shards(&server, &stream)).await;
-    assert_eq!(shards.expect("an answer").len(), PARTITIONS as usize);
+    assert_eq!(shards.expect("a response").len(), PARTITIONS as usize);
 }
 
 #[tokio::test]
-async fn a_shard_that_is_not_there_is_told_of_as_by_the_service() {
+async fn reports_an_unknown_shard() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
+    let stream = create_with_stream(&server).await;
     for shard in [
         "shardId-00000001500000000000-0000000a",
         "shardId-of-no-shard-that-there-is",
     ] {
-        let asked =
+        let request =
             json!({"StreamArn": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
-        let words = "Requested resource not found: Shard does not exist";
+        let message = "Requested resource not found: Shard does not exist";
         assert_eq!(
-            server.refused("GetShardIterator", asked).await,
-            ("ResourceNotFoundException".into(), words.into())
+            server.call_err("GetShardIterator", request).await,
+            ("ResourceNotFoundException".into(), message.into())
         );
     }
 }
@@ -255,26 +255,26 @@ async fn a_shard_that_is_not_there_is_told_of_as_by_the_service() {
 #[tokio::test]
 async fn a_forged_iterator_is_a_validation_error() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    is_logged(&server, feed(position(1, 3, 0)));
+    let stream = create_with_stream(&server).await;
+    set_consumer(&server, feed(position(1, 3, 0)));
     let arn = stream.as_str().expect("an ARN");
     let request = |shard_ms: u64, group: u64, version: u64, made_ms: u64| {
         let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||{made_ms}");
         json!({"ShardIterator": format!("{arn}|1|{}", STANDARD.encode(fields))})
     };
     server
-        .call("GetRecords", request(MADE_MS, 7, 1, MADE_MS))
+        .call("GetRecords", request(CREATED_MS, 7, 1, CREATED_MS))
         .await;
     for forged in [
-        request(MADE_MS + 1, 7, 1, MADE_MS),
-        request(MADE_MS, 8, 1, MADE_MS),
-        request(MADE_MS, u64::MAX, 1, MADE_MS),
-        request(MADE_MS, 7, 0, MADE_MS),
-        request(MADE_MS, 7, 2, MADE_MS),
-        request(MADE_MS, 7, 1, u64::MAX),
+        request(CREATED_MS + 1, 7, 1, CREATED_MS),
+        request(CREATED_MS, 8, 1, CREATED_MS),
+        request(CREATED_MS, u64::MAX, 1, CREATED_MS),
+        request(CREATED_MS, 7, 0, CREATED_MS),
+        request(CREATED_MS, 7, 2, CREATED_MS),
+        request(CREATED_MS, 7, 1, u64::MAX),
     ] {
         server
-            .invalid("GetRecords", forged, "Invalid ShardIterator")
+            .assert_invalid("GetRecords", forged, "Invalid ShardIterator")
             .await;
     }
 }
@@ -282,13 +282,13 @@ async fn a_forged_iterator_is_a_validation_error() {
 #[tokio::test]
 async fn records_of_two_shards_have_different_event_ids() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    has_partitions(&server, 2);
+    let stream = create_with_stream(&server).await;
+    set_partitions(&server, 2);
     let item = item::encode(&[("a".to_owned(), AttributeValue::S("x".into()))].into());
     for group in [7, 8] {
         server
             .database
-            .log(group, &position(1, 4, 0), MADE_MS, &item);
+            .log(group, &position(1, 4, 0), CREATED_MS, &item);
     }
     let mut ids = Vec::new();
     for shard in shards(&server, &stream).await {
@@ -305,10 +305,10 @@ async fn records_of_two_shards_have_different_event_ids() {
 #[tokio::test]
 async fn a_stream_is_disabling_until_all_of_its_shards_are_closed() {
     let server = Server::start().await;
-    let stream = streamed(&server).await;
-    has_partitions(&server, 2);
+    let stream = create_with_stream(&server).await;
+    set_partitions(&server, 2);
     server.database.change_elsewhere("streamed", |table| {
-        table.streams[0].ended_ms = Some(MADE_MS + 1);
+        table.streams[0].ended_ms = Some(CREATED_MS + 1);
     });
     for (closed, status) in [(7, "DISABLING"), (8, "DISABLED")] {
         let ended = position(1, 9, 0);

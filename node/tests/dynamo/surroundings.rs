@@ -14,14 +14,14 @@ async fn tags(server: &Server) -> Value {
 }
 
 #[tokio::test]
-async fn tags_are_kept_listed_and_removed() {
+async fn adds_lists_and_removes_tags() {
     let server = Server::start().await;
     let mut new = create("hash", &[("a", "S")]);
     new["Tags"] = json!([{"Key": "b", "Value": "1"}]);
     new["TableClass"] = json!("STANDARD_INFREQUENT_ACCESS");
     new["OnDemandThroughput"] = json!({"MaxReadRequestUnits": 5});
-    let made = server.call("CreateTable", new).await;
-    let table = &made["TableDescription"];
+    let created = server.call("CreateTable", new).await;
+    let table = &created["TableDescription"];
     assert_eq!(
         table["TableClassSummary"]["TableClass"],
         "STANDARD_INFREQUENT_ACCESS"
@@ -44,13 +44,13 @@ async fn tags_are_kept_listed_and_removed() {
 }
 
 #[tokio::test]
-async fn tags_are_refused_in_the_words_of_the_service() {
+async fn rejects_invalid_tags() {
     let server = Server::start().await;
     server.hash_table().await;
     let many: Vec<Value> = (0..51)
         .map(|i| json!({"Key": format!("k{i}"), "Value": ""}))
         .collect();
-    for (operation, body, words) in [
+    for (operation, body, message) in [
         (
             "TagResource",
             json!({"ResourceArn": ARN, "Tags": []}),
@@ -127,7 +127,7 @@ async fn tags_are_refused_in_the_words_of_the_service() {
             "Invalid TableArn: Invalid ResourceArn provided as input arn:aws:dynamodb:eu-test-2:000000000000:table/hash",
         ),
     ] {
-        server.invalid(operation, body, words).await;
+        server.assert_invalid(operation, body, message).await;
     }
     let absent = format!("{ARN}x");
     for (operation, body, name) in [
@@ -147,8 +147,8 @@ async fn tags_are_refused_in_the_words_of_the_service() {
             "ResourceNotFoundException",
         ),
     ] {
-        let (refused, _) = server.refused(operation, body).await;
-        assert_eq!(refused, name, "{operation}");
+        let (error, _) = server.call_err(operation, body).await;
+        assert_eq!(error, name, "{operation}");
     }
     let scripts = json!([{"Key": "ключ\u{a0}é", "Value": "a+b-c=d.e_f:g/h@i 7"}]);
     let tag = json!({"ResourceArn": ARN, "Tags": scripts});
@@ -157,7 +157,7 @@ async fn tags_are_refused_in_the_words_of_the_service() {
 }
 
 #[tokio::test]
-async fn contributor_insights_are_kept_shown_and_listed() {
+async fn stores_and_lists_contributor_insights() {
     let server = Server::start().await;
     server.hash_table().await;
     let mut indexed = create("indexed", &[("a", "S")]);
@@ -177,8 +177,8 @@ async fn contributor_insights_are_kept_shown_and_listed() {
     let described = server.call("DescribeContributorInsights", hash()).await;
     assert_eq!(described, off);
     let disabled = update(hash(), "DISABLE");
-    let answer = server.call("UpdateContributorInsights", disabled).await;
-    assert_eq!(answer, off);
+    let response = server.call("UpdateContributorInsights", disabled).await;
+    assert_eq!(response, off);
     let by_b = || json!({"TableName": "indexed", "IndexName": "by_b"});
     for (of, mode) in [
         (hash(), None),
@@ -192,10 +192,10 @@ async fn contributor_insights_are_kept_shown_and_listed() {
         let mut on = of.clone();
         on["ContributorInsightsStatus"] = json!("ENABLED");
         on["ContributorInsightsMode"] = json!(mode.unwrap_or("ACCESSED_AND_THROTTLED_KEYS"));
-        let mut answer = server.call("UpdateContributorInsights", enable).await;
-        assert_eq!(answer["ContributorInsightsStatus"], "ENABLING");
-        answer["ContributorInsightsStatus"] = json!("ENABLED");
-        assert_eq!(answer, on);
+        let mut response = server.call("UpdateContributorInsights", enable).await;
+        assert_eq!(response["ContributorInsightsStatus"], "ENABLING");
+        response["ContributorInsightsStatus"] = json!("ENABLED");
+        assert_eq!(response, on);
         let mut described = server.call("DescribeContributorInsights", of).await;
         let at = described
             .as_object_mut()
@@ -229,18 +229,18 @@ async fn contributor_insights_are_kept_shown_and_listed() {
     let pages = listed(json!({"TableName": "indexed", "MaxResults": 1})).await;
     assert_eq!(pages, [["indexed -"], ["indexed by_b"]]);
     let disabled = update(hash(), "DISABLE");
-    let answer = server.call("UpdateContributorInsights", disabled).await;
-    assert_eq!(answer["ContributorInsightsStatus"], "DISABLING");
+    let response = server.call("UpdateContributorInsights", disabled).await;
+    assert_eq!(response["ContributorInsightsStatus"], "DISABLING");
     assert_eq!(listed(json!({})).await, [["indexed -", "indexed by_b"]]);
     // Deleting an index also deletes its settings.
     let delete = json!({"TableName": "indexed", "GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "by_b"}}]});
     server.call("UpdateTable", delete).await;
     assert_eq!(listed(json!({})).await, [["indexed -"]]);
-    let refused = server.refused("DescribeContributorInsights", by_b()).await;
-    let words = "Requested resource not found: Index: by_b not found for table: indexed";
-    assert_eq!(refused, ("ResourceNotFoundException".into(), words.into()));
+    let error = server.call_err("DescribeContributorInsights", by_b()).await;
+    let message = "Requested resource not found: Index: by_b not found for table: indexed";
+    assert_eq!(error, ("ResourceNotFoundException".into(), message.into()));
     server
-        .invalid(
+        .assert_invalid(
             "ListContributorInsights",
             json!({"NextToken": "x"}),
             "Invalid Request: Provided nextToken is invalid: x",
@@ -250,7 +250,7 @@ async fn contributor_insights_are_kept_shown_and_listed() {
 
 /// The first case is from paritysuite/dynamodb-conformance.
 #[tokio::test]
-async fn a_key_of_encryption_is_kept_and_shown() {
+async fn stores_the_encryption_key() {
     let server = Server::start().await;
     server.hash_table().await;
     let described = async |name: &str| {
@@ -264,7 +264,7 @@ async fn a_key_of_encryption_is_kept_and_shown() {
         })
     };
     let own = "arn:aws:kms:eu-test-1:000000000000:key/7";
-    for (number, (asked, then)) in [
+    for (number, (request, then)) in [
         (json!({"Enabled": true}), shown(MANAGED_KEY)),
         (json!({"SSEType": "KMS"}), shown(MANAGED_KEY)),
         (
@@ -291,18 +291,21 @@ async fn a_key_of_encryption_is_kept_and_shown() {
     {
         let name = format!("new{number}");
         let mut new = create(&name, &[("a", "S")]);
-        new["SSESpecification"] = asked.clone();
-        let made = server.call("CreateTable", new).await;
-        assert_eq!(made["TableDescription"]["SSEDescription"], then, "{asked}");
-        assert_eq!(described(&name).await, then, "{asked}");
+        new["SSESpecification"] = request.clone();
+        let created = server.call("CreateTable", new).await;
+        assert_eq!(
+            created["TableDescription"]["SSEDescription"], then,
+            "{request}"
+        );
+        assert_eq!(described(&name).await, then, "{request}");
     }
     let update =
         |specification: Value| json!({"TableName": "hash", "SSESpecification": specification});
     let with_key = json!({"Enabled": true, "SSEType": "KMS", "KMSMasterKeyId": "7"});
     let is_off = "Table is already encrypted by default";
     let is_on = "Table is already encrypted with given KMSMasterKeyId. Use KMSMasterKeyId parameter if you want to change Master Key";
-    let invalid = |words: &str| format!("One or more parameter values were invalid: {words}");
-    for (specification, refused, then) in [
+    let invalid = |message: &str| format!("One or more parameter values were invalid: {message}");
+    for (specification, error, then) in [
         (json!({"Enabled": false}), Some(is_off), Value::Null),
         (json!({"Enabled": true}), None, shown(MANAGED_KEY)),
         (json!({"Enabled": true}), Some(is_on), shown(MANAGED_KEY)),
@@ -311,14 +314,18 @@ async fn a_key_of_encryption_is_kept_and_shown() {
         (json!({"Enabled": false}), None, Value::Null),
     ] {
         let body = update(specification);
-        match refused {
-            Some(words) => server.invalid("UpdateTable", body, &invalid(words)).await,
+        match error {
+            Some(message) => {
+                server
+                    .assert_invalid("UpdateTable", body, &invalid(message))
+                    .await
+            }
             None => drop(server.call("UpdateTable", body).await),
         }
         assert_eq!(described("hash").await, then);
     }
     let long = "k".repeat(2049);
-    for (specification, words) in [
+    for (specification, message) in [
         (
             json!({"Enabled": false, "SSEType": "KMS"}),
             "SSEType can not be specified if Enabled is false",
@@ -342,13 +349,19 @@ async fn a_key_of_encryption_is_kept_and_shown() {
     ] {
         let mut new = create("refused", &[("a", "S")]);
         new["SSESpecification"] = specification.clone();
-        server.invalid("CreateTable", new, &invalid(words)).await;
+        server
+            .assert_invalid("CreateTable", new, &invalid(message))
+            .await;
         let body = update(specification);
-        server.invalid("UpdateTable", body, &invalid(words)).await;
+        server
+            .assert_invalid("UpdateTable", body, &invalid(message))
+            .await;
     }
     let mut both = update(json!({"Enabled": true}));
     both["BillingMode"] = json!("PAY_PER_REQUEST");
-    let words = "Server-Side Encryption modification must be the only operation in the request";
-    server.invalid("UpdateTable", both, &invalid(words)).await;
+    let message = "Server-Side Encryption modification must be the only operation in the request";
+    server
+        .assert_invalid("UpdateTable", both, &invalid(message))
+        .await;
     assert_eq!(described("hash").await, Value::Null);
 }

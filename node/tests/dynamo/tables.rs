@@ -3,40 +3,46 @@
 use kv_core::tables::{Expiry, Table, TableStatus, Tag};
 use serde_json::{Value, json};
 
-use crate::support::memory::MADE_MS;
+use crate::support::memory::CREATED_MS;
 use crate::support::{Server, create};
 
 #[tokio::test]
-async fn a_table_is_made_described_listed_and_deleted() {
+async fn creates_describes_and_deletes_a_table() {
     let server = Server::start().await;
-    let made = server
+    let created = server
         .call("CreateTable", create("range", &[("a", "S"), ("b", "N")]))
         .await;
-    let made = &made["TableDescription"];
-    assert_eq!(made["TableName"], "range");
-    assert_eq!(made["TableStatus"], "CREATING", "however soon it is made");
+    let created = &created["TableDescription"];
+    assert_eq!(created["TableName"], "range");
     assert_eq!(
-        made["TableArn"],
+        created["TableStatus"], "CREATING",
+        "even if creation has finished"
+    );
+    assert_eq!(
+        created["TableArn"],
         "arn:aws:dynamodb:eu-test-1:000000000000:table/range"
     );
     assert_eq!(
-        made["KeySchema"][1],
+        created["KeySchema"][1],
         json!({"AttributeName": "b", "KeyType": "RANGE"})
     );
     assert_eq!(
-        made["AttributeDefinitions"][1],
+        created["AttributeDefinitions"][1],
         json!({"AttributeName": "b", "AttributeType": "N"})
     );
-    assert_eq!(made["BillingModeSummary"]["BillingMode"], "PAY_PER_REQUEST");
-    assert_eq!(made["CreationDateTime"], 1_700_000_000.5);
+    assert_eq!(
+        created["BillingModeSummary"]["BillingMode"],
+        "PAY_PER_REQUEST"
+    );
+    assert_eq!(created["CreationDateTime"], 1_700_000_000.5);
 
-    let by_arn = json!({"TableName": made["TableArn"]});
+    let by_arn = json!({"TableName": created["TableArn"]});
     let described = server.call("DescribeTable", by_arn).await;
     assert_eq!(described["Table"]["TableStatus"], "ACTIVE");
     assert_eq!(described["Table"]["DeletionProtectionEnabled"], false);
 
     let again = server
-        .refused("CreateTable", create("range", &[("a", "S")]))
+        .call_err("CreateTable", create("range", &[("a", "S")]))
         .await;
     assert_eq!(
         again,
@@ -51,18 +57,18 @@ async fn a_table_is_made_described_listed_and_deleted() {
         .await;
     let deleted = &deleted["TableDescription"];
     assert_eq!(deleted["TableStatus"], "DELETING");
-    assert_eq!(deleted["TableArn"], made["TableArn"]);
+    assert_eq!(deleted["TableArn"], created["TableArn"]);
     for member in ["CreationDateTime", "KeySchema", "AttributeDefinitions"] {
         assert_eq!(deleted.get(member), None, "{member}");
     }
     for operation in ["DescribeTable", "DeleteTable", "DescribeTimeToLive"] {
-        let refused = server
-            .refused(operation, json!({"TableName": "range"}))
+        let error = server
+            .call_err(operation, json!({"TableName": "range"}))
             .await;
-        let words = "Requested resource not found: Table: range not found";
+        let message = "Requested resource not found: Table: range not found";
         assert_eq!(
-            refused,
-            ("ResourceNotFoundException".into(), words.into()),
+            error,
+            ("ResourceNotFoundException".into(), message.into()),
             "{operation}"
         );
     }
@@ -98,14 +104,14 @@ async fn billing_and_protection_change() {
     input["ProvisionedThroughput"] = json!({"ReadCapacityUnits": 3, "WriteCapacityUnits": 4});
     server.call("CreateTable", input).await;
     let same = json!({"TableName": "prov", "ProvisionedThroughput": {"ReadCapacityUnits": 3, "WriteCapacityUnits": 4}});
-    let (_, words) = server.refused("UpdateTable", same).await;
+    let (_, message) = server.call_err("UpdateTable", same).await;
     assert!(
-        words.starts_with("The provisioned throughput for the table will not change."),
-        "{words}"
+        message.starts_with("The provisioned throughput for the table will not change."),
+        "{message}"
     );
     let both = json!({"TableName": "prov", "BillingMode": "PAY_PER_REQUEST", "DeletionProtectionEnabled": true});
-    let words = "One or more parameter values were invalid: DeletionProtection modification must be the only operation in the request";
-    server.invalid("UpdateTable", both, words).await;
+    let message = "One or more parameter values were invalid: DeletionProtection modification must be the only operation in the request";
+    server.assert_invalid("UpdateTable", both, message).await;
     let protected = json!({"TableName": "prov", "DeletionProtectionEnabled": true});
     server.call("UpdateTable", protected).await;
     let on_demand = json!({"TableName": "prov", "BillingMode": "PAY_PER_REQUEST"});
@@ -113,12 +119,14 @@ async fn billing_and_protection_change() {
     assert_eq!(
         changed["TableDescription"]["BillingModeSummary"],
         json!({"BillingMode": "PAY_PER_REQUEST"}),
-        "since when is told later"
+        "the time of the change is omitted"
     );
     let elsewhere = "arn:aws:dynamodb:elsewhere:000000000000:table/prov";
-    let words = format!("1 validation error detected: Invalid AWS region in '{elsewhere}'");
-    let gone = json!({"TableName": elsewhere});
-    server.invalid("DeleteTable", gone, &words).await;
+    let message = format!("1 validation error detected: Invalid AWS region in '{elsewhere}'");
+    let deleted = json!({"TableName": elsewhere});
+    server
+        .assert_invalid("DeleteTable", deleted, &message)
+        .await;
     assert_eq!(changed["TableDescription"]["TableStatus"], "UPDATING");
     let described = server.call("DescribeTable", json!({"TableName": "prov"}));
     let described = described.await;
@@ -134,9 +142,9 @@ async fn billing_and_protection_change() {
         described.await["Table"]["BillingModeSummary"],
         json!({"BillingMode": "PROVISIONED", "LastUpdateToPayPerRequestDateTime": since})
     );
-    let words = "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.";
+    let message = "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.";
     server
-        .invalid("DeleteTable", json!({"TableName": "prov"}), words)
+        .assert_invalid("DeleteTable", json!({"TableName": "prov"}), message)
         .await;
     server
         .call(
@@ -152,10 +160,10 @@ async fn billing_and_protection_change() {
 /// The messages are from a catalogue of DynamoDB's messages of October 2026. The first is also in
 /// paritysuite/dynamodb-conformance.
 #[tokio::test]
-async fn streams_are_refused_in_the_words_of_the_operation() {
+async fn rejects_invalid_stream_specifications() {
     let server = Server::start().await;
     server.hash_table().await;
-    let invalid = |words: &str| format!("One or more parameter values were invalid: {words}");
+    let invalid = |message: &str| format!("One or more parameter values were invalid: {message}");
     for (stream, creating, updating) in [
         (
             json!({"StreamEnabled": false, "StreamViewType": "NEW_IMAGE"}),
@@ -171,28 +179,30 @@ async fn streams_are_refused_in_the_words_of_the_operation() {
         let mut table = create("streamed", &[("a", "S")]);
         table["StreamSpecification"] = stream.clone();
         server
-            .invalid("CreateTable", table, &invalid(creating))
+            .assert_invalid("CreateTable", table, &invalid(creating))
             .await;
         let update = json!({"TableName": "hash", "StreamSpecification": stream});
         server
-            .invalid("UpdateTable", update, &invalid(updating))
+            .assert_invalid("UpdateTable", update, &invalid(updating))
             .await;
     }
     let end = json!({"TableName": "hash", "StreamSpecification": {"StreamEnabled": false}});
-    let words = "Table has no stream to disable: TableName: hash";
-    server.invalid("UpdateTable", end.clone(), words).await;
+    let message = "Table has no stream to disable: TableName: hash";
+    server
+        .assert_invalid("UpdateTable", end.clone(), message)
+        .await;
     let units = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 1});
     let both = with(end, json!({"ProvisionedThroughput": units}));
-    let words = invalid("You cannot modify stream status while updating table IOPS");
-    server.invalid("UpdateTable", both, &words).await;
-    let words = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates, SSESpecification, ReplicaUpdates, MultiAccountReplicaReady, ReplicaTransitRoleArn, MultiRegionConsistency, DeletionProtectionEnabled, OnDemandThroughput, WarmThroughput or TableClass is required";
+    let message = invalid("You cannot modify stream status while updating table IOPS");
+    server.assert_invalid("UpdateTable", both, &message).await;
+    let message = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates, SSESpecification, ReplicaUpdates, MultiAccountReplicaReady, ReplicaTransitRoleArn, MultiRegionConsistency, DeletionProtectionEnabled, OnDemandThroughput, WarmThroughput or TableClass is required";
     server
-        .invalid("UpdateTable", json!({"TableName": "hash"}), words)
+        .assert_invalid("UpdateTable", json!({"TableName": "hash"}), message)
         .await;
 }
 
 #[tokio::test]
-async fn tools_hear_of_features_that_are_off() {
+async fn describes_disabled_features() {
     let server = Server::start().await;
     server.hash_table().await;
     let ttl = server
@@ -225,7 +235,7 @@ async fn tools_hear_of_features_that_are_off() {
 }
 
 #[tokio::test]
-async fn bad_tables_are_refused_in_the_services_words() {
+async fn rejects_invalid_key_schemas() {
     let server = Server::start().await;
     let throughput = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 1});
     let table = |definitions: &[&str], keys: &[(&str, &str)]| {
@@ -239,7 +249,7 @@ async fn bad_tables_are_refused_in_the_services_words() {
             .collect();
         json!({"TableName": "abc", "AttributeDefinitions": definitions, "KeySchema": keys, "ProvisionedThroughput": throughput})
     };
-    for (input, words) in [
+    for (input, message) in [
         (
             table(&[], &[("a", "HASH"), ("a", "HASH")]),
             "Invalid KeySchema: Some index key attribute have no definition",
@@ -276,12 +286,12 @@ async fn bad_tables_are_refused_in_the_services_words() {
             "One or more parameter values were invalid: Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
         ),
     ] {
-        server.invalid("CreateTable", input, words).await;
+        server.assert_invalid("CreateTable", input, message).await;
     }
 }
 
 #[tokio::test]
-async fn class_and_throughput_have_their_words() {
+async fn validates_class_and_throughput() {
     let server = Server::start().await;
     let invalid = |what: &str| format!("One or more parameter values were invalid: {what}");
     let new = |more: Value| with(create("abc", &[("a", "S")]), more);
@@ -292,7 +302,7 @@ async fn class_and_throughput_have_their_words() {
     };
     let class = "Invalid table-class parameter provided. Please try again with a valid table-class value: [STANDARD, STANDARD_INFREQUENT_ACCESS].";
     let initial = "is lower than initial throughput for OnDemand. See: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/on-demand-capacity-mode.html#on-demand-capacity-mode-initial";
-    for (request, words) in [
+    for (request, message) in [
         (new(json!({"TableClass": "standard"})), class.to_owned()),
         (
             new(
@@ -327,18 +337,23 @@ async fn class_and_throughput_have_their_words() {
             ),
         ),
     ] {
-        server.invalid("CreateTable", request, &words).await;
+        server
+            .assert_invalid("CreateTable", request, &message)
+            .await;
     }
     let warm = json!({"TableClass": "STANDARD", "WarmThroughput": {"ReadUnitsPerSecond": 13_000}});
-    let made = server.call("CreateTable", new(warm)).await;
-    let made = &made["TableDescription"];
-    assert_eq!(made["TableClassSummary"], json!({"TableClass": "STANDARD"}));
+    let created = server.call("CreateTable", new(warm)).await;
+    let created = &created["TableDescription"];
     assert_eq!(
-        made["WarmThroughput"],
+        created["TableClassSummary"],
+        json!({"TableClass": "STANDARD"})
+    );
+    assert_eq!(
+        created["WarmThroughput"],
         json!({"ReadUnitsPerSecond": 13_000, "WriteUnitsPerSecond": 4000, "Status": "UPDATING"})
     );
     let update = |more: Value| with(json!({"TableName": "abc"}), more);
-    for (request, words) in [
+    for (request, message) in [
         (update(json!({"TableClass": "standard"})), class.to_owned()),
         (
             update(json!({"WarmThroughput": {"ReadUnitsPerSecond": 12_999}})),
@@ -357,7 +372,7 @@ async fn class_and_throughput_have_their_words() {
             "Cannot add or delete the local region through ReplicaUpdates. Use CreateTable, DeleteTable, or UpdateTable as required.".to_owned(),
         ),
     ] {
-        server.invalid("UpdateTable", request, &words).await;
+        server.assert_invalid("UpdateTable", request, &message).await;
     }
     let cool = provisioned(json!({"TableName": "cool"}));
     let cool = server.call("CreateTable", cool).await;
@@ -384,7 +399,7 @@ async fn class_and_throughput_have_their_words() {
 
 /// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-058, -060, -061).
 #[tokio::test]
-async fn units_are_told_as_they_were_and_then_with_their_history() {
+async fn tracks_provisioned_throughput_history() {
     let server = Server::start().await;
     let units =
         |read: u64, write: u64| json!({"ReadCapacityUnits": read, "WriteCapacityUnits": write});
@@ -393,39 +408,42 @@ async fn units_are_told_as_they_were_and_then_with_their_history() {
     table["ProvisionedThroughput"] = units(5, 5);
     server.call("CreateTable", table).await;
     let mut before = units(5, 5);
-    for (asked, lowered, warm) in [
+    for (request, lowered, warm) in [
         ((10, 5), 0, (10, 5)),
         ((2, 5), 1, (10, 5)),
         ((1, 9), 2, (10, 9)),
     ] {
-        let asked = units(asked.0, asked.1);
-        let update = json!({"TableName": "units", "ProvisionedThroughput": asked});
+        let request = units(request.0, request.1);
+        let update = json!({"TableName": "units", "ProvisionedThroughput": request});
         let changed = server.call("UpdateTable", update).await;
         let changed = &changed["TableDescription"];
         assert_eq!(changed["TableStatus"], "UPDATING");
-        let told = &changed["ProvisionedThroughput"];
-        assert_eq!(told["ReadCapacityUnits"], before["ReadCapacityUnits"]);
-        assert_eq!(told["WriteCapacityUnits"], before["WriteCapacityUnits"]);
+        let reported = &changed["ProvisionedThroughput"];
+        assert_eq!(reported["ReadCapacityUnits"], before["ReadCapacityUnits"]);
+        assert_eq!(reported["WriteCapacityUnits"], before["WriteCapacityUnits"]);
         let described = server.call("DescribeTable", json!({"TableName": "units"}));
         let described = &described.await["Table"];
         assert_eq!(described["TableStatus"], "ACTIVE");
-        let told = &described["ProvisionedThroughput"];
-        assert_eq!(told["ReadCapacityUnits"], asked["ReadCapacityUnits"]);
-        assert_eq!(told["WriteCapacityUnits"], asked["WriteCapacityUnits"]);
-        assert_eq!(told["NumberOfDecreasesToday"], lowered);
-        assert!(told["LastIncreaseDateTime"].is_number(), "{told}");
-        assert_eq!(told["LastDecreaseDateTime"].is_number(), lowered > 0);
+        let reported = &described["ProvisionedThroughput"];
+        assert_eq!(reported["ReadCapacityUnits"], request["ReadCapacityUnits"]);
+        assert_eq!(
+            reported["WriteCapacityUnits"],
+            request["WriteCapacityUnits"]
+        );
+        assert_eq!(reported["NumberOfDecreasesToday"], lowered);
+        assert!(reported["LastIncreaseDateTime"].is_number(), "{reported}");
+        assert_eq!(reported["LastDecreaseDateTime"].is_number(), lowered > 0);
         let (read, write) = warm;
         let kept =
             json!({"ReadUnitsPerSecond": read, "WriteUnitsPerSecond": write, "Status": "ACTIVE"});
-        assert_eq!(described["WarmThroughput"], kept, "it never becomes less");
-        before = asked;
+        assert_eq!(described["WarmThroughput"], kept, "it never decreases");
+        before = request;
     }
 }
 
 /// Recorded in ack-api-quirks, DDB-TABLE-174, -359, -382, -433.
 #[tokio::test]
-async fn changes_of_a_table_that_go_together_and_those_that_do_not() {
+async fn validates_combinations_of_table_updates() {
     let server = Server::start().await;
     server.hash_table().await;
     let units = json!({"ProvisionedThroughput": {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1}});
@@ -443,7 +461,7 @@ async fn changes_of_a_table_that_go_together_and_those_that_do_not() {
             "IndexName": "of_b", "KeySchema": [{"AttributeName": "b", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"},
         }}],
     });
-    for (changes, words) in [
+    for (changes, message) in [
         (
             [&class, &key],
             "Server-Side Encryption modification must be the only operation in the request",
@@ -489,8 +507,10 @@ async fn changes_of_a_table_that_go_together_and_those_that_do_not() {
             with(json!({"TableName": "hash"}), changes[0].clone()),
             changes[1].clone(),
         );
-        let words = format!("One or more parameter values were invalid: {words}");
-        server.invalid("UpdateTable", request, &words).await;
+        let message = format!("One or more parameter values were invalid: {message}");
+        server
+            .assert_invalid("UpdateTable", request, &message)
+            .await;
     }
     for changes in [[&by_request, &stream], [&by_request, &bounds]] {
         let request = with(
@@ -509,7 +529,7 @@ fn with(mut request: Value, more: Value) -> Value {
 
 /// A client's next request can reach a node that has not yet seen the previous change.
 #[tokio::test]
-async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
+async fn stale_metadata_causes_no_rejection() {
     type Change = fn(&mut Table);
     let server = Server::start().await;
     let mut table = create("hash", &[("a", "S")]);
@@ -517,14 +537,14 @@ async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
     table["GlobalSecondaryIndexes"] = json!([{
         "IndexName": "of_a", "KeySchema": [{"AttributeName": "a", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"},
     }]);
-    let made = server.call("CreateTable", table).await;
-    let made = &made["TableDescription"];
-    let (arn, stream) = (&made["TableArn"], &made["LatestStreamArn"]);
+    let created = server.call("CreateTable", table).await;
+    let created = &created["TableDescription"];
+    let (arn, stream) = (&created["TableArn"], &created["LatestStreamArn"]);
     let allow = json!({"Statement": {
         "Effect": "Allow", "Principal": {"AWS": "222222222222"}, "Action": "dynamodb:GetRecords", "Resource": stream,
     }});
     let no_stream: Change = |table| table.streams[0].created_ms = 1;
-    let stream_begins: Change = |table| table.streams[0].created_ms = MADE_MS;
+    let stream_begins: Change = |table| table.streams[0].created_ms = CREATED_MS;
     let cases: [(&str, Value, Change, Change); 8] = [
         (
             "UpdateTable",
@@ -540,7 +560,7 @@ async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
                 table.expiry = Some(Expiry {
                     attribute: "at".into(),
                     enabled: true,
-                    changed_ms: MADE_MS,
+                    changed_ms: CREATED_MS,
                 });
             },
         ),
@@ -590,8 +610,8 @@ async fn nothing_is_refused_for_what_a_table_was_a_moment_ago() {
     for (operation, request, before, now) in cases {
         server.database.change_elsewhere("hash", before);
         server.database.change_elsewhere("hash", now);
-        let answer = server.call_text(operation, &request.to_string()).await;
-        assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
+        let response = server.call_text(operation, &request.to_string()).await;
+        assert_eq!(response.status, 200, "{operation}: {}", response.text);
     }
 }
 
@@ -612,7 +632,7 @@ async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_l
             table.expiry = Some(Expiry {
                 attribute: "expires".into(),
                 enabled: true,
-                changed_ms: MADE_MS,
+                changed_ms: CREATED_MS,
             });
         }),
         (
@@ -630,24 +650,24 @@ async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_l
         for has_leader in [false, true] {
             let lacks_leader = &server.database.lacks_metadata_leader;
             lacks_leader.store(!has_leader, std::sync::atomic::Ordering::Relaxed);
-            let answer = server.call(operation, request.clone()).await.to_string();
+            let response = server.call(operation, request.clone()).await.to_string();
             assert_eq!(
-                answer.contains(new_text),
+                response.contains(new_text),
                 has_leader,
-                "{operation}: {answer}"
+                "{operation}: {response}"
             );
         }
     }
 }
 
 #[tokio::test]
-async fn a_node_that_knows_its_metadata_is_old_describes_no_table() {
+async fn a_lagging_node_does_not_describe_tables() {
     let server = Server::start().await;
     server.hash_table().await;
     let lags = &server.database.lags_behind_metadata;
     lags.store(true, std::sync::atomic::Ordering::Relaxed);
-    let answer = server
+    let response = server
         .call_text("DescribeTable", r#"{"TableName":"hash"}"#)
         .await;
-    assert_eq!(answer.status, 503, "{}", answer.text);
+    assert_eq!(response.status, 503, "{}", response.text);
 }

@@ -27,7 +27,7 @@ async fn write(server: &Server, items: Value) -> Value {
 }
 
 #[tokio::test]
-async fn all_four_kinds_are_done_together() {
+async fn commits_all_four_kinds_of_writes() {
     let server = server().await;
     write(&server, json!([put("x", 1), put("y", 2), put("z", 3)])).await;
     let key = |key: &str| json!({"a": {"S": key}});
@@ -57,7 +57,7 @@ async fn all_four_kinds_are_done_together() {
 
 /// Other operations reject such placeholders (see `errors.rs`).
 #[tokio::test]
-async fn names_and_values_without_an_expression_are_let_pass() {
+async fn accepts_placeholders_without_an_expression() {
     let server = server().await;
     let mut alone = put("x", 1);
     alone["Put"]["ExpressionAttributeNames"] = json!({"#n": "n"});
@@ -65,15 +65,15 @@ async fn names_and_values_without_an_expression_are_let_pass() {
     assert_eq!(write(&server, json!([alone.clone()])).await, json!({}));
     let mut read = get("x");
     read["Get"]["ExpressionAttributeNames"] = json!({"#n": "n"});
-    let answer = server
+    let response = server
         .call("TransactGetItems", json!({"TransactItems": [read]}))
         .await;
-    assert_eq!(answer["Responses"][0]["Item"]["n"], json!({"N": "1"}));
+    assert_eq!(response["Responses"][0]["Item"]["n"], json!({"N": "1"}));
 
     alone["Put"]["ConditionExpression"] = json!("#n = :n");
     alone["Put"]["ExpressionAttributeNames"]["#m"] = json!("m");
     server
-        .invalid(
+        .assert_invalid(
             "TransactWriteItems",
             json!({"TransactItems": [alone]}),
             "Value provided in ExpressionAttributeNames unused in expressions: keys: {#m}",
@@ -89,9 +89,9 @@ async fn a_reason_is_given_for_each_item() {
     new["Put"]["ConditionExpression"] = json!("attribute_not_exists(a)");
     new["Put"]["ReturnValuesOnConditionCheckFailure"] = json!("ALL_OLD");
     let body = json!({"TransactItems": [put("y", 5), new]}).to_string();
-    let answer = server.call_text("TransactWriteItems", &body).await;
+    let response = server.call_text("TransactWriteItems", &body).await;
     assert_eq!(
-        (answer.status, answer.json()),
+        (response.status, response.json()),
         (
             400,
             json!({
@@ -113,13 +113,13 @@ async fn a_reason_is_given_for_each_item() {
     let wrong = json!({"TransactItems": [
         {"Put": {"TableName": "hash", "Item": {"a": {"N": "1"}}}}, put("y", 1),
     ]});
-    let (name, message) = server.refused("TransactWriteItems", wrong).await;
+    let (name, message) = server.call_err("TransactWriteItems", wrong).await;
     assert_eq!(name, "TransactionCanceledException");
     assert!(message.ends_with("[ValidationError, None]"), "{message}");
     // Of several invalid items, only the first gets a reason.
     let wrong = json!({"Put": {"TableName": "hash", "Item": {"a": {"N": "1"}}}});
     let twice = json!({"TransactItems": [wrong, wrong, put("y", 1)]});
-    let (_, message) = server.refused("TransactWriteItems", twice).await;
+    let (_, message) = server.call_err("TransactWriteItems", twice).await;
     assert!(
         message.ends_with("[ValidationError, None, None]"),
         "{message}"
@@ -175,19 +175,19 @@ async fn an_update_with_a_value_that_is_nested_too_deep_cancels_the_transaction(
         (31, "SET d.n = :v"),
     ] {
         let (name, message) = server
-            .refused("TransactWriteItems", request(maps, expression))
+            .call_err("TransactWriteItems", request(maps, expression))
             .await;
         assert_eq!(name, "TransactionCanceledException", "{maps}: {message}");
         assert!(message.ends_with("[None, ValidationError]"), "{message}");
     }
     let (name, _) = server
-        .refused("TransactWriteItems", request(32, "SET d = = :v"))
+        .call_err("TransactWriteItems", request(32, "SET d = = :v"))
         .await;
     assert_eq!(name, "ValidationException");
 }
 
 #[tokio::test]
-async fn a_token_holds() {
+async fn a_request_token_makes_writes_idempotent() {
     let server = server().await;
     let request = |n: u32| {
         json!({"TransactItems": [{"Update": {
@@ -199,7 +199,7 @@ async fn a_token_holds() {
     assert_eq!(first["ConsumedCapacity"][0]["WriteCapacityUnits"], 2.0);
     let again = server.call("TransactWriteItems", request(1)).await;
     assert_eq!(again["ConsumedCapacity"][0]["ReadCapacityUnits"], 2.0);
-    let (name, _) = server.refused("TransactWriteItems", request(2)).await;
+    let (name, _) = server.call_err("TransactWriteItems", request(2)).await;
     assert_eq!(name, "IdempotentParameterMismatchException");
     let reads = json!({"TransactItems": [get("x")]});
     let found = server.call("TransactGetItems", reads).await;
@@ -207,7 +207,7 @@ async fn a_token_holds() {
 }
 
 #[tokio::test]
-async fn what_ended_a_transaction_is_told_as_by_the_service() {
+async fn maps_transaction_failures_to_dynamodb_errors() {
     let server = server().await;
     let mut paid = create("paid", &[("a", "S")]);
     paid["BillingMode"] = json!("PROVISIONED");
@@ -216,7 +216,7 @@ async fn what_ended_a_transaction_is_told_as_by_the_service() {
     let mut of_paid = put("x", 1);
     of_paid["Put"]["TableName"] = json!("paid");
     let body = json!({"TransactItems": [put("x", 1), of_paid]}).to_string();
-    let pressed = || Some(Error::Pressed(Pressed::Item));
+    let throttled = || Some(Error::Pressed(Pressed::Item));
     let named = |name: &str| format!("com.amazonaws.dynamodb.v20120810#{name}");
     // Clients in typed languages read `Message`, as DynamoDB's service model spells it.
     for (error, expected) in [
@@ -232,14 +232,14 @@ async fn what_ended_a_transaction_is_told_as_by_the_service() {
             json!({"__type": named("IdempotentParameterMismatchException"), "Message": ""}),
         ),
     ] {
-        *server.database.ends_transactions.lock() = Some(error);
-        let answer = server.call_text("TransactWriteItems", &body).await;
-        assert_eq!(answer.json(), expected);
+        *server.database.transaction_error.lock() = Some(error);
+        let response = server.call_text("TransactWriteItems", &body).await;
+        assert_eq!(response.json(), expected);
     }
-    let cancelled = TransactError::Cancelled(vec![pressed(), pressed()]);
-    *server.database.ends_transactions.lock() = Some(cancelled);
-    let answer = server.call_text("TransactWriteItems", &body).await.json();
-    let reason = |at: usize| answer["CancellationReasons"][at].clone();
+    let cancelled = TransactError::Cancelled(vec![throttled(), throttled()]);
+    *server.database.transaction_error.lock() = Some(cancelled);
+    let response = server.call_text("TransactWriteItems", &body).await.json();
+    let reason = |at: usize| response["CancellationReasons"][at].clone();
     assert_eq!(reason(0)["Code"], "ThrottlingError");
     assert_eq!(
         reason(1),
@@ -251,10 +251,10 @@ async fn what_ended_a_transaction_is_told_as_by_the_service() {
 }
 
 #[tokio::test]
-async fn mistakes_are_told_in_the_services_words() {
+async fn rejects_invalid_transactions() {
     let server = server().await;
     let many: Vec<Value> = (0..101).map(|n| put(&n.to_string(), n)).collect();
-    for (items, words) in [
+    for (items, expected_message) in [
         (
             json!([]),
             "1 validation error detected: Value '[]' at 'transactItems' failed to satisfy constraint: Member must have length greater than or equal to 1",
@@ -281,11 +281,15 @@ async fn mistakes_are_told_in_the_services_words() {
         ),
     ] {
         server
-            .invalid("TransactWriteItems", json!({"TransactItems": items}), words)
+            .assert_invalid(
+                "TransactWriteItems",
+                json!({"TransactItems": items}),
+                expected_message,
+            )
             .await;
     }
     let (name, message) = server
-        .refused("TransactWriteItems", json!({"TransactItems": many}))
+        .call_err("TransactWriteItems", json!({"TransactItems": many}))
         .await;
     assert_eq!(name, "ValidationException");
     assert!(
@@ -297,22 +301,24 @@ async fn mistakes_are_told_in_the_services_words() {
         .map(|n| json!({"Put": {"TableName": "hash", "Item": {"a": {"S": n.to_string()}, "x": {"S": big}}}}))
         .collect();
     let (_, message) = server
-        .refused("TransactWriteItems", json!({"TransactItems": large}))
+        .call_err("TransactWriteItems", json!({"TransactItems": large}))
         .await;
     assert!(
         message.starts_with("Transaction payload size cannot exceed 4MB."),
         "{message}"
     );
     let (name, _) = server
-        .refused(
+        .call_err(
             "TransactGetItems",
             json!({"TransactItems": [{"Get": {"TableName": "nope", "Key": {"a": {"S": "x"}}}}]}),
         )
         .await;
     assert_eq!(name, "ResourceNotFoundException");
     let twice = json!({"TransactItems": [get("x"), get("x")]});
-    let words = "Transaction request cannot include multiple operations on one item";
-    server.invalid("TransactGetItems", twice, words).await;
+    let expected_message = "Transaction request cannot include multiple operations on one item";
+    server
+        .assert_invalid("TransactGetItems", twice, expected_message)
+        .await;
 }
 
 #[tokio::test]
@@ -364,11 +370,11 @@ async fn statements_are_planned_into_items() {
             "[None, ConditionalCheckFailed]",
         ),
     ] {
-        let (name, message) = server.refused("ExecuteTransaction", statements).await;
+        let (name, message) = server.call_err("ExecuteTransaction", statements).await;
         assert_eq!(name, "TransactionCanceledException");
         assert!(message.ends_with(code), "{message}");
     }
-    for (statements, words) in [
+    for (statements, expected_message) in [
         (
             run(&[
                 "SELECT * FROM hash WHERE a = 'x'",
@@ -386,13 +392,13 @@ async fn statements_are_planned_into_items() {
         ),
     ] {
         server
-            .invalid("ExecuteTransaction", statements, words)
+            .assert_invalid("ExecuteTransaction", statements, expected_message)
             .await;
     }
 }
 
 #[tokio::test]
-async fn statements_show_what_lies_inside_of_attributes() {
+async fn statements_project_nested_attributes() {
     let server = server().await;
     let item = json!({
         "a": {"S": "x"}, "l": {"L": [{"S": "p"}, {"S": "q"}]}, "m": {"M": {"x": {"N": "1"}, "y": {"N": "2"}}},
@@ -411,14 +417,14 @@ async fn statements_show_what_lies_inside_of_attributes() {
 }
 
 #[tokio::test]
-async fn every_statement_that_does_not_fit_its_table_is_told() {
+async fn reports_every_invalid_statement() {
     let server = server().await;
     let wrong = json!({"TransactStatements": [
         {"Statement": "INSERT INTO hash VALUE {'a': 1}"},
         {"Statement": "INSERT INTO hash VALUE {'a': 'x'}"},
         {"Statement": "UPDATE hash SET n = 1 WHERE a = 2"},
     ]});
-    let (name, message) = server.refused("ExecuteTransaction", wrong).await;
+    let (name, message) = server.call_err("ExecuteTransaction", wrong).await;
     assert_eq!(name, "TransactionCanceledException");
     assert!(
         message.ends_with("[ValidationError, None, ValidationError]"),
@@ -427,7 +433,7 @@ async fn every_statement_that_does_not_fit_its_table_is_told() {
 }
 
 #[tokio::test]
-async fn a_token_is_one_of_its_operation() {
+async fn request_tokens_are_scoped_by_operation() {
     let server = server().await;
     let items = json!({"TransactItems": [put("x", 1)], "ClientRequestToken": "token"});
     let statements = json!({
@@ -441,21 +447,23 @@ async fn a_token_is_one_of_its_operation() {
 }
 
 #[tokio::test]
-async fn a_token_that_is_too_long_is_told_of_first() {
+async fn reports_an_overlong_token_first() {
     let server = server().await;
     let token = "x".repeat(37);
     let request = json!({
         "TransactItems": [put("x", 1)], "ClientRequestToken": token, "ReturnConsumedCapacity": "BOGUS",
     });
-    let words = format!(
+    let message = format!(
         "2 validation errors detected: Value '{token}' at 'clientRequestToken' failed to satisfy constraint: Member must have length less than or equal to 36; \
          Value 'BOGUS' at 'returnConsumedCapacity' failed to satisfy constraint: Member must satisfy enum value set: [INDEXES, TOTAL, NONE]"
     );
-    server.invalid("TransactWriteItems", request, &words).await;
+    server
+        .assert_invalid("TransactWriteItems", request, &message)
+        .await;
 }
 
 #[tokio::test]
-async fn what_is_read_together_has_a_size_limit() {
+async fn limits_the_size_of_a_read_transaction() {
     let server = server().await;
     // Names and values count by their length, as does the member name in the response.
     let limit = (4 << 20) - 11 * "Item".len();
@@ -480,9 +488,9 @@ async fn what_is_read_together_has_a_size_limit() {
     let found = server.call("TransactGetItems", read(json!({}))).await;
     assert_eq!(found["Responses"].as_array().map(Vec::len), Some(11));
     server.call("PutItem", put(10, each + 1)).await;
-    let words = "Payload in response is too large.4194305";
+    let message = "Payload in response is too large.4194305";
     server
-        .invalid("TransactGetItems", read(json!({})), words)
+        .assert_invalid("TransactGetItems", read(json!({})), message)
         .await;
     let keys = read(json!({"ProjectionExpression": "a"}));
     server.call("TransactGetItems", keys).await;
@@ -490,7 +498,7 @@ async fn what_is_read_together_has_a_size_limit() {
 
 /// See `ConsumedCapacity` and `ItemResponse` in DynamoDB's API reference.
 #[tokio::test]
-async fn tables_are_told_of_in_the_order_of_the_request_and_nothing_of_what_is_not_asked_for() {
+async fn reports_tables_in_request_order_and_omits_empty_items() {
     let server = server().await;
     server
         .call("CreateTable", create("earlier", &[("a", "S")]))
@@ -509,8 +517,8 @@ async fn tables_are_told_of_in_the_order_of_the_request_and_nothing_of_what_is_n
     write["Put"]["TableName"] = json!(arn);
     for (operation, item) in [("TransactWriteItems", write), ("TransactGetItems", read)] {
         let one = json!({"TransactItems": [item], "ReturnConsumedCapacity": "TOTAL"});
-        let answer = server.call(operation, one).await;
-        assert_eq!(answer["ConsumedCapacity"][0]["TableName"], arn);
+        let response = server.call(operation, one).await;
+        assert_eq!(response["ConsumedCapacity"][0]["TableName"], arn);
     }
     let mut nothing = get("x");
     nothing["Get"]["ProjectionExpression"] = json!("qq");

@@ -53,7 +53,7 @@ async fn put(server: &Server, pk: &str, numbers: &[f64], more: Value) {
 
 /// Starts a server with one index per distance function, one with a search schema, and the items of
 /// the conformance suite's fixture.
-async fn filled() -> Server {
+async fn populated_server() -> Server {
     let server = Server::start().await;
     let indexes = [
         index("cosine", json!({})),
@@ -87,8 +87,11 @@ fn search(index: &str, more: Value) -> Value {
 
 /// Returns the keys and scores of a search's results.
 async fn found(server: &Server, search: Value) -> Vec<(String, f64)> {
-    let answer = server.call("SearchVectors", search).await;
-    let results = answer["SearchResults"].as_array().expect("results").iter();
+    let response = server.call("SearchVectors", search).await;
+    let results = response["SearchResults"]
+        .as_array()
+        .expect("results")
+        .iter();
     results
         .map(|result| {
             let pk = result["Item"]["pk"]["S"].as_str().expect("a key");
@@ -102,8 +105,8 @@ fn keys(found: &[(String, f64)]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_are_described_as_they_were_asked_for() {
-    let server = filled().await;
+async fn describes_vector_indexes() {
+    let server = populated_server().await;
     let described = server
         .call("DescribeTable", json!({"TableName": "t_vectors"}))
         .await;
@@ -115,16 +118,16 @@ async fn indexes_are_described_as_they_were_asked_for() {
     let first = &table["VectorIndexes"][0];
     let arn = first["IndexArn"].as_str().unwrap();
     assert!(arn.ends_with(":table/t_vectors/index/cosine"), "{arn}");
-    let mut told = first.clone();
-    told.as_object_mut().unwrap().remove("IndexArn");
-    let mut asked = index("cosine", json!({"IndexStatus": "ACTIVE"}));
-    merge(&mut asked, json!({"ItemCount": 0, "IndexSizeBytes": 0}));
-    assert_eq!(told, asked);
+    let mut reported = first.clone();
+    reported.as_object_mut().unwrap().remove("IndexArn");
+    let mut request = index("cosine", json!({"IndexStatus": "ACTIVE"}));
+    merge(&mut request, json!({"ItemCount": 0, "IndexSizeBytes": 0}));
+    assert_eq!(reported, request);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nearest_come_first_by_each_distance() {
-    let server = filled().await;
+    let server = populated_server().await;
     for (index, order, scores) in [
         ("cosine", "adbc", [0.0, 0.4, 1.0, 2.0]),
         ("euclidean", "adbc", [0.0, 0.8f64.sqrt(), 2f64.sqrt(), 2.0]),
@@ -141,22 +144,22 @@ async fn the_nearest_come_first_by_each_distance() {
     }
     let two = found(&server, search("cosine", json!({"TopK": 2}))).await;
     assert_eq!(keys(&two), "ad");
-    let answer = server
+    let response = server
         .call("SearchVectors", search("cosine", json!({"TopK": 1})))
         .await;
-    assert_eq!(answer.as_object().unwrap().len(), 1, "{answer}");
-    let item = &answer["SearchResults"][0]["Item"];
+    assert_eq!(response.as_object().unwrap().len(), 1, "{response}");
+    let item = &response["SearchResults"][0]["Item"];
     assert_eq!(item.get("embedding"), None, "{item}");
     assert_eq!(item["label"]["S"], "a");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn projected_vectors_are_those_of_the_index() {
-    let server = filled().await;
+    let server = populated_server().await;
     put(&server, "f", &[0.1, 16_777_217.0, 1.0], json!({})).await;
     let wanted = json!({"ProjectionExpression": "pk, embedding", "SearchVector": vector(&[0.1, 16_777_217.0, 1.0])});
-    let answer = server.call("SearchVectors", search("cosine", wanted)).await;
-    let nearest = &answer["SearchResults"][0]["Item"];
+    let response = server.call("SearchVectors", search("cosine", wanted)).await;
+    let nearest = &response["SearchResults"][0]["Item"];
     let floats = json!([{"N": "0.1"}, {"N": "16777216"}, {"N": "1"}]);
     assert_eq!(
         *nearest,
@@ -169,8 +172,8 @@ async fn projected_vectors_are_those_of_the_index() {
 
 /// An index that no item could satisfy must be rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_attribute_is_a_vector_or_a_key() {
-    let server = filled().await;
+async fn an_attribute_cannot_be_both_a_vector_and_a_key() {
+    let server = populated_server().await;
     let key = |name: &str| json!([{"AttributeName": name, "KeyType": "HASH"}]);
     let global = json!({
         "IndexName": "by_embedding", "KeySchema": key("embedding"), "Projection": {"ProjectionType": "ALL"},
@@ -183,28 +186,28 @@ async fn an_attribute_is_a_vector_or_a_key() {
     let by_key = index("of_pk", json!({"VectorAttribute": {"AttributeName": "pk"}}));
     let of_key = json!({"TableName": "t_vectors", "VectorIndexUpdates": [{"Create": by_key}]});
     for (update, name) in [(by_vector, "embedding"), (of_key, "pk")] {
-        let (_, told) = server.refused("UpdateTable", update).await;
-        let words = format!("Conflicting attribute definition for '{name}'");
-        assert!(told.contains(&words), "{told}");
+        let (_, reported) = server.call_err("UpdateTable", update).await;
+        let message = format!("Conflicting attribute definition for '{name}'");
+        assert!(reported.contains(&message), "{reported}");
     }
     put(&server, "e", &[1.0, 0.1, 0.0], json!({})).await;
 }
 
 /// The error must not repeat a long table name for each violation.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_name_is_not_told_with_each_mistake() {
+async fn errors_do_not_repeat_a_long_name() {
     let server = Server::start().await;
     let writes: Vec<Value> = (0..300).map(|_| json!({"PutRequest": {}})).collect();
     let name = "n".repeat(1 << 20);
-    let (_, told) = server
-        .refused("BatchWriteItem", json!({"RequestItems": {name: writes}}))
+    let (_, reported) = server
+        .call_err("BatchWriteItem", json!({"RequestItems": {name: writes}}))
         .await;
-    assert!(told.len() < 2 << 20, "{} bytes", told.len());
+    assert!(reported.len() < 2 << 20, "{} bytes", reported.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_narrow_a_search() {
-    let server = filled().await;
+    let server = populated_server().await;
     let of = |text: &str, values: Value| {
         search(
             "schema",
@@ -223,8 +226,8 @@ async fn conditions_narrow_a_search() {
         json!({":t": {"S": "t1"}, ":c": {"S": "c1"}}),
     );
     assert_eq!(keys(&found(&server, grouped).await), "ad");
-    let nobody = of("tenant = :t", json!({":t": {"S": "t9"}}));
-    assert_eq!(found(&server, nobody).await, []);
+    let unknown = of("tenant = :t", json!({":t": {"S": "t9"}}));
+    assert_eq!(found(&server, unknown).await, []);
     // An item without the HASH attribute of the search schema is only in the other indexes.
     put(&server, "e", &[1.0, 0.1, 0.0], json!({})).await;
     let plain = search("cosine", json!({}));
@@ -239,10 +242,10 @@ async fn conditions_narrow_a_search() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn searches_are_refused_in_the_words_of_the_service() {
-    let server = filled().await;
+async fn rejects_invalid_searches() {
+    let server = populated_server().await;
     let conditioned = |text: &str| json!({"SearchConditionExpression": text, "ExpressionAttributeValues": {":t": {"S": "t1"}}});
-    for (index, more, words) in [
+    for (index, more, message) in [
         (
             "cosine",
             json!({"TopK": 101}),
@@ -290,18 +293,18 @@ async fn searches_are_refused_in_the_words_of_the_service() {
         ),
     ] {
         server
-            .invalid("SearchVectors", search(index, more), words)
+            .assert_invalid("SearchVectors", search(index, more), message)
             .await;
     }
     let absent = server
-        .refused(
+        .call_err(
             "SearchVectors",
             search("cosine", json!({"TableName": "none"})),
         )
         .await;
     assert_eq!(absent.0, "ResourceNotFoundException");
     let zero = server
-        .refused("SearchVectors", search("cosine", json!({"TopK": 0})))
+        .call_err("SearchVectors", search("cosine", json!({"TopK": 0})))
         .await;
     assert!(zero.1.contains("greater than or equal to 1"), "{zero:?}");
     for (member, expected) in [
@@ -312,21 +315,21 @@ async fn searches_are_refused_in_the_words_of_the_service() {
     ] {
         let mut body = search("cosine", json!({}));
         body[member] = Value::Null;
-        let (name, words) = server.refused("SearchVectors", body.clone()).await;
+        let (name, message) = server.call_err("SearchVectors", body.clone()).await;
         assert_eq!(name, "SerializationException", "{member}");
         let start = format!("invalid type: null, expected {expected} at line 1 column ");
-        assert!(words.starts_with(&start), "{words}");
+        assert!(message.starts_with(&start), "{message}");
         body.as_object_mut().unwrap().remove(member);
-        let (name, words) = server.refused("SearchVectors", body).await;
+        let (name, message) = server.call_err("SearchVectors", body).await;
         assert_eq!(name, "ValidationException", "{member}");
         let start = format!("missing field `{member}` at line 1 column ");
-        assert!(words.starts_with(&start), "{words}");
+        assert!(message.starts_with(&start), "{message}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_vector_index_is_not_queried() {
-    let server = filled().await;
+    let server = populated_server().await;
     let of = json!({"TableName": "t_vectors", "IndexName": "cosine"});
     let mut query = of.clone();
     merge(
@@ -334,13 +337,13 @@ async fn a_vector_index_is_not_queried() {
         json!({"KeyConditionExpression": "pk = :v", "ExpressionAttributeValues": {":v": {"S": "a"}}}),
     );
     let no_query = "Query operation not supported on this index type.";
-    server.invalid("Query", query, no_query).await;
+    server.assert_invalid("Query", query, no_query).await;
     let no_scan = "Scan operation not supported on this index type";
-    server.invalid("Scan", of.clone(), no_scan).await;
+    server.assert_invalid("Scan", of.clone(), no_scan).await;
     for rest in ["", " WHERE pk = 'a'"] {
         let statement = format!("SELECT * FROM \"t_vectors\".\"cosine\"{rest}");
         server
-            .invalid("ExecuteStatement", json!({"Statement": statement}), no_scan)
+            .assert_invalid("ExecuteStatement", json!({"Statement": statement}), no_scan)
             .await;
     }
     let own = json!({"Statement": "SELECT * FROM \"t_vectors\" WHERE pk = 'a'"});
@@ -349,30 +352,34 @@ async fn a_vector_index_is_not_queried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn malformed_vectors_are_refused_however_they_are_written() {
-    let server = filled().await;
-    let words = "One or more parameter values were invalid. Invalid size for parameter embedding, Expected: 3, Actual: 2 IndexName: cosine";
+async fn all_write_operations_reject_malformed_vectors() {
+    let server = populated_server().await;
+    let message = "One or more parameter values were invalid. Invalid size for parameter embedding, Expected: 3, Actual: 2 IndexName: cosine";
     let short = json!({"pk": {"S": "x"}, "embedding": {"L": vector(&[1.0, 0.0])}});
     let put = json!({"TableName": "t_vectors", "Item": short});
-    server.invalid("PutItem", put.clone(), words).await;
+    server.assert_invalid("PutItem", put.clone(), message).await;
     let update = json!({
         "TableName": "t_vectors", "Key": {"pk": {"S": "a"}}, "UpdateExpression": "REMOVE embedding[0]",
     });
-    server.invalid("UpdateItem", update, words).await;
+    server.assert_invalid("UpdateItem", update, message).await;
     let statement =
         json!({"Statement": "INSERT INTO \"t_vectors\" VALUE {'pk': 'x', 'embedding': [1, 0]}"});
-    server.invalid("ExecuteStatement", statement, words).await;
+    server
+        .assert_invalid("ExecuteStatement", statement, message)
+        .await;
     let batch = json!({"RequestItems": {"t_vectors": [{"PutRequest": {"Item": short}}]}});
-    server.invalid("BatchWriteItem", batch, words).await;
+    server
+        .assert_invalid("BatchWriteItem", batch, message)
+        .await;
     let absent = json!({"TableName": "t_vectors", "Key": {"pk": {"S": "x"}}});
     assert_eq!(server.call("GetItem", absent).await, json!({}));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_that_the_service_refuses_are_refused() {
+async fn rejects_invalid_vector_indexes() {
     let server = Server::start().await;
     let provisioned = |indexes: &[Value]| {
-        let mut table = table("t_refused", false, indexes);
+        let mut table = table("t_invalid", false, indexes);
         table.as_object_mut().unwrap().remove("BillingMode");
         table["ProvisionedThroughput"] = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 5});
         table
@@ -382,34 +389,34 @@ async fn indexes_that_the_service_refuses_are_refused() {
         .map(|n| index(&format!("vix{n}"), json!({})))
         .collect();
     let other = index("other", json!({"Dimensions": 4}));
-    for (table, words) in [
+    for (table, message) in [
         (
             provisioned(&[index("vix", json!({}))]),
             "Vector indexes are only supported for PAY_PER_REQUEST tables",
         ),
         (
-            table("t_refused", false, &[index("vix", searched())]),
+            table("t_invalid", false, &[index("vix", searched())]),
             "One element in SearchSchema is not defined in attribute definitions",
         ),
         (
             table(
-                "t_refused",
+                "t_invalid",
                 false,
                 &[index("vix", json!({"Dimensions": 4097}))],
             ),
             "Number of dimensions must be between 1 and 4096 inclusive.",
         ),
         (
-            table("t_refused", false, &many),
+            table("t_invalid", false, &many),
             "VectorIndex count exceeds the per-table limit of 5",
         ),
         (
-            table("t_refused", false, &[index("vix", json!({})), other]),
+            table("t_invalid", false, &[index("vix", json!({})), other]),
             "Conflicting attribute definition for 'embedding'. All VectorIndexes on the same vector attribute must use the same dimensions.",
         ),
         (
             table(
-                "t_refused",
+                "t_invalid",
                 false,
                 &[index("vix", json!({})), index("vix", json!({}))],
             ),
@@ -417,7 +424,7 @@ async fn indexes_that_the_service_refuses_are_refused() {
         ),
         (
             table(
-                "t_refused",
+                "t_invalid",
                 false,
                 &[index(
                     "vix",
@@ -428,33 +435,33 @@ async fn indexes_that_the_service_refuses_are_refused() {
         ),
     ] {
         server
-            .invalid("CreateTable", table, &format!("{invalid}{words}"))
+            .assert_invalid("CreateTable", table, &format!("{invalid}{message}"))
             .await;
     }
-    for (more, words) in [
+    for (more, message) in [
         (json!({"Dimensions": 0}), "greater than or equal to 1"),
         (
             json!({"IndexName": "ab"}),
             "length greater than or equal to 3",
         ),
     ] {
-        let made = table("t_refused", false, &[index("vix", more)]);
-        let (_, told) = server.refused("CreateTable", made).await;
-        assert!(told.contains(words), "{told}");
+        let created = table("t_invalid", false, &[index("vix", more)]);
+        let (_, reported) = server.call_err("CreateTable", created).await;
+        assert!(reported.contains(message), "{reported}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_come_and_go_one_at_a_time() {
-    let server = filled().await;
+async fn creates_and_deletes_one_index_at_a_time() {
+    let server = populated_server().await;
     let update = |updates: Value| json!({"TableName": "t_vectors", "VectorIndexUpdates": updates});
     let create = |name: &str, more: Value| json!({"Create": index(name, more)});
     let two = json!([create("one", json!({})), create("two", json!({}))]);
-    let refused = server.refused("UpdateTable", update(two)).await;
-    let words = "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";
-    assert_eq!(refused, ("LimitExceededException".into(), words.into()));
+    let error = server.call_err("UpdateTable", update(two)).await;
+    let message = "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";
+    assert_eq!(error, ("LimitExceededException".into(), message.into()));
     server
-        .invalid(
+        .assert_invalid(
             "UpdateTable",
             update(json!([create("other", json!({"Dimensions": 4}))])),
             "One or more parameter values were invalid: Conflicting attribute definition for 'embedding'. All VectorIndexes on the same vector attribute must use the same dimensions.",
@@ -465,14 +472,14 @@ async fn indexes_come_and_go_one_at_a_time() {
         .call("UpdateTable", update(json!([create("fifth", searched())])))
         .await;
     let sixth = update(json!([create("sixth", json!({}))]));
-    let refused = server.refused("UpdateTable", sixth).await;
-    assert_eq!(refused.0, "LimitExceededException", "{refused:?}");
+    let error = server.call_err("UpdateTable", sixth).await;
+    assert_eq!(error.0, "LimitExceededException", "{error:?}");
     let provisioned = json!({
         "TableName": "t_vectors", "BillingMode": "PROVISIONED",
         "ProvisionedThroughput": {"ReadCapacityUnits": 5, "WriteCapacityUnits": 5},
     });
     server
-        .invalid(
+        .assert_invalid(
             "UpdateTable",
             provisioned,
             "One or more parameter values were invalid: Vector indexes are only supported for PAY_PER_REQUEST tables",
@@ -481,28 +488,28 @@ async fn indexes_come_and_go_one_at_a_time() {
     let delete = |name: &str| update(json!([{"Delete": {"IndexName": name}}]));
     server.call("UpdateTable", delete("cosine")).await;
     server
-        .invalid(
+        .assert_invalid(
             "SearchVectors",
             search("cosine", json!({})),
             "The table does not have the specified index: cosine",
         )
         .await;
-    let refused = server.refused("UpdateTable", delete("cosine")).await;
-    assert_eq!(refused.0, "ResourceNotFoundException", "{refused:?}");
+    let error = server.call_err("UpdateTable", delete("cosine")).await;
+    assert_eq!(error.0, "ResourceNotFoundException", "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_search_costs_the_bytes_that_it_looked_at() {
-    let server = filled().await;
-    let mut told = Vec::new();
+async fn a_search_is_charged_by_scanned_bytes() {
+    let server = populated_server().await;
+    let mut reported = Vec::new();
     for report in ["TOTAL", "INDEXES"] {
         let search = search("cosine", json!({"ReturnConsumedCapacity": report}));
-        let answer = server.call("SearchVectors", search).await;
-        told.push(answer["ConsumedCapacity"].clone());
+        let response = server.call("SearchVectors", search).await;
+        reported.push(response["ConsumedCapacity"].clone());
     }
-    assert_eq!(told[0], told[1]);
-    assert_eq!(told[0].as_object().unwrap().len(), 1);
-    assert!(told[0]["VectorSearchRequestBytes"].as_f64().unwrap() >= 1024.0);
+    assert_eq!(reported[0], reported[1]);
+    assert_eq!(reported[0].as_object().unwrap().len(), 1);
+    assert!(reported[0]["VectorSearchRequestBytes"].as_f64().unwrap() >= 1024.0);
     let none = search("cosine", json!({"ReturnConsumedCapacity": "NONE"}));
     let none = server.call("SearchVectors", none).await;
     assert_eq!(none.get("ConsumedCapacity"), None);

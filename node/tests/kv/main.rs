@@ -37,7 +37,7 @@ fn values(pairs: &[(&str, Value)]) -> Placeholders {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn items_come_back_as_they_went() {
+async fn items_round_trip() {
     let mut server = Server::start(&[]).await;
     let all = item(&[
         ("a", text("k")),
@@ -93,7 +93,7 @@ async fn items_come_back_as_they_went() {
         .kv
         .get(get("other"))
         .await
-        .expect("answered")
+        .expect("a response")
         .into_inner();
     assert_eq!(none.item, None);
 }
@@ -120,13 +120,13 @@ async fn updates_conditions_and_returns_work_as_over_http() {
         .expect("updated")
         .into_inner();
     assert_eq!(updated.attributes, Some(item(&[("n", number("3"))])));
-    let consumed = updated.consumed.expect("asked for");
+    let consumed = updated.consumed.expect("it was requested");
     assert_eq!((consumed.table.as_str(), consumed.units), ("hash", 1.0));
 
-    let refused = server.kv.update(update).await.expect_err("n is 3 now");
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert_eq!(reason(&refused), "ConditionalCheckFailedException");
-    let failed = detail(&refused, "ringkv.kv.v1.ConditionFailed").expect("asked for");
+    let error = server.kv.update(update).await.expect_err("n is 3 now");
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert_eq!(reason(&error), "ConditionalCheckFailedException");
+    let failed = detail(&error, "ringkv.kv.v1.ConditionFailed").expect("it was requested");
     let failed = ConditionFailed::decode(&failed[..]).expect("a message");
     assert_eq!(
         failed.item,
@@ -159,7 +159,7 @@ async fn updates_conditions_and_returns_work_as_over_http() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_invalid_is_refused_in_the_same_words() {
+async fn rejects_invalid_requests_as_over_http() {
     let mut server = Server::start(&[]).await;
     let cases = [
         (
@@ -195,32 +195,32 @@ async fn what_is_invalid_is_refused_in_the_same_words() {
                 return_values: 99,
                 ..put("k", "1")
             },
-            "99 is no ReturnValues",
+            "99 is not a valid ReturnValues",
         ),
         (
             PutRequest {
                 context: vec![0; 4097].into(),
                 ..put("k", "1")
             },
-            "A context has at most 4096 bytes, this one has 4097",
+            "A context must not exceed 4096 bytes, but has 4097",
         ),
     ];
-    for (request, words) in cases {
-        let refused = server.kv.put(request).await.expect_err(words);
+    for (request, message) in cases {
+        let error = server.kv.put(request).await.expect_err(message);
         assert_eq!(
-            (refused.code(), refused.message()),
-            (Code::InvalidArgument, words)
+            (error.code(), error.message()),
+            (Code::InvalidArgument, message)
         );
-        assert_eq!(reason(&refused), "ValidationException");
-        assert!(refused.metadata().contains_key("x-request-id"));
+        assert_eq!(reason(&error), "ValidationException");
+        assert!(error.metadata().contains_key("x-request-id"));
     }
     let nowhere = GetRequest {
         table: "nowhere".into(),
         ..get("k")
     };
-    let refused = server.kv.get(nowhere).await.expect_err("no such table");
+    let error = server.kv.get(nowhere).await.expect_err("no such table");
     assert_eq!(
-        (refused.code(), reason(&refused).as_str()),
+        (error.code(), reason(&error).as_str()),
         (Code::NotFound, "ResourceNotFoundException")
     );
     let both = BatchRequest {
@@ -228,12 +228,12 @@ async fn what_is_invalid_is_refused_in_the_same_words() {
         writes: [("hash".to_owned(), Writes::default())].into(),
         ..Default::default()
     };
-    let refused = server.kv.batch(both).await.expect_err("both");
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    let error = server.kv.batch(both).await.expect_err("both");
+    assert_eq!(error.code(), Code::InvalidArgument);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quorum_comes_later_and_a_context_is_taken() {
+async fn rejects_quorums_and_accepts_contexts() {
     let mut server = Server::start(&[]).await;
     let quorum = || {
         let level = consistency::Level::Quorum(Quorum { r: 2, w: 2 });
@@ -253,8 +253,14 @@ async fn a_quorum_comes_later_and_a_context_is_taken() {
             ..put("k", "1")
         })
         .await;
-    assert_eq!(read.expect_err("later").code(), Code::Unimplemented);
-    assert_eq!(write.expect_err("later").code(), Code::Unimplemented);
+    assert_eq!(
+        read.expect_err("not implemented").code(),
+        Code::Unimplemented
+    );
+    assert_eq!(
+        write.expect_err("not implemented").code(),
+        Code::Unimplemented
+    );
     let context = vec![7; 4096].into();
     server
         .kv
@@ -370,8 +376,8 @@ async fn batches_queries_and_streamed_scans() {
         ..scan
     };
     let mut stream = server.kv.scan(wrong).await.expect("a stream").into_inner();
-    let refused = stream.message().await.expect_err("no such segment");
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    let error = stream.message().await.expect_err("no such segment");
+    assert_eq!(error.code(), Code::InvalidArgument);
 }
 
 /// Returns the current time in seconds since 1970.
@@ -397,10 +403,10 @@ async fn a_signature_does_not_authorize_another_message() {
         put(&"k".repeat(1 << 20), "1"),
         PutRequest::default(),
     ] {
-        let answer = server.kv.put(with_authorization(forged, &captured)).await;
-        let refused = answer.expect_err("another message");
-        assert_eq!(refused.code(), Code::Unauthenticated, "{refused:?}");
-        assert_eq!(reason(&refused), "InvalidSignatureException");
+        let response = server.kv.put(with_authorization(forged, &captured)).await;
+        let error = response.expect_err("another message");
+        assert_eq!(error.code(), Code::Unauthenticated, "{error:?}");
+        assert_eq!(reason(&error), "InvalidSignatureException");
     }
 }
 
@@ -424,35 +430,39 @@ async fn a_message_is_not_decoded_before_the_call_is_authenticated() {
         client.ready().await.expect("a connection");
         let path = "/ringkv.kv.v1.Kv/Get".parse().expect("a path");
         let codec = tonic_prost::ProstCodec::<Malformed, GetReply>::default();
-        let answer = client.unary(with_authorization(message.clone(), &value), path, codec);
-        assert_eq!(answer.await.expect_err("an error").code(), code, "{value}");
+        let response = client.unary(with_authorization(message.clone(), &value), path, codec);
+        assert_eq!(
+            response.await.expect_err("an error").code(),
+            code,
+            "{value}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_keys_calls_must_be_signed() {
     let mut server = Server::start(&[("me", "s3cret")]).await;
-    let refused = server.kv.get(get("k")).await.expect_err("unsigned");
-    assert_eq!(refused.code(), Code::Unauthenticated);
-    assert_eq!(reason(&refused), "MissingAuthenticationTokenException");
+    let error = server.kv.get(get("k")).await.expect_err("unsigned");
+    assert_eq!(error.code(), Code::Unauthenticated);
+    assert_eq!(reason(&error), "MissingAuthenticationTokenException");
     let signed = |secret: &str| {
         let message = put("k", "1");
         let value = authorization("me", secret, "Put", now(), &message.encode_to_vec());
         with_authorization(message, &value)
     };
-    let refused = server
+    let error = server
         .kv
         .put(signed("wrong"))
         .await
         .expect_err("another secret");
-    assert_eq!(reason(&refused), "InvalidSignatureException");
+    assert_eq!(reason(&error), "InvalidSignatureException");
     // The call is authenticated, but the key's account has no such table.
-    let answer = server
+    let response = server
         .kv
         .put(signed("s3cret"))
         .await
         .expect_err("no table there");
-    assert_eq!(answer.code(), Code::NotFound);
+    assert_eq!(response.code(), Code::NotFound);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -462,28 +472,28 @@ async fn messages_and_time_are_bounded() {
         item: Some(item(&[("a", text(&"x".repeat(MESSAGE_BYTES_MAX)))])),
         ..put("k", "1")
     };
-    let refused = server.kv.put(large).await.expect_err("too large");
-    assert_eq!(refused.code(), Code::OutOfRange);
+    let error = server.kv.put(large).await.expect_err("too large");
+    assert_eq!(error.code(), Code::OutOfRange);
     let too_large_for_an_item = PutRequest {
         item: Some(item(&[("a", text("k")), ("b", text(&"x".repeat(500_000)))])),
         ..put("k", "1")
     };
-    let refused = server
+    let error = server
         .kv
         .put(too_large_for_an_item)
         .await
         .expect_err("too large");
     assert_eq!(
-        refused.message(),
+        error.message(),
         "1 validation error detected: Item size has exceeded the maximum allowed size"
     );
 
     let mut hurried = Request::new(put("k", "1"));
     hurried.set_timeout(Duration::from_nanos(1));
-    let refused = server.kv.put(hurried).await.expect_err("no time");
+    let error = server.kv.put(hurried).await.expect_err("no time");
     assert!(
-        matches!(refused.code(), Code::DeadlineExceeded | Code::Cancelled),
-        "{refused:?}"
+        matches!(error.code(), Code::DeadlineExceeded | Code::Cancelled),
+        "{error:?}"
     );
     // This timeout is longer than leaders allow.
     let mut patient = Request::new(put("k", "1"));
@@ -501,45 +511,49 @@ async fn health_and_reflection_are_served() {
     };
     let server = Server::start(&[]).await;
     let mut health = HealthClient::new(server.channel.clone());
-    let asked = HealthCheckRequest {
+    let request = HealthCheckRequest {
         service: "ringkv.kv.v1.Kv".into(),
     };
-    let answer = health.check(asked).await.expect("answered").into_inner();
-    assert_eq!(answer.status, 1, "serving");
+    let response = health
+        .check(request)
+        .await
+        .expect("a response")
+        .into_inner();
+    assert_eq!(response.status, 1, "serving");
     let long = "a".repeat(5000);
-    let asked = HealthCheckRequest {
+    let request = HealthCheckRequest {
         service: long.clone(),
     };
-    let refused = health.check(asked).await.expect_err("too long");
-    assert_eq!(refused.code(), Code::OutOfRange);
+    let error = health.check(request).await.expect_err("too long");
+    assert_eq!(error.code(), Code::OutOfRange);
     let mut reflection = ServerReflectionClient::new(server.channel.clone());
-    let asked = ServerReflectionRequest {
+    let request = ServerReflectionRequest {
         host: long,
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
-    let mut answers = reflection
-        .server_reflection_info(tokio_stream::once(asked))
+    let mut responses = reflection
+        .server_reflection_info(tokio_stream::once(request))
         .await
-        .expect("answered")
+        .expect("a response")
         .into_inner();
-    let answer = answers.message().await;
-    assert!(!matches!(answer, Ok(Some(_))), "too long: {answer:?}");
-    let asked = ServerReflectionRequest {
+    let response = responses.message().await;
+    assert!(!matches!(response, Ok(Some(_))), "too long: {response:?}");
+    let request = ServerReflectionRequest {
         host: String::new(),
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
-    let mut answers = reflection
-        .server_reflection_info(tokio_stream::once(asked))
+    let mut responses = reflection
+        .server_reflection_info(tokio_stream::once(request))
         .await
-        .expect("answered")
+        .expect("a response")
         .into_inner();
-    let answer = answers
+    let response = responses
         .message()
         .await
-        .expect("answered")
-        .expect("an answer");
-    let Some(MessageResponse::ListServicesResponse(list)) = answer.message_response else {
-        panic!("{answer:?}");
+        .expect("a response")
+        .expect("a response");
+    let Some(MessageResponse::ListServicesResponse(list)) = response.message_response else {
+        panic!("{response:?}");
     };
     assert!(
         list.service

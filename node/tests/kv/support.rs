@@ -113,9 +113,9 @@ async fn call(address: SocketAddr, operation: &str, body: &str) -> String {
         body.len()
     );
     stream.write_all(head.as_bytes()).await.expect("writes");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("reads");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("reads");
+    response
 }
 
 pub trait IntoValue {

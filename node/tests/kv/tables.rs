@@ -17,10 +17,15 @@ fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest 
     }
 }
 
-async fn ask(server: &Server, account: &str, operation: &str, body: &Value) -> (u32, Value) {
+async fn control_table(
+    server: &Server,
+    account: &str,
+    operation: &str,
+    body: &Value,
+) -> (u32, Value) {
     let request = request(account, operation, body);
     let reply = server.control.control_table(request).await;
-    let reply = reply.expect("an answer");
+    let reply = reply.expect("a response");
     let body = serde_json::from_slice(&reply.body).expect("JSON");
     (reply.status, body)
 }
@@ -28,7 +33,7 @@ async fn ask(server: &Server, account: &str, operation: &str, body: &Value) -> (
 async fn wait_active(server: &Server, name: &Value) -> Value {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
-        let (status, found) = ask(server, ACCOUNT, "DescribeTable", name).await;
+        let (status, found) = control_table(server, ACCOUNT, "DescribeTable", name).await;
         if status == 200 && found["Table"]["TableStatus"] == "ACTIVE" {
             return found["Table"].clone();
         }
@@ -38,7 +43,7 @@ async fn wait_active(server: &Server, name: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tables_are_those_that_clients_see() {
+async fn the_operator_and_clients_see_the_same_tables() {
     let mut server = Server::start(&[]).await;
     let found = wait_active(&server, &json!({"TableName": "hash"})).await;
     assert_eq!(
@@ -54,16 +59,16 @@ async fn tables_are_those_that_clients_see() {
         "DeletionProtectionEnabled": false,
         "Tags": [tag],
     });
-    let (status, _) = ask(&server, ACCOUNT, "CreateTable", &new).await;
+    let (status, _) = control_table(&server, ACCOUNT, "CreateTable", &new).await;
     assert_eq!(status, 200);
-    let (status, again) = ask(&server, ACCOUNT, "CreateTable", &new).await;
+    let (status, again) = control_table(&server, ACCOUNT, "CreateTable", &new).await;
     assert_eq!(status, 400);
     let kind = again["__type"].as_str().unwrap_or_default();
     assert!(kind.ends_with("#ResourceInUseException"), "{again}");
     let name = json!({"TableName": "orders"});
-    let made = wait_active(&server, &name).await;
-    let arn = json!({"ResourceArn": made["TableArn"]});
-    let (status, tagged) = ask(&server, ACCOUNT, "ListTagsOfResource", &arn).await;
+    let created = wait_active(&server, &name).await;
+    let arn = json!({"ResourceArn": created["TableArn"]});
+    let (status, tagged) = control_table(&server, ACCOUNT, "ListTagsOfResource", &arn).await;
     assert_eq!((status, &tagged["Tags"][0]), (200, &tag));
     let read = GetRequest {
         table: "orders".into(),
@@ -72,27 +77,27 @@ async fn tables_are_those_that_clients_see() {
     };
     server.kv.get(read).await.expect("a client sees it");
 
-    let (status, elsewhere) = ask(&server, "123456789012", "DescribeTable", &name).await;
+    let (status, elsewhere) = control_table(&server, "123456789012", "DescribeTable", &name).await;
     assert_eq!(status, 400);
     let kind = elsewhere["__type"].as_str().unwrap_or_default();
     assert!(kind.ends_with("#ResourceNotFoundException"), "{elsewhere}");
-    let (status, _) = ask(&server, ACCOUNT, "DeleteTable", &name).await;
+    let (status, _) = control_table(&server, ACCOUNT, "DeleteTable", &name).await;
     assert_eq!(status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn items_are_none_of_the_operators_business() {
+async fn the_operator_cannot_access_items() {
     let server = Server::start(&[]).await;
     let scan = request(ACCOUNT, "Scan", &json!({"TableName": "hash"}));
-    let refused = server.control.control_table(scan).await;
+    let error = server.control.control_table(scan).await;
     assert!(
         matches!(
-            refused,
+            error,
             Err(ControlError::Invalid {
                 field: "operation",
                 ..
             })
         ),
-        "{refused:?}"
+        "{error:?}"
     );
 }

@@ -54,8 +54,8 @@ async fn send(
         token: token.into(),
         return_consumed: true,
     };
-    let answer = server.kv.transact_write(request).await;
-    answer.map(tonic::Response::into_inner)
+    let response = server.kv.transact_write(request).await;
+    response.map(tonic::Response::into_inner)
 }
 
 /// Reads items of `hash` in one transaction.
@@ -69,13 +69,13 @@ async fn read(server: &mut Server, ids: &[&str]) -> Vec<Option<Item>> {
         gets: ids.iter().map(get).collect(),
         return_consumed: false,
     };
-    let answer = server.kv.transact_get(request).await.expect("read");
-    let items = answer.into_inner().items;
+    let response = server.kv.transact_get(request).await.expect("read");
+    let items = response.into_inner().items;
     items.into_iter().map(|got| got.item).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_are_done_whole_or_not_at_all() {
+async fn transactions_are_atomic() {
     let mut server = Server::start(&[]).await;
     send(&mut server, vec![put("check", "1"), put("gone", "1")], "")
         .await
@@ -93,16 +93,16 @@ async fn transactions_are_done_whole_or_not_at_all() {
         };
         vec![check, put("put", "2"), add("update", "3"), delete]
     };
-    let refused = send(&mut server, writes("2"), "")
+    let error = send(&mut server, writes("2"), "")
         .await
         .expect_err("n is 1");
-    assert_eq!(refused.code(), Code::Aborted);
-    assert_eq!(reason(&refused), "TransactionCanceledException");
+    assert_eq!(error.code(), Code::Aborted);
+    assert_eq!(reason(&error), "TransactionCanceledException");
     assert_eq!(
-        refused.message(),
+        error.message(),
         "Transaction cancelled, please refer cancellation reasons for specific reasons [ConditionalCheckFailed, None, None, None]"
     );
-    let why = detail(&refused, "ringkv.kv.v1.TransactionCanceled").expect("reasons");
+    let why = detail(&error, "ringkv.kv.v1.TransactionCanceled").expect("reasons");
     let why = TransactionCanceled::decode(&why[..]).expect("a message");
     assert_eq!(why.reasons.len(), 4);
     let failed = CancellationReason {
@@ -145,7 +145,7 @@ async fn transactions_are_done_whole_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_makes_a_transaction_once() {
+async fn a_token_makes_a_transaction_idempotent() {
     let mut server = Server::start(&[]).await;
     for _ in 0..3 {
         let sent = send(&mut server, vec![add("k", "1")], "token-1").await;
@@ -160,7 +160,7 @@ async fn a_token_makes_a_transaction_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_invalid_is_refused_in_the_words_of_http() {
+async fn rejects_invalid_transactions_as_over_http() {
     let mut server = Server::start(&[]).await;
     let no_action = TransactWrite {
         table: "hash".into(),
@@ -168,7 +168,7 @@ async fn what_is_invalid_is_refused_in_the_words_of_http() {
     };
     let many = (0..101).map(|n| put(&n.to_string(), "1")).collect();
     let no_condition = write(Action::Check(key("k")));
-    for (writes, token, words) in [
+    for (writes, token, message) in [
         (
             vec![no_action],
             "",
@@ -191,19 +191,19 @@ async fn what_is_invalid_is_refused_in_the_words_of_http() {
             "Member must have length less than or equal to 36",
         ),
     ] {
-        let refused = send(&mut server, writes, token).await.expect_err(words);
-        assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
-        assert_eq!(reason(&refused), "ValidationException");
-        assert!(refused.message().contains(words), "{}", refused.message());
+        let error = send(&mut server, writes, token).await.expect_err(message);
+        assert_eq!(error.code(), Code::InvalidArgument, "{error:?}");
+        assert_eq!(reason(&error), "ValidationException");
+        assert!(error.message().contains(message), "{}", error.message());
     }
     assert_eq!(read(&mut server, &["k"]).await, [None]);
     let nowhere = TransactWrite {
         table: "nowhere".into(),
         ..put("k", "1")
     };
-    let refused = send(&mut server, vec![nowhere], "").await;
-    let refused = refused.expect_err("no such table");
-    assert_eq!(refused.code(), Code::NotFound);
+    let error = send(&mut server, vec![nowhere], "").await;
+    let error = error.expect_err("no such table");
+    assert_eq!(error.code(), Code::NotFound);
     let empty = server.kv.transact_get(TransactGetRequest::default()).await;
     let empty = empty.expect_err("nothing to read");
     assert_eq!(empty.code(), Code::InvalidArgument);
@@ -238,10 +238,10 @@ async fn records_are_closed_by_their_coordinator_and_still_hold_their_tokens() {
         let sent = send(&mut server, vec![add("x", "1")], &token).await;
         sent.expect("done");
     }
-    let mut looks = tokio::time::interval(Duration::from_millis(20));
+    let mut interval = tokio::time::interval(Duration::from_millis(20));
     let all_closed = async {
         while closed_records(&server) != [true; 20] {
-            looks.tick().await;
+            interval.tick().await;
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(30), all_closed).await;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn units_of_an_index_have_their_words() {
+async fn rejects_invalid_index_throughput() {
     let server = Server::start().await;
     let units = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 1});
     let table = |name: &str| create(name, &[("a", "S")]);
@@ -26,8 +26,8 @@ async fn units_of_an_index_have_their_words() {
             "GlobalSecondaryIndexUpdates": [{"Create": index}],
         })
     };
-    let made = |index: &Value| with(table("new"), json!({"GlobalSecondaryIndexes": [index]}));
-    for (operation, request, words) in [
+    let created = |index: &Value| with(table("new"), json!({"GlobalSecondaryIndexes": [index]}));
+    for (operation, request, message) in [
         (
             "UpdateTable",
             added("paid_by_request", &with_units),
@@ -40,21 +40,21 @@ async fn units_of_an_index_have_their_words() {
         ),
         (
             "CreateTable",
-            made(&with_units),
+            created(&with_units),
             "One or more parameter values were invalid: ProvisionedThroughput should not be specified for index: of_a when BillingMode is PAY_PER_REQUEST",
         ),
         (
             "CreateTable",
-            made(&warm),
+            created(&warm),
             "One or more parameter values were invalid: Requested ReadUnitsPerSecond for WarmThroughput for index of_a is lower than initial throughput for OnDemand. See: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/on-demand-capacity-mode.html#on-demand-capacity-mode-initial",
         ),
     ] {
-        server.invalid(operation, request, words).await;
+        server.assert_invalid(operation, request, message).await;
     }
     let ghost = json!({"Update": {"IndexName": "ghost", "ProvisionedThroughput": units}});
     let ghost = json!({"TableName": "provisioned", "GlobalSecondaryIndexUpdates": [ghost]});
     assert_eq!(
-        server.refused("UpdateTable", ghost).await,
+        server.call_err("UpdateTable", ghost).await,
         (
             "ResourceNotFoundException".into(),
             "Requested resource not found: Index ghost for table provisioned".into()
@@ -63,7 +63,7 @@ async fn units_of_an_index_have_their_words() {
 }
 
 #[tokio::test]
-async fn units_of_indexes_come_and_go_with_those_of_their_table() {
+async fn index_throughput_follows_the_billing_mode() {
     let server = Server::start().await;
     let units = |read: u64| json!({"ReadCapacityUnits": read, "WriteCapacityUnits": 1});
     let mut table = create("billed", &[("a", "S")]);
@@ -82,7 +82,7 @@ async fn units_of_indexes_come_and_go_with_those_of_their_table() {
     let table_alone = json!({
         "TableName": "billed", "BillingMode": "PROVISIONED", "ProvisionedThroughput": units(5),
     });
-    for (request, words) in [
+    for (request, message) in [
         (
             table_alone,
             "One or more parameter values were invalid: ProvisionedThroughput must be specified for index: one,two",
@@ -96,7 +96,7 @@ async fn units_of_indexes_come_and_go_with_those_of_their_table() {
             "One or more parameter values were invalid: The only Updates for index: one when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, WarmThroughput",
         ),
     ] {
-        server.invalid("UpdateTable", request, words).await;
+        server.assert_invalid("UpdateTable", request, message).await;
     }
     let shown = async |request: Value| {
         server.call("UpdateTable", request).await;
@@ -109,11 +109,11 @@ async fn units_of_indexes_come_and_go_with_those_of_their_table() {
     };
     let both = provisioned(json!([of("one", 2), of("two", 3)]));
     assert_eq!(shown(both).await, json!([2, 3]));
-    let same = server.refused("UpdateTable", update(json!([of("one", 2)])));
-    let (_, words) = same.await;
+    let same = server.call_err("UpdateTable", update(json!([of("one", 2)])));
+    let (_, message) = same.await;
     assert!(
-        words.starts_with("The provisioned throughput for the index one will not change. The requested value equals the current value."),
-        "{words}"
+        message.starts_with("The provisioned throughput for the index one will not change. The requested value equals the current value."),
+        "{message}"
     );
     // An update in the same request as an index creation is applied too.
     let third = with(
@@ -130,7 +130,7 @@ async fn units_of_indexes_come_and_go_with_those_of_their_table() {
 }
 
 #[tokio::test]
-async fn an_index_is_bounded_until_its_table_has_units() {
+async fn provisioned_billing_clears_on_demand_limits() {
     let server = Server::start().await;
     let bounded = |bounds: Value| json!({"IndexName": "of_a", "OnDemandThroughput": bounds});
     let mut table = create("bounded", &[("a", "S")]);
@@ -139,23 +139,25 @@ async fn an_index_is_bounded_until_its_table_has_units() {
         index("of_a", "a", None, all()),
         bounded(json!({"MaxReadRequestUnits": 200})),
     )]);
-    let shown = |answer: &Value| {
-        let table = &answer["TableDescription"];
+    let shown = |response: &Value| {
+        let table = &response["TableDescription"];
         let index = &table["GlobalSecondaryIndexes"][0];
         [
             table["OnDemandThroughput"]["MaxReadRequestUnits"].clone(),
             index["OnDemandThroughput"].clone(),
         ]
     };
-    let made = server.call("CreateTable", table).await;
+    let created = server.call("CreateTable", table).await;
     assert_eq!(
-        shown(&made),
+        shown(&created),
         [json!(500), json!({"MaxReadRequestUnits": 200})]
     );
     let update = |change: Value| json!({"TableName": "bounded", "GlobalSecondaryIndexUpdates": [{"Update": change}]});
-    let words = "One or more parameter values were invalid: Requested MaxWriteRequestUnits for OnDemandThroughput for index : of_a is outside of valid range";
+    let message = "One or more parameter values were invalid: Requested MaxWriteRequestUnits for OnDemandThroughput for index : of_a is outside of valid range";
     let none = bounded(json!({"MaxWriteRequestUnits": 0}));
-    server.invalid("UpdateTable", update(none), words).await;
+    server
+        .assert_invalid("UpdateTable", update(none), message)
+        .await;
     let more = bounded(json!({"MaxWriteRequestUnits": 300}));
     let changed = server.call("UpdateTable", update(more)).await;
     let both = json!({"MaxReadRequestUnits": 200, "MaxWriteRequestUnits": 300});
@@ -173,7 +175,7 @@ async fn an_index_is_bounded_until_its_table_has_units() {
 }
 
 #[tokio::test]
-async fn warm_throughput_of_an_index_is_kept_and_shown() {
+async fn stores_the_warm_throughput_of_indexes() {
     let server = Server::start().await;
     let warm = |units: u64| json!({"ReadUnitsPerSecond": units, "WriteUnitsPerSecond": 5000});
     let indexed = |name: &str, units: u64| {
@@ -184,9 +186,13 @@ async fn warm_throughput_of_an_index_is_kept_and_shown() {
     };
     let mut table = create("warm", &[("a", "S")]);
     table["GlobalSecondaryIndexes"] = json!([indexed("first", 15_000)]);
-    let made = server.call("CreateTable", table).await;
-    let index = &made["TableDescription"]["GlobalSecondaryIndexes"][0];
-    assert_eq!(index.get("WarmThroughput"), None, "it is told later");
+    let created = server.call("CreateTable", table).await;
+    let index = &created["TableDescription"]["GlobalSecondaryIndexes"][0];
+    assert_eq!(
+        index.get("WarmThroughput"),
+        None,
+        "not reported at creation"
+    );
     let shown = async |number: usize| {
         let table = server.call("DescribeTable", json!({"TableName": "warm"}));
         table.await["Table"]["GlobalSecondaryIndexes"][number]["WarmThroughput"].clone()

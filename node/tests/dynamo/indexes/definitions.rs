@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_with_indexes_are_described() {
-    let server = filled().await;
+    let server = populated_server().await;
     let described = server
         .call("DescribeTable", json!({"TableName": "t_indexed"}))
         .await;
@@ -29,7 +29,7 @@ async fn tables_with_indexes_are_described() {
 /// DynamoDB sorts the projected attributes of a global index (ack-api-quirks, DDB-TABLE-125).
 /// Terraform replaces a table if a local index reports them in a different order than it sent.
 #[tokio::test]
-async fn only_a_local_index_shows_what_it_projects_in_the_order_of_the_request() {
+async fn only_local_indexes_keep_the_projection_order() {
     let server = Server::start().await;
     let included = json!({"ProjectionType": "INCLUDE", "NonKeyAttributes": ["z", "e", "m"]});
     let mut table = table();
@@ -51,11 +51,11 @@ async fn only_a_local_index_shows_what_it_projects_in_the_order_of_the_request()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_indexes_are_refused() {
+async fn rejects_invalid_indexes() {
     let server = Server::start().await;
     let local = |one: Value| with(table(), json!({"LocalSecondaryIndexes": [one]}));
     let global = |one: Value| with(table(), json!({"GlobalSecondaryIndexes": [one]}));
-    for (request, words) in [
+    for (request, message) in [
         (
             local(index("by_c", "a", None, all())),
             "One or more parameter values were invalid: Index KeySchema does not have a range key for index: by_c",
@@ -86,16 +86,16 @@ async fn bad_indexes_are_refused() {
             "One or more parameter values were invalid: Duplicate index name: by_c",
         ),
     ] {
-        server.invalid("CreateTable", request, words).await;
+        server.assert_invalid("CreateTable", request, message).await;
     }
 }
 
 /// The messages are from a catalogue of DynamoDB's messages of October 2026.
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_keys_of_several_attributes_are_refused() {
+async fn rejects_invalid_multi_attribute_keys() {
     let server = Server::start().await;
     let names = ["a", "b", "c", "d", "e", "f"];
-    for (parts, words) in [
+    for (parts, message) in [
         (
             "aH bR cH",
             "One or more parameter values were invalid: All HASH key attributes must precede RANGE key attributes in the KeySchema",
@@ -131,14 +131,14 @@ async fn bad_keys_of_several_attributes_are_refused() {
         request["KeySchema"] = keys("a", None);
         request["GlobalSecondaryIndexes"] =
             json!([{"IndexName": "of_many", "Projection": all(), "KeySchema": elements}]);
-        server.invalid("CreateTable", request, words).await;
+        server.assert_invalid("CreateTable", request, message).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_indexes_are_refused_in_the_services_words() {
-    let server = filled().await;
-    for (change, words) in [
+async fn rejects_invalid_index_updates() {
+    let server = populated_server().await;
+    for (change, message) in [
         (
             json!({"Delete": {"IndexName": "by_c"}}),
             "Cannot delete an index that is not a GlobalSecondaryIndex: by_c",
@@ -153,9 +153,9 @@ async fn changes_of_indexes_are_refused_in_the_services_words() {
         ),
     ] {
         let update = json!({"TableName": "t_indexed", "GlobalSecondaryIndexUpdates": [change]});
-        server.invalid("UpdateTable", update, words).await;
+        server.assert_invalid("UpdateTable", update, message).await;
     }
-    for (range, words) in [
+    for (range, message) in [
         (
             Some("b"),
             "Invalid KeySchema: Some index key attribute have no definition",
@@ -169,20 +169,20 @@ async fn changes_of_indexes_are_refused_in_the_services_words() {
             "TableName": "t_indexed", "AttributeDefinitions": [{"AttributeName": "b", "AttributeType": "S"}],
             "GlobalSecondaryIndexUpdates": [{"Create": index("of_x", "x", range, all())}],
         });
-        server.invalid("UpdateTable", update, words).await;
+        server.assert_invalid("UpdateTable", update, message).await;
     }
     let update = json!({"TableName": "t_indexed", "GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "nosuch"}}]});
-    let (name, _) = server.refused("UpdateTable", update).await;
+    let (name, _) = server.call_err("UpdateTable", update).await;
     assert_eq!(name, "ResourceNotFoundException");
 }
 
 /// Recorded from DynamoDB in October 2026 (ack-api-quirks, DDB-TABLE-149, -161, -165, -444).
 #[tokio::test]
-async fn an_index_goes_once() {
+async fn an_index_can_be_deleted_only_once() {
     let server = Server::start().await;
     server.call("CreateTable", table()).await;
     let delete = json!({"TableName": "t_indexed", "GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "of_d"}}]});
-    for (status, words) in [
+    for (status, message) in [
         (
             TableStatus::Creating,
             "Index creation is in resource allocation phase. Retry deletion during backfilling phase or when the index is active.",
@@ -194,11 +194,11 @@ async fn an_index_goes_once() {
             let index = table.indexes.last_mut().expect("of_d");
             (index.status, index.allocating) = (status, status == TableStatus::Creating);
         });
-        let words = format!(
-            "Attempt to change a resource which is still in use: {words} Table: t_indexed Index: of_d"
+        let message = format!(
+            "Attempt to change a resource which is still in use: {message} Table: t_indexed Index: of_d"
         );
-        let refused = server.refused("UpdateTable", delete.clone()).await;
-        assert_eq!(refused, ("ResourceInUseException".into(), words));
+        let error = server.call_err("UpdateTable", delete.clone()).await;
+        assert_eq!(error, ("ResourceInUseException".into(), message));
     }
     server.database.change_elsewhere("t_indexed", |table| {
         table.status = TableStatus::Active;
@@ -206,26 +206,28 @@ async fn an_index_goes_once() {
         index.status = TableStatus::Active;
     });
     // The test database deletes the index immediately, but the response still lists it.
-    let answer = server.call("UpdateTable", delete.clone()).await;
-    let told = &answer["TableDescription"];
-    assert_eq!(told["TableStatus"], "UPDATING");
-    let indexes = told["GlobalSecondaryIndexes"].as_array().expect("indexes");
+    let response = server.call("UpdateTable", delete.clone()).await;
+    let reported = &response["TableDescription"];
+    assert_eq!(reported["TableStatus"], "UPDATING");
+    let indexes = reported["GlobalSecondaryIndexes"]
+        .as_array()
+        .expect("indexes");
     let status = |index: &Value| (index["IndexName"].clone(), index["IndexStatus"].clone());
     let expected = [("of_c", "ACTIVE"), ("of_d", "DELETING")];
     let expected = expected.map(|(name, status)| (json!(name), json!(status)));
     assert_eq!(indexes.iter().map(status).collect::<Vec<_>>(), expected);
-    let words = "Requested resource not found: Index of_d for table t_indexed";
-    let refused = server.refused("UpdateTable", delete).await;
-    assert_eq!(refused, ("ResourceNotFoundException".into(), words.into()));
+    let message = "Requested resource not found: Index of_d for table t_indexed";
+    let error = server.call_err("UpdateTable", delete).await;
+    assert_eq!(error, ("ResourceNotFoundException".into(), message.into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expiry_is_switched_by_its_attribute() {
+async fn enables_and_disables_ttl() {
     let server = Server::start().await;
     server.hash_table().await;
     let update = |attribute: &str, enabled: bool| json!({"TableName": "hash", "TimeToLiveSpecification": {"AttributeName": attribute, "Enabled": enabled}});
     server
-        .invalid(
+        .assert_invalid(
             "UpdateTimeToLive",
             update("at", false),
             "TimeToLive is already disabled",
@@ -233,7 +235,7 @@ async fn expiry_is_switched_by_its_attribute() {
         .await;
     server.call("UpdateTimeToLive", update("at", true)).await;
     server
-        .invalid(
+        .assert_invalid(
             "UpdateTimeToLive",
             update("at", true),
             "TimeToLive is already enabled",

@@ -56,7 +56,7 @@ fn table() -> Value {
     table
 }
 
-async fn filled() -> Server {
+async fn populated_server() -> Server {
     let server = Server::start().await;
     server.call("CreateTable", table()).await;
     for (b, c, d) in [
@@ -90,8 +90,8 @@ fn with(mut request: Value, more: Value) -> Value {
     request
 }
 
-fn column(answer: &Value, name: &str) -> Vec<String> {
-    let items = answer["Items"].as_array().expect("items").iter();
+fn column(response: &Value, name: &str) -> Vec<String> {
+    let items = response["Items"].as_array().expect("items").iter();
     items
         .map(|item| item[name]["S"].as_str().unwrap_or("-").to_owned())
         .collect()

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_indexes_sort_project_and_fetch() {
-    let server = filled().await;
+    let server = populated_server().await;
     let found = server
         .call(
             "Query",
@@ -39,8 +39,8 @@ async fn local_indexes_sort_project_and_fetch() {
 
 /// Otherwise, a page of small index entries could fetch gigabytes of items.
 #[tokio::test(flavor = "multi_thread")]
-async fn fetched_items_fill_a_page_too() {
-    let server = filled().await;
+async fn fetched_items_count_towards_the_page_size() {
+    let server = populated_server().await;
     for batch in 0..12 {
         let put = |n| json!({"PutRequest": {"Item": {"a": {"S": "many"}, "b": {"S": format!("{batch}-{n}")}, "d": {"S": "d"}}}});
         let puts: Vec<Value> = (0..25).map(put).collect();
@@ -59,8 +59,8 @@ async fn fetched_items_fill_a_page_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_of_an_index_go_on_from_its_keys_and_the_tables() {
-    let server = filled().await;
+async fn index_pagination_uses_index_and_table_keys() {
+    let server = populated_server().await;
     for (index, key, value, members) in [("by_c", "a", "k", 3), ("of_d", "d", "p", 4)] {
         let mut seen = Vec::new();
         let mut request = with(query(index, key, value), json!({"Limit": 1}));
@@ -83,9 +83,9 @@ async fn pages_of_an_index_go_on_from_its_keys_and_the_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_index_can_not_give_is_refused() {
-    let server = filled().await;
-    for (more, words) in [
+async fn rejects_reads_that_an_index_cannot_serve() {
+    let server = populated_server().await;
+    for (more, message) in [
         (
             json!({"ConsistentRead": true}),
             "Consistent reads are not supported on global secondary indexes",
@@ -108,29 +108,29 @@ async fn what_an_index_can_not_give_is_refused() {
         ),
     ] {
         server
-            .invalid("Query", with(query("of_c", "c", "z"), more), words)
+            .assert_invalid("Query", with(query("of_c", "c", "z"), more), message)
             .await;
     }
     // The filter is rejected even if the items are fetched from the table.
-    let words = "One or more parameter values were invalid: Secondary index by_d does not project one or more filter attributes: [f]";
+    let message = "One or more parameter values were invalid: Secondary index by_d does not project one or more filter attributes: [f]";
     for fetched in [
         json!({"Select": "ALL_ATTRIBUTES"}),
         json!({"ProjectionExpression": "f"}),
     ] {
         let filtered = with(fetched, json!({"FilterExpression": "f = :v"}));
         let found = with(query("by_d", "a", "k"), filtered);
-        server.invalid("Query", found, words).await;
+        server.assert_invalid("Query", found, message).await;
     }
     let wrong = |value: Value| json!({"TableName": "t_indexed", "Item": {"a": {"S": "k"}, "b": {"S": "9"}, "c": value}});
     server
-        .invalid(
+        .assert_invalid(
             "PutItem",
             wrong(json!({"N": "1"})),
             "One or more parameter values were invalid: Type mismatch for Index Key c Expected: S Actual: N IndexName: by_c",
         )
         .await;
     server
-        .invalid(
+        .assert_invalid(
             "PutItem",
             wrong(json!({"S": ""})),
             "One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: by_c, IndexKey: c",
@@ -140,8 +140,8 @@ async fn what_an_index_can_not_give_is_refused() {
 
 /// A scan accepts such a filter, as in DynamoDB Local 2.6.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_index_does_not_project_is_missing_for_the_filter_of_a_scan() {
-    let server = filled().await;
+async fn scan_filters_treat_unprojected_attributes_as_absent() {
+    let server = populated_server().await;
     for (index, select, count) in [
         ("of_c", "ALL_PROJECTED_ATTRIBUTES", 0),
         ("by_d", "ALL_PROJECTED_ATTRIBUTES", 0),
@@ -159,8 +159,8 @@ async fn what_an_index_does_not_project_is_missing_for_the_filter_of_a_scan() {
 
 /// This applies to the keys of the table and of all indexes, whichever is read.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_path_leads_into_a_key() {
-    let server = filled().await;
+async fn rejects_nested_paths_into_keys() {
+    let server = populated_server().await;
     let item = json!({"a": {"S": "k"}, "b": {"S": "1"}});
     let keyed = json!({"TableName": "t_indexed", "Key": item});
     let put = json!({"TableName": "t_indexed", "Item": item});
@@ -207,15 +207,15 @@ async fn no_path_leads_into_a_key() {
         ("Scan", with(scan.clone(), filter), "IndexKey: c"),
         ("Scan", with(scan, projection), "IndexKey: c"),
     ] {
-        let words = format!(
+        let message = format!(
             "Key attributes must be scalars; list random access '[]' and map lookup '.' are not allowed: {key}"
         );
-        server.invalid(operation, request, &words).await;
+        server.assert_invalid(operation, request, &message).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_global_key_may_have_several_attributes_a_part() {
+async fn queries_multi_attribute_keys() {
     let server = Server::start().await;
     let mut request = create(
         "many",
@@ -271,7 +271,7 @@ async fn a_global_key_may_have_several_attributes_a_part() {
         let found = server.call("Query", request.clone()).await;
         assert_eq!(column(&found, "a"), expected, "{request}");
     }
-    for (request, words) in [
+    for (request, message) in [
         (
             narrow("h = :k", &[":x", ":m", ":b"]),
             "Query condition missed key schema element: i",
@@ -281,7 +281,7 @@ async fn a_global_key_may_have_several_attributes_a_part() {
             "RANGE key attributes r must have equality conditions specified in the query because a condition is present on key attribute s",
         ),
     ] {
-        server.invalid("Query", request, words).await;
+        server.assert_invalid("Query", request, message).await;
     }
     // Taken from moto's test, which passes against DynamoDB.
     let conditions = |tests: &[(&str, &str, &str)]| {
@@ -305,7 +305,7 @@ async fn a_global_key_may_have_several_attributes_a_part() {
         let found = server.call("Query", request).await;
         assert_eq!(column(&found, "a"), expected);
     }
-    let words = "Conditions can be of length 1 or 2 only";
+    let message = "Conditions can be of length 1 or 2 only";
     let of_table = json!({"TableName": "many", "KeyConditions": equal});
-    server.invalid("Query", of_table, words).await;
+    server.assert_invalid("Query", of_table, message).await;
 }

@@ -4,7 +4,7 @@ use super::*;
 
 /// According to the developer guide, an item's local index entries count towards its 400 KB.
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_in_local_indexes_count_for_the_size_of_an_item() {
+async fn local_index_entries_count_towards_the_item_size() {
     let server = Server::start().await;
     let mut table = table();
     table["LocalSecondaryIndexes"] = json!([index("lsi", "a", Some("c"), all())]);
@@ -19,21 +19,21 @@ async fn entries_in_local_indexes_count_for_the_size_of_an_item() {
     // All names and values except the value of v take seven bytes, in the index and in the table.
     let largest = 200 * 1024 - 7;
     server.call("PutItem", put("c", largest)).await;
-    let words = "Item size has exceeded the maximum allowed size";
+    let message = "Item size has exceeded the maximum allowed size";
     server
-        .invalid("PutItem", put("c", largest + 1), words)
+        .assert_invalid("PutItem", put("c", largest + 1), message)
         .await;
     server.call("PutItem", put("other", largest + 1)).await;
     let update = json!({
         "TableName": "t_indexed", "Key": {"a": {"S": "k"}, "b": {"S": "1"}}, "UpdateExpression": "SET c = :v",
         "ExpressionAttributeValues": {":v": {"S": "1"}},
     });
-    let words = "Item size to update has exceeded the maximum allowed size";
-    server.invalid("UpdateItem", update, words).await;
+    let message = "Item size to update has exceeded the maximum allowed size";
+    server.assert_invalid("UpdateItem", update, message).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_no_key_of_an_index_can_be_is_told_with_the_index() {
+async fn invalid_index_key_errors_name_the_index() {
     let server = Server::start().await;
     let mut table = table();
     table["GlobalSecondaryIndexes"] = json!([index("gsi", "c", Some("d"), all())]);
@@ -46,26 +46,27 @@ async fn what_no_key_of_an_index_can_be_is_told_with_the_index() {
         })
     };
     server.call("PutItem", put(2048, 1024)).await;
-    for (request, words) in [
+    for (request, message) in [
         (put(2049, 1), "c Actual Size: 2049 bytes Max Size: 2048"),
         (put(1, 1025), "d Actual Size: 1025 bytes Max Size: 1024"),
     ] {
-        let words = format!(
-            "One or more parameter values were invalid: Size limit exceeded for Index Key {words} bytes IndexName: gsi"
+        let message = format!(
+            "One or more parameter values were invalid: Size limit exceeded for Index Key {message} bytes IndexName: gsi"
         );
-        server.invalid("PutItem", request, &words).await;
+        server.assert_invalid("PutItem", request, &message).await;
     }
     let query = json!({
         "TableName": "t_indexed", "IndexName": "gsi", "KeyConditionExpression": "c = :v",
         "ExpressionAttributeValues": {":v": {"S": ""}},
     });
-    let words = "One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: gsi, IndexKey: c";
-    server.invalid("Query", query, words).await;
+    let message = "One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: gsi, IndexKey: c";
+    server.assert_invalid("Query", query, message).await;
 }
 
-/// Recorded by paritysuite/dynamodb-conformance, `error-messages/indexKeyValues` and `transactIndexKeys`.
+/// Recorded by paritysuite/dynamodb-conformance, `error-messages/indexKeyValues` and
+/// `transactIndexKeys`.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_several_indexes_the_first_by_name_is_told_of() {
+async fn errors_name_the_alphabetically_first_index() {
     let server = Server::start().await;
     let mut table = table();
     table["LocalSecondaryIndexes"] = json!([
@@ -89,48 +90,54 @@ async fn of_several_indexes_the_first_by_name_is_told_of() {
         (json!({"L": [{"S": "x"}]}), "L"),
         (json!({"M": {}}), "M"),
     ] {
-        let words = format!(
+        let message = format!(
             "One or more parameter values were invalid: Type mismatch for Index Key c Expected: S Actual: {kind} IndexName: gsi1"
         );
-        server.invalid("PutItem", put(&value), &words).await;
-        server.invalid("UpdateItem", update(&value), &words).await;
+        server
+            .assert_invalid("PutItem", put(&value), &message)
+            .await;
+        server
+            .assert_invalid("UpdateItem", update(&value), &message)
+            .await;
         for item in [
             json!({"Put": put(&value)}),
             json!({"Update": update(&value)}),
         ] {
             let body = json!({"TransactItems": [item]}).to_string();
-            let answer = server.call_text("TransactWriteItems", &body).await.json();
-            let reasons = json!([{"Code": "ValidationError", "Message": words}]);
-            assert_eq!(answer["CancellationReasons"], reasons);
+            let response = server.call_text("TransactWriteItems", &body).await.json();
+            let reasons = json!([{"Code": "ValidationError", "Message": message}]);
+            assert_eq!(response["CancellationReasons"], reasons);
         }
     }
     let empty = json!({"S": ""});
-    let words = "One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: gsi1, IndexKey: c";
-    server.invalid("PutItem", put(&empty), words).await;
+    let message = "One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty string value. IndexName: gsi1, IndexKey: c";
+    server.assert_invalid("PutItem", put(&empty), message).await;
     let transaction = json!({"TransactItems": [{"Put": put(&empty)}]});
     server
-        .invalid("TransactWriteItems", transaction, words)
+        .assert_invalid("TransactWriteItems", transaction, message)
         .await;
-    let words = "One or more parameter values are not valid. The update expression attempted to update a secondary index key to a value that is not supported. The AttributeValue for a key attribute cannot contain an empty string value.";
-    server.invalid("UpdateItem", update(&empty), words).await;
+    let message = "One or more parameter values are not valid. The update expression attempted to update a secondary index key to a value that is not supported. The AttributeValue for a key attribute cannot contain an empty string value.";
+    server
+        .assert_invalid("UpdateItem", update(&empty), message)
+        .await;
     let transaction = json!({"TransactItems": [{"Update": update(&empty)}]});
     server
-        .invalid("TransactWriteItems", transaction, words)
+        .assert_invalid("TransactWriteItems", transaction, message)
         .await;
     let long = update(&json!({"S": "x".repeat(2049)}));
-    let words = "The update expression attempted to update the secondary index key beyond allowed size limits";
-    server.invalid("UpdateItem", long, words).await;
+    let message = "The update expression attempted to update the secondary index key beyond allowed size limits";
+    server.assert_invalid("UpdateItem", long, message).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_collection_has_an_exception_of_its_own() {
-    let server = filled().await;
-    *server.database.refuses.lock() = Some(Error::CollectionFull);
+async fn reports_a_full_item_collection() {
+    let server = populated_server().await;
+    *server.database.write_error.lock() = Some(Error::CollectionFull);
     let put = json!({"TableName": "t_indexed", "Item": {"a": {"S": "k"}, "b": {"S": "1"}}});
     let batch = json!({"RequestItems": {"t_indexed": [{"PutRequest": {"Item": put["Item"]}}]}});
     for (operation, request) in [("PutItem", put), ("BatchWriteItem", batch)] {
         assert_eq!(
-            server.refused(operation, request).await,
+            server.call_err(operation, request).await,
             (
                 "ItemCollectionSizeLimitExceededException".into(),
                 "Collection size exceeded".into()
@@ -141,14 +148,14 @@ async fn a_full_collection_has_an_exception_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
-    let server = filled().await;
+async fn reports_item_collection_metrics() {
+    let server = populated_server().await;
     let put = json!({
         "TableName": "t_indexed", "Item": {"a": {"S": "k"}, "b": {"S": "1"}}, "ReturnItemCollectionMetrics": "SIZE",
     });
-    let answer = server.call("PutItem", put).await;
+    let response = server.call("PutItem", put).await;
     assert_eq!(
-        answer["ItemCollectionMetrics"],
+        response["ItemCollectionMetrics"],
         json!({"ItemCollectionKey": {"a": {"S": "k"}}, "SizeEstimateRangeGB": [0.0, 1.0]})
     );
     server
@@ -167,9 +174,9 @@ async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
         ("BatchWriteItem", batch),
         ("TransactWriteItems", transaction),
     ] {
-        let answer = server.call(operation, request).await;
+        let response = server.call(operation, request).await;
         assert_eq!(
-            answer["ItemCollectionMetrics"],
+            response["ItemCollectionMetrics"],
             json!({"t_indexed": [large]}),
             "{operation}"
         );
@@ -195,13 +202,13 @@ async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
         ("TransactWriteItems", json!({"TransactItems": transaction})),
     ] {
         request["ReturnItemCollectionMetrics"] = json!("SIZE");
-        let answer = server.call(operation, request).await;
-        let told = answer["ItemCollectionMetrics"]["t_indexed"].clone();
-        let told = told.as_array().expect("a list").iter();
-        let told: Vec<&Value> = told
+        let response = server.call(operation, request).await;
+        let reported = response["ItemCollectionMetrics"]["t_indexed"].clone();
+        let reported = reported.as_array().expect("a list").iter();
+        let reported: Vec<&Value> = reported
             .map(|one| &one["ItemCollectionKey"]["a"]["S"])
             .collect();
-        assert_eq!(told, ["k", "l"], "{operation}: each collection once");
+        assert_eq!(reported, ["k", "l"], "{operation}: each collection once");
     }
     server.hash_table().await;
     let put = json!({"TableName": "hash", "Item": {"a": {"S": "k"}}, "ReturnItemCollectionMetrics": "SIZE"});
@@ -216,8 +223,8 @@ async fn writes_tell_of_their_collection_where_there_are_local_indexes() {
 
 /// Runs on one thread, whose cache holds the expressions from a table for which they were valid.
 #[tokio::test]
-async fn expressions_that_were_right_before_are_held_against_the_keys_again() {
-    let server = filled().await;
+async fn checks_cached_expressions_against_the_keys() {
+    let server = populated_server().await;
     let mut plain = create("t_plain", &[("k", "S")]);
     plain["KeySchema"] = keys("k", None);
     server.call("CreateTable", plain).await;
@@ -233,7 +240,7 @@ async fn expressions_that_were_right_before_are_held_against_the_keys_again() {
     );
     let (free, inside) = ("attribute_not_exists(z)", "attribute_not_exists(d.z)");
     let (text, number) = (json!({"S": "v"}), json!({"N": "1"}));
-    for (change, condition, right, wrong, words) in [
+    for (change, condition, right, wrong, message) in [
         ("SET b = :v", free, &text, &text, "is part of the key"),
         ("SET c = :v", free, &number, &number, "Type mismatch"),
         ("SET c = :v", free, &text, &json!({"S": ""}), "empty string"),
@@ -249,7 +256,7 @@ async fn expressions_that_were_right_before_are_held_against_the_keys_again() {
         let request = update("t_indexed", &there, change, condition, wrong);
         let right = update("t_plain", &here, change, condition, right);
         server.call("UpdateItem", right).await;
-        let answer = server.call_text("UpdateItem", &request.to_string()).await;
-        assert!(answer.text.contains(words), "{request}: {answer:?}");
+        let response = server.call_text("UpdateItem", &request.to_string()).await;
+        assert!(response.text.contains(message), "{request}: {response:?}");
     }
 }

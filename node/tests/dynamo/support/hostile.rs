@@ -154,7 +154,7 @@ impl Generator<'_> {
         }
         let (operation, mut members) = self.request()?;
         if self.input.ratio(1, 4)? {
-            members = format!("{members},{}", self.mistake()?);
+            members = format!("{members},{}", self.invalid_member()?);
         }
         node.call(operation, &format!("{{{members}}}"));
         Ok(())
@@ -450,13 +450,13 @@ impl Generator<'_> {
             }
             _ => (
                 *self.input.choose(Operation::ALL)?,
-                format!(r#""TableName":"hash",{}"#, self.mistake()?),
+                format!(r#""TableName":"hash",{}"#, self.invalid_member()?),
             ),
         })
     }
 
     /// A member that the operation may not know, or that has an invalid value.
-    fn mistake(&mut self) -> Result<String> {
+    fn invalid_member(&mut self) -> Result<String> {
         let bytes = self.bytes_max;
         let lists = [
             "KeySchema",

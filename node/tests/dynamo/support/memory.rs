@@ -37,7 +37,7 @@ use tokio::sync::Barrier;
 type Done = (Vec<Write>, Vec<u64>);
 
 /// The creation time of all tables, in milliseconds since 1970.
-pub const MADE_MS: u64 = 1_700_000_000_500;
+pub const CREATED_MS: u64 = 1_700_000_000_500;
 
 #[derive(Debug, Default)]
 pub struct Memory {
@@ -55,15 +55,15 @@ pub struct Memory {
     /// The reported size of every item collection.
     pub collection_bytes: AtomicU64,
     /// If set, all writes fail with this error.
-    pub refuses: Mutex<Option<Error>>,
+    pub write_error: Mutex<Option<Error>>,
     /// If set, all write transactions fail with this error.
-    pub ends_transactions: Mutex<Option<TransactError>>,
+    pub transaction_error: Mutex<Option<TransactError>>,
     /// The committed transactions, by request token.
     tokens: Mutex<BTreeMap<String, Done>>,
     /// The partitions that have change logs.
     pub logged: Mutex<Logged>,
     /// If set, change log reads wait at this barrier, which tests that they run concurrently.
-    pub together: Mutex<Option<Arc<Barrier>>>,
+    pub log_read_barrier: Mutex<Option<Arc<Barrier>>>,
     /// How far the wall clock is advanced, in milliseconds.
     pub ahead_ms: AtomicU64,
 }
@@ -197,7 +197,7 @@ fn record(version: u64, item: &[u8]) -> Bytes {
     row.into()
 }
 
-fn of_read(error: read::Error) -> Error {
+fn read_error(error: read::Error) -> Error {
     match error {
         read::Error::Request(error) => error,
         read::Error::Store(error) => Error::Unavailable(error.to_string()),
@@ -257,7 +257,7 @@ impl Database for Memory {
             status: TableStatus::Active,
             billing: new.billing,
             deletion_protection: new.deletion_protection,
-            created_ms: MADE_MS,
+            created_ms: CREATED_MS,
             billing_changed_ms: None,
             item_count: 0,
             size_bytes: 0,
@@ -270,7 +270,7 @@ impl Database for Memory {
                 .map(|view| Stream {
                     id: 1,
                     view,
-                    created_ms: MADE_MS,
+                    created_ms: CREATED_MS,
                     ended_ms: None,
                 })
                 .into_iter()
@@ -279,7 +279,7 @@ impl Database for Memory {
             extras: {
                 let (mut extras, mut change) = (Extras::default(), new.extras);
                 if let Some(class) = &mut change.class {
-                    class.at_ms = MADE_MS;
+                    class.at_ms = CREATED_MS;
                 }
                 extras.apply(&change).expect("a new table has no policy");
                 extras
@@ -363,7 +363,7 @@ impl Database for Memory {
         writes: Vec<Write>,
         deadline: Instant,
     ) -> Result<Transacted, TransactError> {
-        if let Some(error) = &*self.ends_transactions.lock() {
+        if let Some(error) = &*self.transaction_error.lock() {
             return Err(error.clone());
         }
         match token
@@ -414,9 +414,9 @@ impl Database for Memory {
     async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<Written, Error> {
         let version = self.tick();
         if self.throttles.load(Ordering::Relaxed) && version.is_multiple_of(2) {
-            return Err(Error::Throttled("no room".into()));
+            return Err(Error::Throttled("overloaded".into()));
         }
-        if let Some(error) = &*self.refuses.lock() {
+        if let Some(error) = &*self.write_error.lock() {
             return Err(error.clone());
         }
         let parsed = Parsed::of(&write)?;
@@ -471,17 +471,18 @@ impl Database for Memory {
     }
 
     async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<Got, Error> {
-        read::get(&*self.rows.lock(), &get).map_err(|error| of_read(error.into()))
+        read::get(&*self.rows.lock(), &get).map_err(|error| read_error(error.into()))
     }
 
     async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsRead, Error> {
-        let together = self.together.lock().clone();
-        if let Some(together) = together {
-            together.wait().await;
+        let log_read_barrier = self.log_read_barrier.lock().clone();
+        if let Some(log_read_barrier) = log_read_barrier {
+            log_read_barrier.wait().await;
         }
         let log = self.logged.lock().logs.get(&rows.group).cloned();
         let log = log.ok_or_else(|| Error::Unavailable("no change log here".into()))?;
-        let read = read::rows(&*self.rows.lock(), &rows).map_err(|error| of_read(error.into()))?;
+        let read =
+            read::rows(&*self.rows.lock(), &rows).map_err(|error| read_error(error.into()))?;
         Ok(RowsRead {
             log: Some(log),
             ..read
@@ -513,22 +514,22 @@ impl Database for Memory {
     }
 
     fn now_ms(&self) -> u64 {
-        MADE_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
+        CREATED_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
     }
 
     async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<Paged, Error> {
-        let mut border = page.table.to_be_bytes().to_vec();
-        border.push(0x80);
-        let border = Bytes::from(border);
-        let crosses = page.start < border && (page.end.is_empty() || border < page.end);
+        let mut boundary = page.table.to_be_bytes().to_vec();
+        boundary.push(0x80);
+        let boundary = Bytes::from(boundary);
+        let crosses = page.start < boundary && (page.end.is_empty() || boundary < page.end);
         if crosses && page.reverse {
-            page.start = border.clone();
+            page.start = boundary.clone();
         } else if crosses {
-            page.end = border.clone();
+            page.end = boundary.clone();
         }
-        let mut paged = read::page(&*self.rows.lock(), &page).map_err(of_read)?;
+        let mut paged = read::page(&*self.rows.lock(), &page).map_err(read_error)?;
         if crosses && paged.last.is_none() {
-            paged.last = Some(border);
+            paged.last = Some(boundary);
         }
         Ok(paged)
     }

@@ -35,15 +35,15 @@ pub struct Server {
 
 /// An HTTP response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub headers: http::HeaderMap,
     pub text: String,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn json(&self) -> Value {
-        serde_json::from_str(&self.text).expect("a JSON answer")
+        serde_json::from_str(&self.text).expect("a JSON response")
     }
 
     pub fn header(&self, name: &str) -> &str {
@@ -90,11 +90,11 @@ impl Server {
     }
 
     /// Sends a request unchanged.
-    pub async fn send(&self, request: Request<Full<Bytes>>) -> Answer {
-        let response = self.client.request(request).await.expect("an answer");
+    pub async fn send(&self, request: Request<Full<Bytes>>) -> TestResponse {
+        let response = self.client.request(request).await.expect("a response");
         let (parts, body) = response.into_parts();
-        let bytes = body.collect().await.expect("a whole answer").to_bytes();
-        Answer {
+        let bytes = body.collect().await.expect("a whole response").to_bytes();
+        TestResponse {
             status: parts.status.as_u16(),
             headers: parts.headers,
             text: String::from_utf8(bytes.to_vec()).expect("UTF-8"),
@@ -108,7 +108,7 @@ impl Server {
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Answer {
+    ) -> TestResponse {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.url));
@@ -120,7 +120,7 @@ impl Server {
     }
 
     /// Calls an operation with a raw body.
-    pub async fn call_text(&self, operation: &str, body: &str) -> Answer {
+    pub async fn call_text(&self, operation: &str, body: &str) -> TestResponse {
         let target = target(operation);
         let headers = [
             ("content-type", "application/x-amz-json-1.0"),
@@ -133,16 +133,20 @@ impl Server {
 
     /// Calls an operation and expects it to succeed.
     pub async fn call(&self, operation: &str, body: Value) -> Value {
-        let answer = self.call_text(operation, &body.to_string()).await;
-        assert_eq!(answer.status, 200, "{operation}: {}", answer.text);
-        answer.json()
+        let response = self.call_text(operation, &body.to_string()).await;
+        assert_eq!(response.status, 200, "{operation}: {}", response.text);
+        response.json()
     }
 
     /// Calls an operation and expects it to fail. Returns the exception's name and message.
-    pub async fn refused(&self, operation: &str, body: Value) -> (String, String) {
-        let answer = self.call_text(operation, &body.to_string()).await;
-        assert_ne!(answer.status, 200, "{operation} {body}: {}", answer.text);
-        let json = answer.json();
+    pub async fn call_err(&self, operation: &str, body: Value) -> (String, String) {
+        let response = self.call_text(operation, &body.to_string()).await;
+        assert_ne!(
+            response.status, 200,
+            "{operation} {body}: {}",
+            response.text
+        );
+        let json = response.json();
         let kind = json["__type"].as_str().expect("a type").to_owned();
         let message = json["message"]
             .as_str()
@@ -155,10 +159,10 @@ impl Server {
     }
 
     /// Expects a `ValidationException` with this message.
-    pub async fn invalid(&self, operation: &str, body: Value, message: &str) {
-        let refused = self.refused(operation, body).await;
+    pub async fn assert_invalid(&self, operation: &str, body: Value, message: &str) {
+        let error = self.call_err(operation, body).await;
         assert_eq!(
-            refused,
+            error,
             ("ValidationException".into(), message.into()),
             "{operation}"
         );
