@@ -1,5 +1,7 @@
-//! What an append costs over the bare device: raft-engine behind [`EngineLog`] against `write` and `fdatasync` on a preallocated file.
-//! `cargo run --release -p kv-node --example log_bench -- DIR`
+//! Measures the overhead of a log append: [`EngineLog`] (raft-engine) against plain `write` and
+//! `fdatasync` on a preallocated file.
+//!
+//! Run it with `cargo run --release -p kv-node --example log_bench -- DIR`.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -13,7 +15,7 @@ use raft::eraftpb::Entry;
 
 const RUN: Duration = Duration::from_secs(3);
 
-/// Calls a second, their median and 99th percentile in microseconds.
+/// Prints the calls per second, and the median and 99th percentile latency in microseconds.
 fn measure(name: &str, mut call: impl FnMut(u64)) {
     let begin = Instant::now();
     let mut times = Vec::new();

@@ -1,4 +1,4 @@
-//! Compiles the services; `protox` parses the .proto files, so that no protoc need be installed.
+//! Generates the gRPC code. `protox` parses the .proto files, so `protoc` is not required.
 
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -51,7 +51,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .compile_fds(files)?;
-    // Ordered maps: equal messages are equal bytes. The descriptors are for reflection.
+    // Ordered maps make equal messages serialize to equal bytes. The descriptors are for
+    // reflection.
     let files = protox::compile(["kv.proto"], ["proto"])?;
     let descriptors = std::path::PathBuf::from(std::env::var("OUT_DIR")?).join("kv.bin");
     std::fs::write(descriptors, prost::Message::encode_to_vec(&files))?;
@@ -61,7 +62,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .build_server(false)
         .compile_fds(files.clone())?;
     compile_kv_server(files)?;
-    // A call that a server does not know yet is answered UNIMPLEMENTED, as one of an older version would.
+    // With default stubs, a server returns UNIMPLEMENTED for calls that it lacks, as an older
+    // server would.
     tonic_prost_build::configure()
         .bytes(".")
         .generate_default_stubs(true)

@@ -1,16 +1,16 @@
-//! `node.json`: what a node of a cluster is told. The operator writes the same names.
+//! The configuration file of a cluster node, `node.json`. The operator writes the same field names.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-/// What a node is told.
+/// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeConfig {
     pub cluster_id: uuid::Uuid,
-    /// From 1.
+    /// Node ids start at 1.
     pub node_id: u64,
     pub name: String,
     pub zone: String,
@@ -19,16 +19,17 @@ pub struct NodeConfig {
     pub listen: Listen,
     pub advertise: Advertise,
     pub tls: Tls,
-    /// The nodes of the cluster, itself included.
+    /// The nodes of the cluster, including this one.
     pub seeds: Vec<Seed>,
     #[serde(default)]
     pub auth: Auth,
-    /// Seconds for which a node that was told to stop serves on, so that clients find other nodes.
+    /// How long the node keeps serving after a stop signal, so that clients can move to other
+    /// nodes.
     #[serde(default)]
     pub drain_seconds: u64,
 }
 
-/// Where it listens.
+/// The addresses on which the node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Listen {
@@ -38,7 +39,7 @@ pub struct Listen {
     pub metrics: SocketAddr,
 }
 
-/// `host:port` at which others reach it.
+/// The addresses (`host:port`) at which others reach the node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Advertise {
@@ -47,7 +48,7 @@ pub struct Advertise {
     pub peer: String,
 }
 
-/// PEM files.
+/// The paths of the node's PEM files.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tls {
@@ -56,7 +57,7 @@ pub struct Tls {
     pub key: PathBuf,
 }
 
-/// A node of the cluster.
+/// The id and peer address of a node in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Seed {
@@ -64,16 +65,16 @@ pub struct Seed {
     pub address: String,
 }
 
-/// Who may use the APIs.
+/// Client authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Auth {
-    /// With none, any signature passes.
+    /// If empty, any signature is accepted.
     #[serde(default)]
     pub access_keys: Vec<AccessKey>,
 }
 
-/// A key pair.
+/// An access key and the account that it belongs to.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessKey {
@@ -93,18 +94,19 @@ impl std::fmt::Debug for AccessKey {
 }
 
 impl AccessKey {
-    /// Whether its account is one as AWS has them: ARNs of tables show it, and some clients check them.
+    /// Returns whether the account is 12 digits, as in AWS. It appears in table ARNs, which some
+    /// clients validate.
     fn has_usual_account(&self) -> bool {
         self.account.len() == 12 && self.account.bytes().all(|byte| byte.is_ascii_digit())
     }
 }
 
-/// The account of those who name none: 12 digits.
+/// Returns the 12-digit account of keys that specify none.
 pub fn default_account() -> String {
     "000000000000".to_owned()
 }
 
-/// Why a configuration can't be used.
+/// An error from reading or validating the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{}: {source}", path.display())]
@@ -125,6 +127,7 @@ pub enum Error {
 }
 
 impl NodeConfig {
+    /// Reads and validates the configuration file at `path`.
     pub fn read(path: &Path) -> Result<NodeConfig, Error> {
         let text = std::fs::read(path).map_err(|source| Error::Read {
             path: path.into(),
@@ -146,7 +149,8 @@ impl NodeConfig {
         if !config.seeds.iter().any(|seed| seed.id != config.node_id) && config.seeds.len() > 1 {
             return invalid("seeds: every node of the cluster is named once");
         }
-        // No more than a warning: an account that has tables must keep its name, for they are found by it.
+        // This is only a warning. Tables are looked up by account, so an account with tables must
+        // keep its name.
         let keys = config.auth.access_keys.iter();
         for key in keys.filter(|key| !key.has_usual_account()) {
             tracing::warn!(

@@ -1,4 +1,4 @@
-//! The cluster as the API front ends see it: requests in, answers out, routed to wherever the data lives.
+//! The interface through which the API front ends use the cluster.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -8,10 +8,13 @@ use kv_core::api::{Caller, Error, Get, Got, Page, Paged, Rows, RowsRead, Write, 
 use kv_core::shard::io::{TransactError, Transacted};
 use kv_core::tables::{NewTable, Table, TableChange};
 
-/// Every call retries inside the cluster until `deadline`; so an error is final for this attempt, and only
-/// [`Error::OutcomeUnknown`] leaves open whether something was written.
+/// Routes each request to the node that has its data.
+///
+/// Every call retries inside the cluster until `deadline`, so an error is final for this attempt.
+/// Only [`Error::OutcomeUnknown`] leaves open whether a write was applied.
 pub trait Database: Send + Sync + 'static {
-    /// A table by account and name; asks the metadata leader before it says that there is none.
+    /// Looks up a table by account and name. Checks with the metadata leader before it reports that
+    /// the table does not exist.
     fn table(
         &self,
         account: &str,
@@ -19,7 +22,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Arc<Table>, Error>> + Send;
 
-    /// Names of the account's tables in order, after `after`, at most `limit`.
+    /// Returns up to `limit` of the account's table names that follow `after`, in order.
     fn tables(
         &self,
         account: &str,
@@ -28,10 +31,12 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Vec<String>, Error>> + Send;
 
-    /// The account's deleted tables whose streams can still be read, as known here; only those that had `name`, if that is given.
+    /// Returns the account's deleted tables whose streams are still readable, from this node's
+    /// metadata. `name` filters them by their former name.
     fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>>;
 
-    /// Returns the table as it is recorded at first (`Creating`), a moment later: once it can be used, unless that takes seconds.
+    /// Creates a table and waits a few seconds at most for it to become usable. Returns the table
+    /// as it was first recorded, with the status `Creating`.
     fn create_table(
         &self,
         caller: &Caller,
@@ -39,6 +44,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Arc<Table>, Error>> + Send;
 
+    /// Applies `change` to a table and returns the updated table.
     fn update_table(
         &self,
         caller: &Caller,
@@ -47,7 +53,8 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Arc<Table>, Error>> + Send;
 
-    /// Returns the table as `Deleting`, once its name is free again, unless that takes seconds.
+    /// Deletes a table and waits a few seconds at most for its name to become free. Returns the
+    /// table with the status `Deleting`.
     fn delete_table(
         &self,
         caller: &Caller,
@@ -55,6 +62,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Arc<Table>, Error>> + Send;
 
+    /// Puts, updates or deletes one item.
     fn write(
         &self,
         caller: &Caller,
@@ -62,6 +70,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Written, Error>> + Send;
 
+    /// Reads one item.
     fn get(
         &self,
         caller: &Caller,
@@ -69,7 +78,8 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Got, Error>> + Send;
 
-    /// Writes that happen together or not at all; again under the same token without a second effect for ten minutes.
+    /// Applies `writes` atomically. A request that repeats `client_token` within ten minutes is not
+    /// applied again.
     fn transact(
         &self,
         caller: &Caller,
@@ -78,7 +88,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Transacted, TransactError>> + Send;
 
-    /// Reads of items as they were at one moment.
+    /// Reads items as of a single point in time.
     fn transact_read(
         &self,
         caller: &Caller,
@@ -86,7 +96,7 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Transacted, TransactError>> + Send;
 
-    /// Raw rows of one partition.
+    /// Reads raw rows from one partition.
     fn rows(
         &self,
         caller: &Caller,
@@ -94,11 +104,13 @@ pub trait Database: Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<RowsRead, Error>> + Send;
 
-    /// Before an index is read: waits, a second at most, until the global indexes of a table have what was written to it, where reads of
-    /// indexes are to see it (`kv-node dev`, as DynamoDB Local has it).
+    /// Waits up to one second for a table's global indexes to reflect earlier writes. Call it
+    /// before reading an index. It waits only in `kv-node dev`, which matches DynamoDB Local in
+    /// this.
     fn settle_indexes(&self, table: u64, deadline: Instant) -> impl Future<Output = ()> + Send;
 
-    /// Groups of a table's partitions with their range versions, as known here.
+    /// Returns the group id and range version of each partition of a table, from this node's
+    /// metadata.
     fn partitions(&self, table: u64) -> Vec<(u64, u64)>;
 
     /// Asks the metadata leader for a revision that includes every change acknowledged so far.
@@ -121,10 +133,11 @@ pub trait Database: Send + Sync + 'static {
         }
     }
 
-    /// Wall clock as most nodes have it, ms since 1970.
+    /// Returns the wall-clock time that most nodes agree on, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// A page may end early at a partition's border (`last` set, nothing skipped): callers go on until the page is full or the range ends.
+    /// Reads one page. A page may end early at a partition boundary, with `last` set and nothing
+    /// skipped. Callers continue until the page is full or the range ends.
     fn page(
         &self,
         caller: &Caller,

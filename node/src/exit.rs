@@ -1,41 +1,43 @@
-//! Exit statuses of `kv-node`: one number a cause, as in BSD's `sysexits.h`, and one sentence that says what to do.
+//! The exit statuses of `kv-node`. Each cause has a code, modeled on BSD's `sysexits.h`, and one
+//! sentence of advice.
 //!
-//! `node/DESIGN.md` lists them. Whoever starts nodes (the operator, Kubernetes, a person) tells from the number whether starting again can help:
-//! see [`ExitStatus::may_restart`].
+//! `node/DESIGN.md` lists them. The code tells the operator, Kubernetes or an administrator whether
+//! a restart can help. See [`ExitStatus::may_restart`].
 
 use std::io;
 use std::process::ExitCode;
 
-/// Why the process ends. The numbers are documented and never change.
+/// The reason why the process exits. The codes are documented and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ExitStatus {
-    /// It was asked to stop and did so in order.
+    /// The node shut down cleanly on request.
     Ok = 0,
-    /// `EX_USAGE`: the command line is wrong.
+    /// `EX_USAGE`: the command line is invalid.
     Usage = 64,
-    /// `EX_DATAERR`: the data directory is damaged; this identity is retired (DESIGN §7).
+    /// `EX_DATAERR`: the data directory is corrupt, and this node id is retired.
     Corrupt = 65,
-    /// `EX_NOHOST`: an address to listen on is taken or not this machine's.
+    /// `EX_NOHOST`: a listen address is in use or does not belong to this machine.
     Address = 68,
     /// `EX_UNAVAILABLE`: the data directory is in use by another process.
     InUse = 69,
     /// `EX_SOFTWARE`: a bug.
     Internal = 70,
-    /// `EX_OSERR`: the system refuses threads, files or memory.
+    /// `EX_OSERR`: the operating system cannot provide threads, files or memory.
     System = 71,
-    /// `EX_CANTCREAT`: the data directory can't be made or written.
+    /// `EX_CANTCREAT`: the data directory cannot be created or written.
     CantCreate = 73,
-    /// `EX_IOERR`: the disk fails.
+    /// `EX_IOERR`: the disk returned an I/O error.
     Io = 74,
-    /// `EX_TEMPFAIL`: something that passes.
+    /// `EX_TEMPFAIL`: a temporary failure.
     Temporary = 75,
-    /// `EX_PROTOCOL`: the data or the certificate belong to another cluster or node, the id was removed, the disk
-    /// was rolled back, or a newer version wrote it.
+    /// `EX_PROTOCOL`: the data or the certificate belongs to another cluster or node, the id was
+    /// removed, the disk was rolled back, or a newer version wrote it.
     WrongIdentity = 76,
-    /// `EX_NOPERM`'s number, used for a full disk: nothing can be written, not even what recovery needs.
+    /// The code of `EX_NOPERM`, used when the disk is too full even for the writes that recovery
+    /// needs.
     DiskFull = 77,
-    /// `EX_CONFIG`: configuration or certificates are wrong.
+    /// `EX_CONFIG`: the configuration or a certificate is invalid.
     Config = 78,
 }
 
@@ -60,21 +62,23 @@ impl ExitStatus {
         self as u8
     }
 
-    /// Ends the process at once, whatever its other threads do; to the disk that is a crash.
+    /// Terminates the process immediately, without waiting for other threads. For the data on disk,
+    /// this is equivalent to a crash.
     ///
-    /// Not by `exit`: that destroys RocksDB's statics first, and a thread that still uses the engine makes a signal of the status.
+    /// It calls `_exit`. `exit` would destroy RocksDB's statics first, and a thread that still uses
+    /// the engine would then kill the process with a signal instead of this status.
     pub fn end_process(self) -> ! {
         signal_hook::low_level::exit(self.code().into())
     }
 
-    /// The status that a process ended with, if it is one of these.
+    /// Returns the status with this exit code, if there is one.
     pub fn from_code(code: i32) -> Option<Self> {
         ExitStatus::ALL
             .into_iter()
             .find(|status| i32::from(status.code()) == code)
     }
 
-    /// What to do about it, in one sentence; printed after the cause.
+    /// Returns one sentence of advice, which is printed after the cause.
     pub fn advice(self) -> &'static str {
         match self {
             ExitStatus::Ok => "Nothing needs to be done.",
@@ -113,7 +117,7 @@ impl ExitStatus {
         }
     }
 
-    /// Whether the same process with the same disk may succeed without a person's doing.
+    /// Returns whether a restart with the same disk may succeed without manual intervention.
     pub fn may_restart(self) -> bool {
         match self {
             ExitStatus::Internal
@@ -132,7 +136,7 @@ impl ExitStatus {
         }
     }
 
-    /// For an error of the data directory.
+    /// Returns the status for an I/O error in the data directory.
     pub fn of_io(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ExitStatus::DiskFull,
@@ -145,7 +149,7 @@ impl ExitStatus {
         }
     }
 
-    /// For an error of listening.
+    /// Returns the status for an error from binding a listener.
     pub fn of_listen(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::AddrInUse

@@ -1,4 +1,23 @@
-//! A ringkv node: threads, sockets and files around `kv-core`. `DESIGN.md` beside the crate has the picture.
+//! A ringkv node: the threads, sockets and files around `kv-core`. See `node/DESIGN.md` for an
+//! overview.
+//!
+//! Client requests:
+//! - [`dynamo`] and [`kv`]: the DynamoDB API and the gRPC API.
+//! - [`frontend`]: the connections and memory limits that both APIs share.
+//! - [`database`]: the interface through which the APIs use the cluster.
+//! - [`client`]: its implementation, which serves local reads and routes other requests.
+//!
+//! Running the core:
+//! - [`runtime`]: the tasks and threads that drive the reactors.
+//! - [`storage`]: the data directory, the Raft log and the storage engine.
+//! - [`transport`]: messages between nodes, and gossip.
+//!
+//! Operation:
+//! - [`node`]: assembles, starts and stops a node.
+//! - [`admin`] and [`control`]: the operator's gRPC service and its implementation.
+//! - [`config`], [`machine`] and [`exit`]: the configuration file, resource limits and exit
+//!   statuses.
+//! - [`telemetry`]: logs, metrics and traces.
 
 pub mod admin;
 pub mod client;

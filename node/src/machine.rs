@@ -1,4 +1,4 @@
-//! What the machine lets this process have.
+//! The memory and open-file limits of this process.
 
 use std::fs;
 use std::path::Path;
@@ -9,16 +9,17 @@ use sysinfo::System;
 /// A node without a memory limit shares its machine, and plans replicas for one in this many bytes.
 const SHARED_MACHINE_DIVISOR: u64 = 8;
 
-/// Memory, bytes.
+/// The available memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
-    /// All that the machine has.
+    /// The total memory of the machine.
     pub machine: u64,
-    /// What this process and those beside it in a container may have, if that is less.
+    /// The cgroup limit, if it is below the total. Other processes in the container share it.
     pub limit: Option<u64>,
 }
 
 impl Memory {
+    /// Reads the total memory and the cgroup limit from the operating system.
     pub fn here() -> Memory {
         let mut system = System::new();
         system.refresh_memory();
@@ -27,7 +28,7 @@ impl Memory {
         Memory::of(system.total_memory(), limit)
     }
 
-    /// What this process may have, bytes.
+    /// Returns the memory that this process may use, in bytes.
     pub fn ours(self) -> u64 {
         self.limit.unwrap_or(self.machine)
     }
@@ -38,7 +39,8 @@ impl Memory {
         kv_core::meta::capacity::replicas_for_memory(bytes)
     }
 
-    /// "No limit" is the machine's memory, or a number beyond all machines.
+    /// A cgroup without a limit reports the machine's memory or a larger number, so such limits are
+    /// ignored.
     fn of(machine: u64, limit: Option<u64>) -> Memory {
         Memory {
             machine,
@@ -67,7 +69,7 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     files.flatten().filter_map(limit).min()
 }
 
-/// Files and sockets that the process may have open at a time.
+/// Returns the maximum number of files and sockets that the process may have open.
 pub fn open_files() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.map_or(usize::MAX, |limit| {
@@ -75,14 +77,15 @@ pub fn open_files() -> usize {
     })
 }
 
-/// Raises that as far as the process may: it is started with the 1024 that programs stand which still use `select`.
+/// Raises the soft limit on open files to the hard limit. It often starts at 1024, for programs
+/// that still use `select`.
 pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    // Where the system won't, everything is sized by what there is.
+    // If this fails, the node sizes itself for the current limit.
     let _ = setrlimit(Resource::Nofile, raised);
 }
 

@@ -1,4 +1,5 @@
-//! `kv-node`: a node of a cluster (`run`), or a cluster of one for a laptop or a test suite (`dev`).
+//! The `kv-node` binary. `run` starts a cluster node, and `dev` starts a single-node cluster for
+//! development and tests.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ static ALLOCATOR_OPTIONS: &[u8; 46] = b"dirty_decay_ms:200,oversize_threshold:20
 #[derive(Debug, Parser)]
 #[command(name = "kv-node", version, about, after_help = EXIT_HELP)]
 struct Cli {
-    /// Export traces to this OpenTelemetry collector (OTLP over gRPC, for example http://127.0.0.1:4317).
+    /// OpenTelemetry collector to export traces to (OTLP over gRPC, such as http://127.0.0.1:4317).
     #[arg(long, global = true, env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
     #[command(subcommand)]
@@ -45,9 +46,9 @@ const EXIT_HELP: &str = "Exit statuses: 0 stopped as asked; 64 usage; 65 data da
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// One node, no cluster: for a laptop or a test suite, as people use DynamoDB Local.
+    /// Run a single node for development and tests, like DynamoDB Local.
     Dev(Dev),
-    /// A node of a cluster; the operator starts it so.
+    /// Run a node of a cluster. The operator uses this command.
     Run(Run),
 }
 
@@ -67,28 +68,29 @@ struct Cors {
 
 #[derive(Debug, Args)]
 struct Dev {
-    /// Address of the DynamoDB API; port 0 takes a free one.
+    /// Address of the DynamoDB API. Port 0 selects a free port.
     #[arg(long, default_value = "127.0.0.1:8000")]
     listen: SocketAddr,
-    /// Address of the gRPC API (ringkv.kv.v1); it is not served without it.
+    /// Address of the gRPC API (ringkv.kv.v1) [default: disabled].
     #[arg(long)]
     grpc_listen: Option<SocketAddr>,
-    /// Address of metrics and health; none are served without it.
+    /// Address of the metrics and health endpoints [default: disabled].
     #[arg(long)]
     metrics_listen: Option<SocketAddr>,
-    /// Where data are kept.
+    /// Directory in which data is stored.
     #[arg(long, default_value = "ringkv-data", conflicts_with = "in_memory")]
     data_dir: PathBuf,
-    /// Keep data in memory; they go with the process.
+    /// Keep data in memory. It is lost when the process exits.
     #[arg(long)]
     in_memory: bool,
-    /// One set of tables for all; else, without an access key, each key and region that signs has its own, as in DynamoDB Local.
+    /// Share one set of tables among all clients. Otherwise, unless --access-key is set, each
+    /// access key and region has its own tables, as in DynamoDB Local.
     #[arg(long)]
     shared_db: bool,
-    /// The access key that requests must be signed with; without one any signature passes.
+    /// Access key that requests must be signed with [default: any signature is accepted].
     #[arg(long, requires = "secret_key", value_parser = access_key_id)]
     access_key: Option<String>,
-    /// Its secret.
+    /// Secret of the access key.
     #[arg(
         long,
         requires = "access_key",
@@ -97,13 +99,13 @@ struct Dev {
         value_parser = NonEmptyStringValueParser::new()
     )]
     secret_key: Option<String>,
-    /// Listen beyond this machine although any signature passes.
+    /// Allow listening on a non-loopback address without an access key.
     #[arg(long)]
     allow_unauthenticated: bool,
-    /// Seconds that a request may take inside, 100 at most.
+    /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]
     request_timeout: u64,
-    /// Seconds between two looks for expired items.
+    /// Seconds between scans for expired items.
     #[arg(long, default_value_t = 30)]
     ttl_interval: u64,
     #[command(flatten)]
@@ -112,16 +114,16 @@ struct Dev {
 
 #[derive(Debug, Args)]
 struct Run {
-    /// The node's configuration (JSON), as the operator writes it.
+    /// Path of the node's JSON configuration, which the operator writes.
     #[arg(long)]
     config: PathBuf,
-    /// Listen beyond this machine although any signature passes.
+    /// Allow listening on a non-loopback address without access keys.
     #[arg(long)]
     allow_unauthenticated: bool,
-    /// Seconds that a request may take inside the cluster, 100 at most.
+    /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]
     request_timeout: u64,
-    /// Processors that it has threads for; without it, all that it may use.
+    /// Number of CPU cores to use [default: all available].
     #[arg(long, env = "RINGKV_THREADS")]
     threads: Option<NonZero<usize>>,
     /// Number of partition replicas on this node at which new tables, indexes and splits are
@@ -132,7 +134,8 @@ struct Run {
     cors: Cors,
 }
 
-/// An id that a signature can carry: blanks, commas and slashes would end it there.
+/// Accepts an id that can appear in a signature header, where spaces, commas and slashes are
+/// delimiters.
 fn access_key_id(text: &str) -> Result<String, &'static str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.+=@".contains(c);
     if text.is_empty() || !text.chars().all(is_plain) {
@@ -150,12 +153,13 @@ fn web_origin(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// What has longer would be given up before its time.
+/// Rejects timeouts above `DEADLINE_MAX`, because requests would fail before they elapse.
 fn request_timeout() -> RangedU64ValueParser {
     value_parser!(u64).range(1..=DEADLINE_MAX.as_secs())
 }
 
-/// Says why the process ends. Nobody may be able to read it: the status tells, too.
+/// Prints why the process exits. Write errors are ignored, because the exit status also reports the
+/// cause.
 fn complain(why: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "kv-node: {why}");
 }
@@ -164,7 +168,8 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version go to stdout and are no mistake. A closed stdout leaves nobody to tell.
+            // Help and version output goes to stdout and is not an error. A failure to print cannot
+            // be reported.
             let _ = error.print();
             return if error.use_stderr() {
                 ExitCode::from(ExitStatus::Usage.code())
@@ -177,8 +182,9 @@ fn main() -> ExitCode {
         complain(error);
         return ExitCode::from(ExitStatus::Config.code());
     }
-    // A thread that panicked may have left a promise half made: nothing of this process may go on (DESIGN §12). In the profile it
-    // would be `panic = "abort"`, but then tests, which must unwind, would share no compiled crate with what is shipped.
+    // A panic may leave shared state inconsistent, so it must abort the whole process. `panic =
+    // "abort"` in the profile would do that too, but tests must unwind, and would then share no
+    // compiled crates with the release build.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         report(info);
@@ -220,7 +226,7 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     };
     let mut interrupt = signal(SignalKind::interrupt()).map_err(system)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(system)?;
-    // On a thread of its own: it blocks while it opens a disk, and whoever wants the end is heard meanwhile.
+    // Opening the disk blocks, so start on a separate thread and keep handling signals.
     let runtime = Handle::current();
     let starting = spawn_blocking(move || runtime.block_on(start(command, otlp)));
     let mut node = tokio::select! {
@@ -231,7 +237,7 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
         _ = interrupt.recv() => cut_short(),
         _ = terminate.recv() => cut_short(),
     };
-    // The line that test suites wait for. Whoever can't be told is served all the same.
+    // Test suites wait for this line. The node serves even if it cannot be written.
     let mut out = std::io::stdout();
     let _ = writeln!(out, "listening on http://{}", node.dynamo);
     if let Some(kv) = node.kv {
@@ -242,13 +248,13 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     }
     let _ = out.flush();
     tokio::select! {
-        // A person at the terminal, or the end of all nodes at once: nobody waits for a drain.
+        // SIGINT comes from a terminal or stops all nodes at once, so skip the drain period.
         _ = interrupt.recv() => node.hurry(),
         _ = terminate.recv() => {}
     }
     tracing::info!("stopping");
     node.stop().await;
-    // Waits for the collector, so not on a thread that the exporter needs.
+    // Flushing blocks on the collector, so it must not run on a thread that the exporter needs.
     let _ = spawn_blocking(telemetry::flush_traces).await;
     Ok(())
 }
@@ -260,13 +266,15 @@ async fn start(command: Command, otlp: Option<String>) -> Result<Node, Failure> 
     }
 }
 
-/// Ends a process that was told to while it starts. To its disk that is a crash, which it survives at any point.
+/// Exits on a stop signal during startup. For the data on disk this is a crash, which is safe at
+/// any point.
 fn cut_short() -> ! {
     tracing::info!("stopped before the start was over");
     ExitStatus::Ok.end_process()
 }
 
-/// Without keys anyone may write: then only this machine, unless someone insists.
+/// Without access keys any client can write, so only loopback addresses are accepted unless
+/// `allowed` is set.
 fn guard(address: SocketAddr, keys: &[AccessKey], allowed: bool) -> Result<(), Failure> {
     if address.ip().is_loopback() || !keys.is_empty() || allowed {
         return Ok(());

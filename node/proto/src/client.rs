@@ -1,7 +1,7 @@
-//! The one way to make a client of a node's services.
+//! Creates clients for a node's services.
 //!
-//! Every connection is mutually authenticated: the server by the cluster's CA under the fixed name
-//! [`TLS_SERVER_NAME`], whatever address was dialled, and the caller by its own certificate.
+//! Every connection uses mutual TLS. The client verifies the server against the cluster's CA and
+//! the fixed name [`TLS_SERVER_NAME`], regardless of the address that it dialed.
 
 use std::fmt;
 use std::io;
@@ -13,27 +13,27 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use crate::admin::admin_client::AdminClient;
 use crate::identity::TLS_SERVER_NAME;
 
-/// How long dialling may take, TLS included.
+/// The timeout for connecting, including the TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long one call may take, unless the request says less.
+/// The timeout for one call, unless the request sets a shorter one.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A peer that answers no HTTP/2 ping for this long is taken for gone.
+/// The connection is considered dead if an HTTP/2 ping gets no response for this long.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// `GetCluster` of 10,000 nodes with their tokens stays below this.
+/// Large enough for the `GetCluster` response of 10,000 nodes with their tokens.
 const REPLY_BYTES_MAX: usize = 128 << 20;
 
-/// PEM files' contents.
+/// The contents of a client's PEM files.
 #[derive(Clone)]
 pub struct ClientTls {
-    /// One CA or, in a rotation, several.
+    /// The trusted CAs. There are several during a rotation.
     pub ca: Vec<u8>,
     pub certificate: Vec<u8>,
     pub key: Vec<u8>,
 }
 
 impl fmt::Debug for ClientTls {
-    /// Shows no key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientTls").finish_non_exhaustive()
     }
@@ -56,19 +56,19 @@ impl ClientTls {
     }
 }
 
-/// Why there is no client.
+/// An error from creating a client.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A PEM file can't be read.
+    /// A PEM file cannot be read.
     #[error("can't read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    /// The address is not `host:port`, or the PEM texts make no TLS configuration.
+    /// The address is not `host:port`, or the PEM data is invalid.
     #[error("no client for {address}: address or certificates are malformed")]
     Configuration {
         address: String,
         source: tonic::transport::Error,
     },
-    /// Nobody answers there, or one side doesn't trust the other.
+    /// The server is unreachable, or one side does not trust the other.
     #[error("can't connect to {address}")]
     Connect {
         address: String,
@@ -76,7 +76,8 @@ pub enum Error {
     },
 }
 
-/// Connects to the admin service at `address` (`host:port`). The client reconnects by itself, resolving the name anew.
+/// Connects to the admin service at `address` (`host:port`). The client reconnects automatically,
+/// and resolves the name again when it does.
 pub async fn connect_admin(address: &str, tls: &ClientTls) -> Result<AdminClient<Channel>, Error> {
     let channel = endpoint(address, tls)?
         .connect()
@@ -88,13 +89,13 @@ pub async fn connect_admin(address: &str, tls: &ClientTls) -> Result<AdminClient
     Ok(admin(channel))
 }
 
-/// The admin service at the end of a channel, however that is connected.
+/// Creates an admin client on an existing channel.
 #[must_use]
 pub fn admin(channel: Channel) -> AdminClient<Channel> {
     AdminClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX)
 }
 
-/// Where and how to connect, for who makes the connections himself.
+/// Returns the endpoint configuration, for callers that establish the connection themselves.
 pub fn endpoint(address: &str, tls: &ClientTls) -> Result<Endpoint, Error> {
     let config = ClientTlsConfig::new()
         .domain_name(TLS_SERVER_NAME)

@@ -1,16 +1,17 @@
-//! Who a certificate of the cluster speaks for, written as a URI SAN (DESIGN §5):
-//! `ringkv://<cluster-id>/node/<id>` or `ringkv://<cluster-id>/operator`.
+//! The identity in a cluster certificate, encoded as a URI SAN: `ringkv://<cluster-id>/node/<id>`
+//! or `ringkv://<cluster-id>/operator`.
 //!
-//! Besides, every node's certificate carries the DNS name [`TLS_SERVER_NAME`]: addresses come and go (pods, port
-//! forwards, loopback), so clients verify this fixed name against the cluster's own CA, and the id in the URI.
+//! Every node certificate also has the DNS name [`TLS_SERVER_NAME`]. Addresses are not stable
+//! (pods, port forwards, loopback), so clients verify this fixed name against the cluster's CA, and
+//! then check the id in the URI.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The DNS SAN of every node's certificate; what clients verify instead of the host that they dialled.
+/// The DNS SAN of every node certificate. Clients verify it instead of the host that they dialed.
 pub const TLS_SERVER_NAME: &str = "ringkv-node";
 
-/// Longest cluster id, in bytes.
+/// The maximum length of a cluster id, in bytes.
 pub const CLUSTER_ID_LEN_MAX: usize = 64;
 
 const SCHEME: &str = "ringkv://";
@@ -22,16 +23,16 @@ pub struct Identity {
     pub role: Role,
 }
 
-/// What the subject may do.
+/// The role of a certificate's subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// A node. It may send peer messages under this id, and may not call the admin service.
     Node(u64),
-    /// The operator: may call the admin service.
+    /// The operator. It may call the admin service.
     Operator,
 }
 
-/// A URI that is no ringkv identity.
+/// The error for a URI that is not a valid ringkv identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not of the form ringkv://<cluster-id>/node/<id> or ringkv://<cluster-id>/operator")]
 pub struct InvalidIdentity;
@@ -51,7 +52,7 @@ impl Identity {
         }
     }
 
-    /// Whether a URI claims to be a ringkv identity, well formed or not.
+    /// Returns whether `uri` has the `ringkv://` scheme. The rest may be malformed.
     pub fn claims(uri: &str) -> bool {
         uri.starts_with(SCHEME)
     }
@@ -70,7 +71,8 @@ impl fmt::Display for Identity {
 impl FromStr for Identity {
     type Err = InvalidIdentity;
 
-    /// Accepts exactly what `Display` writes: one spelling an identity, so that comparing is safe.
+    /// Accepts exactly what `Display` writes. Each identity has one spelling, so comparisons are
+    /// safe.
     fn from_str(uri: &str) -> Result<Self, InvalidIdentity> {
         let (cluster_id, path) = uri
             .strip_prefix(SCHEME)

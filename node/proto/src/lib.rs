@@ -1,19 +1,23 @@
-//! The protobuf services of ringkv and the one way to connect to them.
+//! The gRPC services of ringkv.
+//!
+//! - [`admin`], [`peer`] and [`kv`]: the code generated from the .proto files.
+//! - [`client`]: connects to a node over mutual TLS.
+//! - [`identity`]: the identities in the cluster's certificates.
 
 pub mod client;
 pub mod identity;
 
-/// Operator to node.
+/// The API that the operator calls on a node.
 pub mod admin {
     tonic::include_proto!("ringkv.admin.v1");
 }
 
-/// Node to node.
+/// The node-to-node protocol.
 pub mod peer {
     tonic::include_proto!("ringkv.peer.v1");
 }
 
-/// Clients' native API.
+/// The native client API.
 pub mod kv {
     tonic::include_proto!("ringkv.kv.v1");
 
@@ -23,6 +27,6 @@ pub mod kv {
         include!(concat!(env!("OUT_DIR"), "/server/ringkv.kv.v1.rs"));
     }
 
-    /// `kv.proto` compiled (a `FileDescriptorSet`), for the reflection service.
+    /// The `FileDescriptorSet` of `kv.proto`, for the reflection service.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kv.bin"));
 }

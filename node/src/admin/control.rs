@@ -1,4 +1,4 @@
-//! What stands behind the admin service.
+//! The trait that implements the admin service, and its errors.
 
 use std::future::Future;
 
@@ -13,134 +13,138 @@ use kv_proto::admin::{
 };
 use tonic::Status;
 
-/// A node as the operator steers it; one method a call. All are idempotent: the operator repeats what it got no answer to.
+/// The admin operations of a node, one method per RPC. All are idempotent, because the operator
+/// retries calls that get no response.
 pub trait Control: Send + Sync + 'static {
-    /// At once, also before the node belongs to a cluster.
+    /// Returns the node's identity immediately, even before the node has joined a cluster.
     fn identity(&self) -> impl Future<Output = Result<GetIdentityReply, ControlError>> + Send;
 
-    /// Makes the cluster, once in its life; the same request again is answered as the first, another one is a conflict.
+    /// Creates the cluster. Repeating the request returns the same response, and a different
+    /// request is a conflict.
     fn bootstrap(
         &self,
         request: BootstrapRequest,
     ) -> impl Future<Output = Result<BootstrapReply, ControlError>> + Send;
 
-    /// The cluster's metadata as this node knows them.
+    /// Returns this node's view of the cluster metadata.
     fn cluster(&self) -> impl Future<Output = Result<GetClusterReply, ControlError>> + Send;
 
-    /// This node's own load and health.
+    /// Returns this node's load and health.
     fn node_status(&self) -> impl Future<Output = Result<GetNodeStatusReply, ControlError>> + Send;
 
-    /// A node id for an object's name; the same name gets the same id.
+    /// Reserves a node id for an object name. The same name always gets the same id.
     fn reserve_node(
         &self,
         request: ReserveNodeRequest,
     ) -> impl Future<Output = Result<ReserveNodeReply, ControlError>> + Send;
 
-    /// Where a reserved node is and how much it bears.
+    /// Sets the location and weight of a reserved node.
     fn describe_node(
         &self,
         request: DescribeNodeRequest,
     ) -> impl Future<Output = Result<DescribeNodeReply, ControlError>> + Send;
 
-    /// Other tokens and positions, planned at an epoch of the ring.
+    /// Changes node tokens and placement tokens if the ring is still at the expected epoch.
     fn change_ring(
         &self,
         request: ChangeRingRequest,
     ) -> impl Future<Output = Result<ChangeRingReply, ControlError>> + Send;
 
-    /// Empties a node, or takes that back.
+    /// Starts or cancels the drain of a node.
     fn drain_node(
         &self,
         request: DrainNodeRequest,
     ) -> impl Future<Output = Result<DrainNodeReply, ControlError>> + Send;
 
-    /// Marks an empty node as removed for ever.
+    /// Permanently removes a drained node.
     fn remove_node(
         &self,
         request: RemoveNodeRequest,
     ) -> impl Future<Output = Result<RemoveNodeReply, ControlError>> + Send;
 
-    /// Settings of the whole cluster.
+    /// Replaces the cluster-wide settings.
     fn configure(
         &self,
         request: ConfigureRequest,
     ) -> impl Future<Output = Result<ConfigureReply, ControlError>> + Send;
 
-    /// The one leave to restart a node; a refusal is an answer, no error.
+    /// Acquires the restart lock. A denial is reported in the response, not as an error.
     fn ask_permit(
         &self,
         request: AskPermitRequest,
     ) -> impl Future<Output = Result<AskPermitReply, ControlError>> + Send;
 
-    /// Gives the leave back.
+    /// Releases the restart lock.
     fn return_permit(
         &self,
         request: ReturnPermitRequest,
     ) -> impl Future<Output = Result<ReturnPermitReply, ControlError>> + Send;
 
-    /// Lets nodes write the formats of the next version.
+    /// Allows nodes to write the formats of the next version.
     fn raise_version(
         &self,
         request: RaiseVersionRequest,
     ) -> impl Future<Output = Result<RaiseVersionReply, ControlError>> + Send;
 
-    /// Splits a partition; the answer names the one that it makes, which is there a moment later.
+    /// Starts a split. The response names the child partition, which exists shortly afterwards.
     fn split(
         &self,
         request: SplitRequest,
     ) -> impl Future<Output = Result<SplitReply, ControlError>> + Send;
 
-    /// The busiest partitions, keys or nodes; known to the metadata's leader alone.
+    /// Returns the busiest partitions, keys or nodes. Only the metadata leader knows them.
     fn top(
         &self,
         request: GetTopRequest,
     ) -> impl Future<Output = Result<GetTopReply, ControlError>> + Send;
 
-    /// An operation of the DynamoDB API on a table as a whole; what the API refuses is an answer, no error.
+    /// Runs a table-level DynamoDB operation. DynamoDB errors are reported in the response.
     fn control_table(
         &self,
         request: ControlTableRequest,
     ) -> impl Future<Output = Result<ControlTableReply, ControlError>> + Send;
 
-    /// What is wanted and not yet so, as far as this node knows.
+    /// Returns the pending moves and index builds, as far as this node knows them.
     fn progress(&self) -> impl Future<Output = Result<GetProgressReply, ControlError>> + Send;
 }
 
-/// Why a node can't do what it was asked; each maps to one gRPC code.
+/// An error from an admin operation. Each variant maps to one gRPC code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// `FAILED_PRECONDITION`.
+    /// `FAILED_PRECONDITION`: the node does not have the cluster metadata yet.
     #[error(
         "this node belongs to no cluster yet: bootstrap the cluster, or wait until the node has joined"
     )]
     NotJoined,
-    /// `UNAVAILABLE`: ask again, if known there.
+    /// `UNAVAILABLE`: retry, on `leader` if it is known.
     #[error("the metadata group's leader is needed, {}", leader_text(*leader))]
     NotLeader { leader: Option<NodeId> },
-    /// `UNAVAILABLE`: ask a node that has the partition.
+    /// `UNAVAILABLE`: retry on a node that has a replica of the partition.
     #[error("the partition has no replica on this node; ask its leader, {}", leader_text(*node))]
     Elsewhere { node: Option<NodeId> },
     /// `DEADLINE_EXCEEDED`: the outcome is unknown.
     #[error("the metadata group did not answer in time")]
     Timeout,
-    /// `ALREADY_EXISTS`.
+    /// `ALREADY_EXISTS`: the cluster was bootstrapped with different values.
     #[error("the cluster was bootstrapped with other values: {what} differs")]
     Conflict { what: &'static str },
-    /// `INVALID_ARGUMENT`.
+    /// `INVALID_ARGUMENT`: a field of the request is invalid.
     #[error("{field}: {problem}")]
     Invalid {
         field: &'static str,
         problem: &'static str,
     },
-    /// `INVALID_ARGUMENT`: a key that does not fit its table, whose key attributes these are.
+    /// `INVALID_ARGUMENT`: the key does not match the table's schema. Holds the table's key
+    /// attributes.
     #[error(
         "that is no key of the table: its key attributes are {0}, to be given in DynamoDB's JSON, such as {{\"pk\":{{\"S\":\"a\"}}}}"
     )]
     NotItsKey(String),
-    /// `FAILED_PRECONDITION`: as things are it can't be done, or it was planned for things as they were.
+    /// `FAILED_PRECONDITION`: the current state does not allow the change, or the change was
+    /// planned for an earlier state.
     #[error("{0}")]
     Refused(String),
-    /// `UNAVAILABLE`.
+    /// `UNAVAILABLE`: the node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
 }

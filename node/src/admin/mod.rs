@@ -1,7 +1,9 @@
-//! What the operator asks of a node, served on the peers' port (DESIGN §1, §5; `node/proto/proto/admin.proto`).
+//! The admin gRPC service (`node/proto/proto/admin.proto`), served on the peer port.
 //!
 //! Only the operator certificate of this cluster may call the service. Other certificates,
-//! including those of nodes, get `PERMISSION_DENIED`. [`Control`] implements the calls.
+//! including those of nodes, get `PERMISSION_DENIED`.
+//!
+//! - `control`: the [`Control`] trait, to which the service delegates every call.
 
 mod control;
 
@@ -29,12 +31,12 @@ pub use control::{Control, ControlError};
 
 use crate::transport::Caller;
 
-/// A `Bootstrap` of 10,000 nodes with their tokens stays below this.
+/// Large enough for the `Bootstrap` request of 10,000 nodes with their tokens.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
-/// Names of Kubernetes objects are no longer.
+/// The maximum length of a Kubernetes object name.
 const OBJECT_NAME_LEN_MAX: usize = 253;
 
-/// The service for [`crate::transport::Transport::start`].
+/// Returns the service's routes, for [`crate::transport::Transport::start`].
 pub fn service<C: Control>(cluster_id: &str, control: Arc<C>) -> Routes {
     let cluster_id: Arc<str> = cluster_id.into();
     let server = AdminServer::new(Service { control }).max_decoding_message_size(REQUEST_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! The service over a real connection: who may call, and what errors become.
+//! Tests authorization and error codes over a real connection.
 
 use std::sync::Arc;
 
@@ -168,7 +168,7 @@ async fn only_the_operator_of_the_cluster_may_call() {
             .expect_err("refused");
         assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     }
-    // Without a certificate of the cluster's CA there is no call at all.
+    // A certificate from another CA cannot make any call.
     let (certificate, key) = Authority::new().issue(&Identity::operator(CLUSTER));
     let tls = ClientTls {
         ca: authority.pem().into(),

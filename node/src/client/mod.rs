@@ -1,4 +1,8 @@
-//! The [`Database`] of a running node: serves what it may from here, hands the rest to the shards.
+//! The [`Database`] of a running node. It serves reads from the local engine when that is safe, and
+//! sends all other requests to the reactors.
+//!
+//! - `tables`: converts between the API's table types and metadata records.
+//! - `transactions`: submits transactions to a coordinator.
 
 mod tables;
 mod transactions;
@@ -28,18 +32,19 @@ use crate::runtime::OnFatal;
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResult};
 use crate::runtime::reads::Prompt;
 
-/// The longest that a request is tried for. Leaders refuse a deadline that is two minutes away, as they remember ids until then; the rest of those is
-/// for clocks that differ.
+/// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
+/// they reject deadlines that are two minutes away. The difference allows for clock skew.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(100);
-/// How long past its deadline an answer of the core is waited for: the core answers at the deadline itself.
+/// How long to wait for a reactor's response after the deadline. The reactor itself responds at the
+/// deadline.
 const GRACE: Duration = Duration::from_millis(500);
-/// How long the answer to a change of a table waits for its end.
+/// How long the response to a table change waits for the change to complete.
 const TABLE_SETTLES: Duration = Duration::from_secs(5);
-/// How long a read of an index waits for what was written before it, and between two looks.
+/// How long an index read waits for earlier writes to reach the index.
 const INDEXES_SETTLE: Duration = Duration::from_secs(1);
 const SETTLE_STEP: Duration = Duration::from_millis(1);
 
-/// Requests in, answers out.
+/// Routes the requests of the front ends to the local engine or to a reactor.
 pub struct Client {
     mailboxes: Arc<Mailboxes>,
     store: Arc<dyn Store>,
@@ -52,12 +57,12 @@ pub struct Client {
     shown: RwLock<Shown>,
 }
 
-/// Tables as requests see them, of one revision of the metadata: each request asks for its table, and making one takes a
-/// dozen allocations. As many as the metadata have.
+/// Caches the API form of tables for one metadata revision. Every request looks up its table, and
+/// converting one takes a dozen allocations. The number of tables in the metadata bounds the size.
 #[derive(Debug, Default)]
 struct Shown {
     revision: u64,
-    /// By account and name.
+    /// Tables by account and name.
     tables: HashMap<String, HashMap<String, Arc<Table>>>,
 }
 
@@ -89,9 +94,8 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// `fatal` is told when the engine can't be read: the node must end.
-    ///
-    /// `settles`: reads of indexes wait for what was written before.
+    /// Creates a client. `fatal` is called if the engine cannot be read, and must stop the node. If
+    /// `settles` is true, index reads wait for earlier writes.
     pub fn new(
         mailboxes: Arc<Mailboxes>,
         store: Arc<dyn Store>,
@@ -110,7 +114,8 @@ impl Client {
         }
     }
 
-    /// By the core's clock, and no further away than [`DEADLINE_MAX`]: all that it is asked comes by here.
+    /// Converts `deadline` to the core's monotonic clock, capped at [`DEADLINE_MAX`] from now.
+    /// Every request to the core goes through this.
     fn deadline_us(&self, deadline: Instant) -> u64 {
         let left = deadline.saturating_duration_since(Instant::now());
         let left = left.min(DEADLINE_MAX);
@@ -169,14 +174,15 @@ impl Client {
         }
     }
 
-    /// A change whose effect is visible here when this returns.
+    /// Applies a metadata change and waits until it is visible on this node.
     async fn change_and_see(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
         let outcome = accepted(self.change(change, deadline).await?)?;
         self.mailboxes.wait_for(outcome.revision, deadline).await;
         Ok(outcome)
     }
 
-    /// Waits until a table can be used, or its name is free again: whoever asked for that goes on at once.
+    /// Waits until a table is usable or its name is free again, so that the client can continue
+    /// without polling.
     async fn settle_table(&self, id: u64, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + TABLE_SETTLES);
         loop {
@@ -216,7 +222,8 @@ impl Client {
         Ok(Arc::new(tables::table_of(table)))
     }
 
-    /// Serves a read from this node's engine, if its ticket allows it before and after.
+    /// Serves a read from the local engine if the read delegate allows it both before and after the
+    /// read.
     fn read_here<T>(
         &self,
         route: &Route,
@@ -245,7 +252,7 @@ impl Client {
         None
     }
 
-    /// One page of one partition.
+    /// Reads one page from one partition.
     async fn page_of(
         &self,
         caller: &Caller,
@@ -263,7 +270,7 @@ impl Client {
                     match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
                         Ok(paged) => Some(paged),
                         Err(read::Error::Store(error)) => self.unreadable(error),
-                        // The shard finds the words.
+                        // Fall back to the reactor, which produces the error message.
                         Err(read::Error::Request(_)) => None,
                     }
                 })
@@ -293,7 +300,8 @@ impl Database for Client {
         name: &str,
         deadline: Instant,
     ) -> Result<Arc<Table>, Error> {
-        // What is in between may be over elsewhere: another node may have told this client so already.
+        // A transitional state may be outdated, and another node may already have shown this client
+        // the newer one.
         let settled = |table: &Arc<Table>| {
             matches!(table.status, TableStatus::Active | TableStatus::Updating)
         };
@@ -359,7 +367,7 @@ impl Database for Client {
             .await?;
         let table = self.here(outcome.value)?;
         let changing = |index: &Index| index.status != TableStatus::Active;
-        // An index takes as long as its table is large.
+        // An index change takes time in proportion to the table size, so it is not awaited.
         if !table.indexes.iter().any(changing) {
             self.settle_table(table.id.0, deadline).await;
         }
@@ -411,7 +419,7 @@ impl Database for Client {
             let strong = get.consistency() == Consistency::Strong;
             let local = self.read_here(route, strong, |store| {
                 let got = match read::get(&Prompt::of(store), &get) {
-                    // This worker carries frames, too.
+                    // This worker also handles peer frames, so it must not block.
                     Err(store::Error::NotCached) => block_in_place(|| read::get(store, &get)),
                     got => got,
                 };
@@ -556,7 +564,7 @@ impl Database for Client {
                 whole.last = paged.last;
                 return Ok(whole);
             }
-            // A partition that was split meanwhile ends before what was asked of it.
+            // If the partition has split in the meantime, it ends before the requested range does.
             let reached = paged.reached;
             if page.reverse {
                 end = reached.unwrap_or(from);
@@ -568,13 +576,13 @@ impl Database for Client {
     }
 }
 
-/// What a refused change of the metadata is to clients.
+/// Converts a rejected metadata change to an API error.
 fn accepted(outcome: Outcome) -> Result<Outcome, Error> {
     Err(match outcome.refusal() {
         MetaRefusal::None => return Ok(outcome),
         MetaRefusal::NotFound => Error::TableNotFound(outcome.message),
         MetaRefusal::InUse => Error::TableInUse(outcome.message),
-        // A leader that has too much to do says no more than that.
+        // An overloaded leader returns `Limit` without a message.
         MetaRefusal::Limit if outcome.message.is_empty() => {
             Error::Throttled("the metadata's leader is busy".into())
         }
@@ -650,7 +658,7 @@ mod tests {
             accepted(outcome).expect_err("refused")
         };
         assert_eq!(refused("full"), Error::LimitExceeded("full".into()));
-        // Another attempt may be served.
+        // A retry may succeed.
         assert!(matches!(refused(""), Error::Throttled(_)));
     }
 }

@@ -1,4 +1,4 @@
-//! Between tables as clients see them and as the metadata keep them.
+//! Converts between the API's table types and metadata records.
 
 use kv_core::api::Caller;
 use kv_core::ids::TableId;
@@ -119,7 +119,7 @@ pub fn update(caller: &Caller, name: &str, change: TableChange, at_ms: u64) -> U
     }
 }
 
-/// Changes of class and of insights get the time at which they are made.
+/// Sets the timestamps of changes to the table class and to contributor insights.
 fn dated(mut extras: ExtrasChange, at_ms: u64) -> ExtrasChange {
     if let Some(class) = &mut extras.class {
         class.at_ms = at_ms;

@@ -1,4 +1,5 @@
-//! Transactions: sees to it that their table of records is there, then hands them to a shard's coordinator.
+//! Submits transactions to the coordinator of a reactor, after ensuring that the table of
+//! transaction records exists.
 
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use super::{Client, GRACE};
 use crate::runtime::mailbox::{Event, TransactResult};
 
 impl Client {
-    /// Makes the table of records before the first transaction.
+    /// Creates the table of transaction records if it is missing, and waits until it is active.
     async fn records(&self, deadline: Instant) -> Result<(), Error> {
         loop {
             let view = self.mailboxes.view.load_full();
@@ -32,7 +33,7 @@ impl Client {
                     let create = transactions::create_table(uuid, now_ms);
                     let made = self.change_and_see(Change::CreateTable(create), deadline);
                     match made.await {
-                        // Another node was faster.
+                        // `TableInUse` means that another node created it first.
                         Ok(_) | Err(Error::TableInUse(_)) => {}
                         Err(error) => return Err(error),
                     }
@@ -46,7 +47,8 @@ impl Client {
         }
     }
 
-    /// The shard of this node that leads the partition of a row, perhaps: then its requests go nowhere.
+    /// Returns the group that owns `row`. If this node leads that group, a coordinator on the
+    /// group's reactor needs no network hop for the row.
     fn shard_of_row(&self, row: Option<&[u8]>) -> GroupId {
         let view = self.mailboxes.view.load();
         row.and_then(|row| view.route(row))
@@ -83,7 +85,8 @@ impl Client {
         self.records(deadline).await?;
         let mut digest = Sha256::new();
         for write in &writes {
-            // Whoever asks again may want to know something else of what it cost.
+            // A retry may ask for a different level of capacity reporting, and must have the same
+            // digest.
             let asked = Write {
                 count_indexes: false,
                 ..write.clone()

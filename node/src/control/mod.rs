@@ -1,4 +1,9 @@
-//! What the operator asks of a running node.
+//! Implements the admin operations ([`Control`]) on a running node.
+//!
+//! - `topology`: nodes, the ring, settings, the restart lock and the progress of moves.
+//! - `splits`: manual splits.
+//! - `tables`: table-level DynamoDB operations.
+//! - `top`: the busiest partitions, keys and nodes.
 
 mod splits;
 mod tables;
@@ -30,13 +35,13 @@ use crate::runtime::mailbox::{Event, Mailboxes};
 use crate::storage::SpaceMonitor;
 use crate::transport::{Gossip, Hint, Transport};
 
-/// How long a bootstrap may take until the cluster is known here.
+/// How long a bootstrap waits for the metadata to become visible on this node.
 const BOOTSTRAP: Duration = Duration::from_secs(20);
 const ANSWER: Duration = Duration::from_secs(5);
-/// What is known of all groups answers for so long.
+/// How long the scheduler's status is cached.
 const GOVERNED: Duration = Duration::from_millis(100);
 
-/// The operator's handle on a node.
+/// The node's state that the admin operations use.
 #[derive(Debug)]
 pub struct NodeControl {
     pub cluster_id: String,
@@ -45,18 +50,20 @@ pub struct NodeControl {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
     pub space: Arc<SpaceMonitor>,
-    /// Set once the transport runs; a cluster of one has none.
+    /// Set once the transport is running. A single-node cluster has none.
     pub transport: OnceLock<Arc<Transport>>,
-    /// Set once gossip runs; a node works without.
+    /// Set once gossip is running. A node also works without gossip.
     pub gossip: OnceLock<Gossip>,
     /// Set before the node serves clients.
     pub database: OnceLock<Arc<Client>>,
-    /// What the metadata's leader knew of all groups when it was asked last.
+    /// The cached status of the scheduler, and when it was computed.
     pub governed: Mutex<Option<(Instant, Arc<Governed>)>>,
 }
 
 impl NodeControl {
-    /// What the metadata's leader knows of all groups; `None` elsewhere. It takes a pass over them, and who asks for it asks several questions.
+    /// Returns the scheduler's status of all groups, or `None` if this node is not the metadata
+    /// leader. It is cached because it takes a pass over all groups, and callers make several calls
+    /// in a row.
     async fn governed(&self) -> Option<Arc<Governed>> {
         let mut known = self.governed.lock().await;
         if let Some((_, governed)) = known.as_ref().filter(|(at, _)| at.elapsed() < GOVERNED) {
@@ -68,7 +75,7 @@ impl NodeControl {
         found
     }
 
-    /// Has the metadata leader carry out a change.
+    /// Sends a change to the metadata leader and returns the outcome.
     async fn change(&self, change: Change) -> Result<Outcome, ControlError> {
         let (reply, answer) = oneshot::channel();
         let deadline_us = self.mailboxes.clock.now().mono_us + ANSWER.as_micros() as u64;
@@ -86,7 +93,7 @@ impl NodeControl {
             .map_err(|_| ControlError::Timeout)
     }
 
-    /// The value of a change that was made, or why it was not.
+    /// Applies a change and returns its result value. A rejection becomes an error.
     async fn decide(&self, change: Change) -> Result<u64, ControlError> {
         self.joined()?;
         let outcome = self.change(change).await?;
@@ -105,19 +112,19 @@ impl NodeControl {
         }
     }
 
-    /// What gossip tells of a node.
+    /// Adds the hints from gossip to `node`.
     fn with_hints(&self, mut node: admin::Node) -> admin::Node {
         if let Some(gossip) = self.gossip.get() {
             let id = NodeId(node.id);
             node.suspect = gossip.is_suspect(id);
             let load = gossip.hint(id, Hint::Load);
-            // Anything may stand there.
+            // The peer may have published any text.
             node.load = load.and_then(|load| load.parse().ok()).unwrap_or(0);
         }
         node
     }
 
-    /// Why the node is not ready, if it isn't.
+    /// Returns the reason why the node is not ready, or `None` if it is ready.
     pub fn not_ready(&self) -> Option<&'static str> {
         let view = self.mailboxes.view.load();
         if !view.state.is_known() {
@@ -130,7 +137,7 @@ impl NodeControl {
     }
 }
 
-/// The state of a cluster that begins, from what the operator planned.
+/// Builds the initial metadata from the operator's bootstrap request.
 fn first_state(request: BootstrapRequest) -> Result<MetaState, ControlError> {
     let invalid = |field, problem| Err(ControlError::Invalid { field, problem });
     if request.nodes.is_empty() {
@@ -243,7 +250,7 @@ impl Control for NodeControl {
             });
         }
         if self.mailboxes.view().state.is_known() {
-            // The same call again: the cluster is there.
+            // This is a retry, and the cluster already exists.
             return Ok(BootstrapReply {});
         }
         let first = request.nodes.iter().map(|n| n.id).min();
@@ -438,7 +445,7 @@ impl Control for NodeControl {
     async fn split(&self, request: SplitRequest) -> Result<SplitReply, ControlError> {
         let view = self.joined()?;
         let (store, node) = (self.store.clone(), self.node.0);
-        // A sample reads a part of the partition.
+        // Sampling reads part of the partition, so it may block.
         let planned =
             tokio::task::spawn_blocking(move || splits::plan(&view, &*store, node, &request));
         let split = planned.await.map_err(|_| ControlError::ShuttingDown)??;

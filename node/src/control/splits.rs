@@ -1,4 +1,4 @@
-//! Splits by hand: which partition, and at which row.
+//! Chooses the partition and the split key for a manual split.
 
 use bytes::Bytes;
 use kv_core::meta::View;
@@ -12,17 +12,18 @@ use kv_proto::admin::SplitRequest;
 
 use crate::admin::ControlError;
 
-/// A key is no longer than the service allows, in any writing.
+/// Large enough for the longest DynamoDB key, however its JSON is escaped.
 const KEY_JSON_LEN_MAX: usize = 64 << 10;
 pub const NO_TABLE: ControlError = ControlError::Invalid {
     field: "table",
     problem: "there is no table of that name in that account",
 };
 
-/// The split that a person asks for.
+/// Builds the metadata command for a manual split.
 ///
 /// # Errors
-/// The table, the partition or the key make no sense; or the sample that was asked for has to be taken on another node.
+/// Fails if the table, partition or key is invalid, or if the split needs a sample and this node
+/// has no replica of the partition.
 pub fn plan(
     view: &View,
     store: &dyn Store,
@@ -66,7 +67,7 @@ pub fn plan(
     })
 }
 
-/// The first row of a key, which may be a partition key alone.
+/// Returns the first row key for a primary key, or for a partition key alone.
 fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
     let invalid = || {
         let attributes = std::iter::once(&table.hash).chain(&table.range);
@@ -83,7 +84,8 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
         let part = value.ok_or_else(invalid)?;
         let hash = partition_key(&[part]);
         let row = row_key(table.id, token(&hash), &hash, ITEM_INDEX, &[]);
-        // Before the index, so that entries of local indexes are behind it too.
+        // Cut before the index id, so that the entries of local indexes also sort after the split
+        // key.
         return Ok(Bytes::from(row).slice(..24 + hash.len()));
     }
     match schema.validate_key(&key) {
@@ -108,7 +110,8 @@ fn unreadable(error: store::Error) -> ControlError {
     ControlError::Refused(format!("the partition can't be sampled: {error}"))
 }
 
-/// The largest partition of a table, if this node has all of them; else one that does has to be asked.
+/// Returns the table's largest partition. Partitions without a replica on this node count as empty,
+/// so the result is exact only on a node that has all of them.
 fn largest<'a>(
     view: &'a View,
     store: &dyn Store,
@@ -130,7 +133,7 @@ fn largest<'a>(
     Ok(largest.map(|(_, group)| group))
 }
 
-/// A row that cuts a partition into halves.
+/// Returns a row key that divides the partition roughly in half.
 fn sampled(view: &View, store: &dyn Store, group: &Group, me: u64) -> Result<Bytes, ControlError> {
     if !is_here(group, me) {
         let leader = view
@@ -141,7 +144,7 @@ fn sampled(view: &View, store: &dyn Store, group: &Group, me: u64) -> Result<Byt
     let rows = store
         .split_sample(&data_of(group), 15)
         .map_err(unreadable)?;
-    // The middle one first; then whichever leaves rows on both sides.
+    // Try the samples from the middle outwards, until one leaves rows on both sides.
     let mut rows: Vec<(usize, &Bytes)> = rows.iter().enumerate().collect();
     let middle = rows.len() / 2;
     rows.sort_by_key(|(i, _)| i.abs_diff(middle));
@@ -172,7 +175,7 @@ mod tests {
         }
     }
 
-    /// A table of one partition on node 1, and its table's id.
+    /// Returns a view of one table with a single partition on node 1.
     fn view() -> View {
         let table = Table {
             id: 3,

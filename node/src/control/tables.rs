@@ -1,6 +1,8 @@
-//! Tables as a whole, for the operator's `KvTable`s: the DynamoDB API's own operations, without HTTP and signatures.
+//! Runs table-level DynamoDB operations for the operator's `KvTable` resources, without HTTP and
+//! signatures.
 //!
-//! Only what makes, shows, changes and ends a table: the operator has no business with items.
+//! Only operations that create, describe, update or delete a table are allowed. The operator has no
+//! access to items.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,15 +15,15 @@ use crate::database::Database;
 use crate::dynamo::{self, Ids, Operation};
 use crate::frontend::Limits;
 
-/// Less than the operator waits, so that it hears why.
+/// Shorter than the operator's timeout, so that the operator receives the error.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// No description of a table is near as long.
+/// Far above the size of any table definition.
 const BODY_LEN_MAX: usize = 256 << 10;
 const ACCOUNT_LEN_MAX: usize = 256;
-/// What tables' operations are asked by.
+/// The principal that the operations run as.
 const PRINCIPAL: &str = "kv-operator";
 
-/// The operations that may be asked for.
+/// The operations that the operator may call.
 const SERVED: &[Operation] = &[
     Operation::DescribeTable,
     Operation::ListTagsOfResource,
@@ -32,10 +34,10 @@ const SERVED: &[Operation] = &[
     Operation::DeleteTable,
 ];
 
-/// Runs what is asked for.
+/// Runs the requested operation. DynamoDB errors are reported in the response.
 ///
 /// # Errors
-/// The request is none that is served here. What the API refuses is an answer.
+/// Fails if the operation is not allowed, or if the account or body is empty or too long.
 pub async fn run<D: Database>(
     database: &Arc<D>,
     request: ControlTableRequest,
@@ -63,7 +65,7 @@ pub async fn run<D: Database>(
     })
 }
 
-/// The operation, if all of the request may be.
+/// Validates the request and returns its operation.
 fn checked(request: &ControlTableRequest) -> Result<Operation, ControlError> {
     let invalid = |field, problem| ControlError::Invalid { field, problem };
     let asked = |served: &&Operation| served.name() == request.operation;

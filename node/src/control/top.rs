@@ -1,4 +1,5 @@
-//! The busiest partitions, keys and nodes, as the metadata's leader hears it from the partitions' leaders.
+//! The busiest partitions, keys and nodes, from the reports that partition leaders send to the
+//! metadata leader.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +16,19 @@ use kv_proto::admin::{GetTopReply, GetTopRequest, HotKey, TopNode, TopPartition}
 use super::splits;
 use crate::admin::ControlError;
 
-/// Rows in an answer, unless asked for, and at most.
+/// The default number of rows in a response.
 const ROWS: u32 = 20;
 const ROWS_MAX: u32 = 1000;
-/// Bytes of a row before its partition key: the table, and the token that is told of.
+/// A row key begins with the table id and the token. These are the offsets at which they end.
 const TABLE_END: usize = 8;
 const TOKEN_END: usize = 24;
-/// Hot keys in a status.
+/// The maximum number of hot keys in a `GetCluster` response.
 const HOT_KEYS_MAX: usize = 16;
 
-/// The answer of the metadata's leader.
+/// Builds the `GetTop` response on the metadata leader.
 ///
 /// # Errors
-/// A kind, or a table, that there is not.
+/// Fails if the kind or the table is unknown.
 pub fn answer(
     view: &View,
     governed: &Governed,
@@ -56,7 +57,7 @@ fn requests(heat: &Heat) -> f64 {
     heat.reads_per_second + heat.writes_per_second
 }
 
-/// By group: its leader's node and what that says of its load, the busiest first.
+/// Returns each group's id, leader node, load and size in bytes, busiest first.
 fn busiest(governed: &Governed) -> Vec<(GroupId, u64, &Heat, u64)> {
     let mut all: Vec<_> = governed
         .heats
@@ -67,7 +68,7 @@ fn busiest(governed: &Governed) -> Vec<(GroupId, u64, &Heat, u64)> {
     all
 }
 
-/// Name of the table of a keyspace, with that of the index if it is one's.
+/// Returns the name of a keyspace: `table`, or `table/index` for a global index.
 fn name_of(view: &View, keyspace: u64) -> String {
     let Some(table) = view.state.table_of_keyspace(keyspace) else {
         return String::new();
@@ -79,7 +80,7 @@ fn name_of(view: &View, keyspace: u64) -> String {
     }
 }
 
-/// The table whose partitions alone are asked for.
+/// Returns the id of the table that the request filters by, if any.
 fn only(view: &View, request: &GetTopRequest) -> Result<Option<u64>, ControlError> {
     if request.table.is_empty() {
         return Ok(None);
@@ -117,7 +118,8 @@ fn partitions(
         .collect()
 }
 
-/// Processor time is measured a node; a partition is given its share of the requests that the node's leaders serve. In cores.
+/// Estimates a partition's CPU usage in cores. CPU time is measured per node, and divided among the
+/// partitions that the node leads by request rate.
 fn cpu_of(governed: &Governed, node: u64, heat: &Heat) -> f64 {
     let all = governed
         .heats
@@ -184,7 +186,7 @@ fn nodes(view: &View, governed: &Governed) -> Vec<TopNode> {
         .collect()
 }
 
-/// Keys that no split relieves, without themselves.
+/// Returns the keys whose load no split can spread. Only their hashes are included.
 pub fn hot_keys(view: &View, governed: &Governed) -> Vec<HotKey> {
     let keys = governed.hot_keys.iter().filter_map(|(group, row)| {
         let table = view.group(GroupId(*group))?.table;
@@ -206,7 +208,7 @@ fn hot_key(view: &View, table: u64, row: &[u8], rate: f64) -> HotKey {
     }
 }
 
-/// A partition's border for people to read: a key, or the token if it lies between keys.
+/// Formats a partition boundary as a key, or as a token if it lies between keys.
 fn border(view: &View, table: u64, row: &[u8]) -> String {
     key_text(view, table, row).unwrap_or_else(|| {
         let token = row.get(TABLE_END..row.len().min(TOKEN_END));
@@ -214,7 +216,7 @@ fn border(view: &View, table: u64, row: &[u8]) -> String {
     })
 }
 
-/// A row's key in DynamoDB's JSON: an item of a table's, an array of an index's parts.
+/// Formats a row key as DynamoDB JSON: an item for a table, or an array of key parts for an index.
 fn key_text(view: &View, keyspace: u64, row: &[u8]) -> Option<String> {
     let key = RowKey::parse(row).ok()?;
     let mut parts = decode_tuple(key.partition_key).ok()?;

@@ -1,4 +1,5 @@
-//! The operator's calls about nodes, the ring and moves, as commands of the metadata, and what it is told of them.
+//! Converts admin requests about nodes, the ring and moves to metadata commands, and builds the
+//! responses.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,11 @@ use kv_proto::admin::{self, GetClusterReply, GetProgressReply};
 
 use crate::admin::ControlError;
 
-/// Moves that are told of one by one.
+/// The maximum number of moves listed in a response.
 const MOVES_TOLD: usize = 100;
 /// The number of index builds in a response. The list is copied into the status of a `KvCluster`.
 const INDEX_BUILDS_MAX: usize = 100;
-/// A permit lasts no longer than this, ms.
+/// The maximum duration of a restart lock.
 const PERMIT_MS_MAX: u64 = 3_600_000;
 
 pub fn describe(node: admin::Node) -> Change {
@@ -169,7 +170,7 @@ pub fn permit_of(permit: Permit) -> admin::Permit {
     }
 }
 
-/// Adds what the metadata leader knows of groups, and what the records say of replicas.
+/// Adds the replica counts from the metadata and, on the metadata leader, the scheduler's status.
 pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&Governed>) {
     let state = &view.state;
     let mut replicas: BTreeMap<u64, u64> = BTreeMap::new();

@@ -1,8 +1,9 @@
-//! A client's connection, as far as it is the client's turn: to show which protocol it speaks, and to read its answers.
+//! Times out client connections that never begin a protocol or never read their responses.
 //!
-//! The servers' own limits on time do not cover that. One on headers begins with their first byte, and again once an answer is written; pings begin
-//! with the preface of HTTP/2, and a client may answer them and read nothing else. Without more, whoever says or reads nothing keeps a place
-//! among the connections for ever, and answers in memory.
+//! The HTTP servers' own timeouts do not cover these cases. The header timeout starts at the first
+//! header byte, and again after a response is written. Pings start after the HTTP/2 preface, and a
+//! client can acknowledge them while it reads nothing else. Without this module, a client that
+//! sends or reads nothing could hold a connection slot and its responses forever.
 
 use std::io;
 use std::pin::Pin;
@@ -16,52 +17,55 @@ use tokio::time::{Instant, Sleep};
 use super::Client;
 use super::pool::PROGRESS_BYTES;
 
-/// What HTTP/2 begins with (RFC 9113, section 3.4). No request of HTTP/1 does.
+/// The HTTP/2 connection preface (RFC 9113, section 3.4). No HTTP/1 request begins with it.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Who takes less than this from one look to the next reads no answer: a few pings are as much.
+/// A client that accepts fewer bytes between two checks is stalled. A few pings can add up to this
+/// much.
 const TAKEN_BYTES_MIN: usize = 1024;
 /// An HTTP/2 client may process a response for this many timeouts before it accepts more, as one
 /// that scans a table does. It is evicted earlier if others need the memory.
 const LOOKS_AT_WORK: u32 = 30;
 
-/// How long a client is waited for.
+/// How long the server waits for a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// Until it begins to speak.
+    /// The time that a client has to send enough bytes to identify its protocol.
     pub opening: Duration,
-    /// While it reads nothing of what waits for it; up to twice as long.
+    /// The time for which a client may leave pending output unread. Detection takes up to twice as
+    /// long.
     pub unread: Duration,
 }
 
-/// A connection whose reads and writes fail if its client keeps it waiting.
+/// A stream whose reads and writes fail with `TimedOut` if the client exceeds its [`Timeouts`].
 #[derive(Debug)]
 pub struct Connection<S> {
     stream: S,
-    /// None once the client has begun to speak.
+    /// `None` once the protocol is known.
     silence: Option<Silence>,
     reader: Reader,
 }
 
+/// The state of a connection whose protocol is not known yet.
 #[derive(Debug)]
 struct Silence {
-    /// Of the preface.
+    /// The number of preface bytes received so far.
     bytes_heard: usize,
     over: Pin<Box<Sleep>>,
 }
 
-/// The client as a reader of answers. A timer set at each write would cost more than the write: so there is a look from time to time, and only while
-/// something waits.
+/// Tracks whether the client reads its responses. Setting a timer for each write would cost more
+/// than the write, so progress is checked periodically, and only while output is pending.
 #[derive(Debug)]
 struct Reader {
     client: Arc<Client>,
     /// Bytes that were written since progress was last reported to `client`.
     bytes_unreported: usize,
     timeout: Duration,
-    /// Since the last look.
+    /// Bytes that were written since the last check.
     bytes_taken: usize,
-    /// Looks since it last took something.
+    /// The number of consecutive checks without progress.
     looks: u32,
-    /// None until the client was waited for.
+    /// Fires at the next check. `None` until the server first has to wait for the client.
     look: Option<Pin<Box<Sleep>>>,
 }
 
@@ -87,7 +91,7 @@ impl<S> Connection<S> {
 }
 
 impl Silence {
-    /// Whether the protocol is still open behind these bytes.
+    /// Consumes `bytes` and returns whether the protocol is still undetermined.
     fn goes_on(&mut self, bytes: &[u8]) -> bool {
         let rest = &PREFACE[self.bytes_heard..];
         self.bytes_heard += bytes.len();
@@ -96,17 +100,18 @@ impl Silence {
 }
 
 impl Reader {
-    /// The server waits for the client's next words. Over HTTP/2 answers may be waiting, too, for the client to want them.
+    /// Called while the server waits for input. Over HTTP/2, responses may also be waiting for the
+    /// client's flow-control window.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if !self.client.has_unsent_responses() {
-            // It has read all that there was, however little.
+            // The client has read everything, which counts as progress however little it was.
             self.bytes_taken = TAKEN_BYTES_MIN;
             return Poll::Pending;
         }
         self.poll_over(LOOKS_AT_WORK, context)
     }
 
-    /// Something waits for the client: ready once it has read nothing for so many looks.
+    /// Called while output is pending. Ready after `checks` consecutive checks without progress.
     fn poll_over(&mut self, looks: u32, context: &mut Context<'_>) -> Poll<()> {
         let timeout = self.timeout;
         let look = self
@@ -220,7 +225,7 @@ mod tests {
     };
     const LONG: Duration = Duration::from_secs(3600);
 
-    /// A client and its connection here, between which `bytes` find room.
+    /// Returns the client and server ends of a connection with a buffer of `bytes`.
     fn connected(bytes: usize) -> (DuplexStream, Connection<DuplexStream>) {
         let (client, server) = duplex(bytes);
         let state = Client::new(Arc::default()).expect("there is memory");
@@ -228,7 +233,8 @@ mod tests {
         (client, connection)
     }
 
-    /// What a connection reads whose client has sent `parts`, one behind the other, and is silent from then on.
+    /// Returns what the server reads from a client that sends `parts` in order and then nothing
+    /// more.
     async fn heard(parts: &[&[u8]]) -> io::Result<Vec<u8>> {
         let (mut client, mut connection) = connected(64);
         let mut heard = Vec::new();
@@ -259,7 +265,7 @@ mod tests {
         }
     }
 
-    /// Sends a client more than finds room on the way, of which it reads 2 KiB each `pause`.
+    /// Sends more than the buffer holds to a client that reads 2 KiB after each `pause`.
     async fn sent(pause: Duration) -> io::Result<()> {
         let (mut client, mut connection) = connected(4096);
         let reading = async {
@@ -289,7 +295,7 @@ mod tests {
         client.write_all(b"GET").await.expect("sent");
         let mut heard = Vec::new();
         connection.read_buf(&mut heard).await.expect("heard");
-        // What is read at once is nothing to wait for, however often there is some.
+        // Responses that are read promptly never cause a timeout, however many there are.
         for _ in 0..3 {
             let answer = connection.reader.client.hold("answer".into());
             let soon = timeout(TIMEOUTS.unread / 2, connection.read_buf(&mut heard)).await;

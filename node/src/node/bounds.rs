@@ -1,20 +1,20 @@
-//! Divides the open files and the memory of the process among those who connect to it.
+//! Divides the open files and the memory of the process among its clients and peers.
 //!
-//! The node ends if a flush cannot create its file, or if the process exceeds its memory limit.
+//! The node exits if a flush cannot create its file, or if the process exceeds its memory limit.
 //! Clients must not be able to cause either.
 
 use crate::frontend::Sizes;
 use crate::machine::{self, Memory};
 use crate::transport;
 
-/// One part each of the open files is for the engine's tables, for authenticated clients, for other
-/// clients, and for the log, peers and everything else.
+/// The open files are divided equally among the engine's SST files, authenticated clients, other
+/// clients, and everything else, including the log and peers.
 const PARTS_OF_FILES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub(super) clients: Sizes,
-    /// Connections of peers and operators.
+    /// The maximum number of inbound connections from peers and operators.
     pub(super) peers: usize,
 }
 
@@ -38,7 +38,7 @@ impl Bounds {
         let files = open_files / PARTS_OF_FILES;
         Bounds {
             clients: Sizes::new(memory, files),
-            // As many are dialled.
+            // The other half is for outbound connections.
             peers: (files / 2).min(transport::Limits::default().connections),
         }
     }

@@ -1,4 +1,4 @@
-//! Starts a node among others.
+//! Starts a node of a cluster (`kv-node run`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -113,7 +113,8 @@ impl Node {
                 Failure::new(status, chain(&error))
             })?;
         let transport = Arc::new(transport);
-        // Before anybody is dialled: an older build would not listen to a newer one than the cluster's.
+        // Set this before dialing any peer. An older build would reject a wire version above the
+        // cluster's.
         transport.set_wire_version(version);
         let addresses: HashMap<NodeId, String> = config
             .seeds
@@ -126,7 +127,7 @@ impl Node {
             transport: OnceLock::new(),
             addresses: parking_lot::Mutex::new(addresses),
         };
-        // Set once, right here.
+        // These cannot fail, because nothing else sets the cells.
         let _ = peers.transport.set(transport.clone());
         let _ = control.transport.set(transport.clone());
         start_gossip(&control, &transport).await;

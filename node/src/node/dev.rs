@@ -1,4 +1,5 @@
-//! Starts a cluster of one: the same code, without peers.
+//! Starts a single-node cluster (`kv-node dev`). It runs the same code as any other node, without
+//! peers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,22 +26,23 @@ use crate::storage::MemoryDir;
 
 const FIRST_TOKEN: u64 = 0;
 
-/// What `kv-node dev` is told.
+/// The options of `kv-node dev`.
 #[derive(Clone, Debug)]
 pub struct DevConfig {
     pub listen: SocketAddr,
-    /// Where the gRPC API listens, if it is wanted.
+    /// The address of the gRPC API. `None` disables it.
     pub grpc: Option<SocketAddr>,
     pub metrics: Option<SocketAddr>,
-    /// `None`: a directory in memory that goes with the process.
+    /// `None` selects a directory in memory, which is lost when the process exits.
     pub data_dir: Option<PathBuf>,
     pub keys: Vec<AccessKey>,
     /// See [`crate::dynamo::Config::cors_origins`].
     pub cors_origins: Vec<String>,
     pub deadline: Duration,
-    /// Pause between two looks for expired items; zero: the default.
+    /// The interval between scans for expired items. Zero selects the default.
     pub ttl_interval: Duration,
-    /// One set of tables for all. Else, without keys, each access key and region has its own.
+    /// Whether all clients share one set of tables. Otherwise, if `keys` is empty, each access key
+    /// and region has its own.
     pub shared: bool,
 }
 

@@ -1,7 +1,8 @@
-//! A node's directory, opened under its identity, and what lies in it.
+//! Opens the data directory, checks its identity, and opens the log and the engine in it.
 //!
-//! The id of a cluster of one is a UUID of version 8, those that operators choose are of version 4: so `dev` knows a directory of `run`, whose cluster
-//! it would wait for in vain, or make anew beside the one that there is.
+//! A single-node cluster has a version 8 UUID as its id, while the operator chooses version 4. This
+//! lets `kv-node dev` reject a directory of `kv-node run`. Otherwise it would wait forever for that
+//! cluster, or bootstrap a second one beside it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::machine::Memory;
 use crate::storage::space::file_system_space;
 use crate::storage::{DataDir, EngineLog, LogConfig, RocksStore, SpaceMonitor, buffers};
 
-/// A directory that was opened under an identity, in a new incarnation.
+/// An open data directory whose identity is verified and whose incarnation has been incremented.
 pub(super) struct Opened {
     pub(super) dir: DataDir,
     pub(super) space: SpaceMonitor,
@@ -24,11 +25,12 @@ pub(super) struct Opened {
     pub(super) incarnation: u64,
     pub(super) nonce: u64,
     pub(super) version: u32,
-    /// What the ballast is made for, and the engine is to be opened with: see [`buffers`].
+    /// The scale that the ballast is sized for. The engine must use the same one. See [`buffers`].
     pub(super) buffer_scale: usize,
 }
 
-/// Opens the directory of a node, or without an identity that of a cluster of one.
+/// Opens a data directory. `identity` is the expected cluster id and node id, or `None` for a
+/// single-node cluster.
 pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<Opened, Failure> {
     let mut dir = DataDir::open(path, identity)?;
     if let (Some(found), None) = (dir.identity(), identity)
@@ -43,7 +45,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
         ));
     }
     let buffer_scale = buffers::scale(Memory::here(), file_system_space(dir.path())?);
-    // Before anything is written: on a full disk the ballast makes the room for it.
+    // This comes before any write, because on a full disk it releases the ballast to make space.
     let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
     let (cluster, node) = match (dir.identity(), identity) {
         (Some(found), _) => (found.cluster, found.node),
@@ -69,10 +71,10 @@ fn new_cluster_of_one() -> Uuid {
     uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
 }
 
-/// The raft log and the data.
+/// The Raft log and the storage engine.
 type Stores = (Arc<dyn LogStore>, Arc<dyn Store>);
 
-/// The disk of a node, open.
+/// The open storage of a node.
 pub(super) struct Disk {
     pub(super) dir: DataDir,
     pub(super) store: Arc<dyn Store>,

@@ -1,4 +1,5 @@
-//! Why a node ends: in a sentence, with the status of its process; and what is noted on a disk that can't be trusted any more.
+//! Maps fatal errors to a message and an exit status, and retires data directories that can no
+//! longer be trusted.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,7 +10,7 @@ use crate::exit::ExitStatus;
 use crate::runtime::{self, FatalError};
 use crate::storage::{DataDir, OpenError};
 
-/// Why a node ends or can't start: a sentence, and the status of the process.
+/// The reason why a node exits or cannot start.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
@@ -74,7 +75,8 @@ pub(super) fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// What a corrupt disk says to whoever dies of it: its identity is retired, durably, before the process ends.
+/// If the failure is corruption, durably retires the node's identity. Call it before the process
+/// exits.
 pub(super) fn retire(dir: &Path, failure: &Failure) {
     if failure.status == ExitStatus::Corrupt {
         note_retired(dir, failure);
@@ -87,10 +89,11 @@ pub(super) fn note_retired(dir: &Path, failure: &Failure) {
     }
 }
 
-/// Ends the process: what was promised may no longer hold, and threads that go on could promise more.
+/// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
+/// acknowledging requests.
 pub(super) fn die(failure: &Failure) -> ! {
     tracing::error!(status = failure.status.code(), "{failure}");
-    // Nobody may be able to read it: the status tells.
+    // Write errors are ignored, because the exit status also reports the cause.
     let _ = writeln!(
         std::io::stderr(),
         "kv-node: {failure}. {}",
@@ -99,11 +102,12 @@ pub(super) fn die(failure: &Failure) -> ! {
     failure.status.end_process()
 }
 
-/// Whatever a corrupt disk is found by at the start, the node is as lost as later.
+/// Converts a startup error. Corruption that is found at startup retires the node, as it does
+/// later.
 pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
     let failure = match error {
         runtime::StartError::Log(error) => error.into(),
-        // A disk that can't be read now may be readable later.
+        // A read error may be temporary, so it does not count as corruption.
         runtime::StartError::Recover(RecoverError::Store(error)) => error.into(),
         runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, chain(&error)),
         runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, chain(&error)),

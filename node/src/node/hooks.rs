@@ -1,4 +1,5 @@
-//! What the threads of a node call when something concerns all of it.
+//! The runtime's callbacks for node-wide events: fatal errors, a full disk and a new cluster
+//! version.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
         let is_old_copy = matches!(error, FatalError::Core(Fatal::DiskRolledBack(_)));
         let failure = Failure::from(error);
         if is_old_copy {
-            // Each start is counted on the disk: after a few more the cluster would take it for the one that it was copied from.
+            // Each start increments the incarnation on disk. After a few more starts, the cluster
+            // would mistake this old copy for the current disk.
             note_retired(&dir, &failure);
         } else {
             retire(&dir, &failure);
@@ -26,7 +28,8 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
     })
 }
 
-/// Measures at once: a full disk needs its ballast now, not within a second.
+/// Checks free space immediately. A full disk needs its ballast released now, not at the next
+/// periodic check.
 pub(super) fn on_full(space: &Arc<SpaceMonitor>, mailboxes: &Arc<Mailboxes>) -> runtime::OnFull {
     let (space, mailboxes) = (space.clone(), mailboxes.clone());
     Arc::new(move || match space.check() {
@@ -35,10 +38,11 @@ pub(super) fn on_full(space: &Arc<SpaceMonitor>, mailboxes: &Arc<Mailboxes>) -> 
     })
 }
 
-/// Marks the directory first; only then frames may say so.
+/// Records a new cluster version in the data directory, and only then lets the transport announce
+/// it.
 pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runtime::OnVersion {
     let dir = dir.to_owned();
-    // Shards may learn of it at once.
+    // Several reactors may learn of the version at the same time.
     let marking = parking_lot::Mutex::new(());
     Arc::new(move |version| {
         let _alone = marking.lock();

@@ -1,4 +1,12 @@
-//! A node, put together: the directory, the threads, the front ends; and taken apart again in order.
+//! Assembles a node from its storage, runtime and front ends, and shuts it down gracefully.
+//!
+//! - `cluster` and `dev`: start a cluster node and a single-node cluster.
+//! - `disk`: opens the data directory, the log and the engine.
+//! - `peers`: connects the runtime to the transport and to gossip.
+//! - `serve`: starts the APIs, the probes and the periodic monitor.
+//! - `bounds`: divides open files and memory among clients and peers.
+//! - `hooks`: the runtime's callbacks for node-wide events.
+//! - `failure`: maps fatal errors to exit statuses.
 
 mod bounds;
 mod cluster;
@@ -28,13 +36,14 @@ use crate::runtime::mailbox::Event;
 use crate::storage::{DataDir, MemoryDir};
 use crate::transport::Transport;
 
-/// How long leaders may take to be handed over at a stop.
+/// How long a shutdown waits for leader transfers.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
 /// A running node.
 ///
-/// Dropped without [`Node::stop`], it leaves threads that close the engine later. A process that returns from `main` meanwhile may abort:
-/// see [`ExitStatus::end_process`](crate::exit::ExitStatus::end_process).
+/// If it is dropped without [`Node::stop`], its threads close the engine later. A process that
+/// returns from `main` in the meantime may abort. See
+/// [`ExitStatus::end_process`](crate::exit::ExitStatus::end_process).
 pub struct Node {
     runtime: Runtime,
     pub control: Arc<NodeControl>,
@@ -43,11 +52,11 @@ pub struct Node {
     front: CancellationToken,
     fronts: Vec<tokio::task::JoinHandle<()>>,
     space_watch: tokio::task::JoinHandle<()>,
-    /// Where the DynamoDB API listens.
+    /// The address of the DynamoDB API.
     pub dynamo: SocketAddr,
-    /// Where the gRPC API listens.
+    /// The address of the gRPC API.
     pub kv: Option<SocketAddr>,
-    /// Where metrics and health are served.
+    /// The address of the metrics and health endpoints.
     pub metrics: Option<SocketAddr>,
     drain: Duration,
     is_stopping: Arc<AtomicBool>,
@@ -55,14 +64,15 @@ pub struct Node {
     _memory_dir: Option<MemoryDir>,
 }
 
-/// What a node does is compiled where the future is boxed: here, once, instead of in every program and test that waits for it.
+/// The futures are boxed so that they are compiled once, in this crate, instead of in every binary
+/// and test that awaits them.
 impl Node {
-    /// A cluster of one: the same code, without peers.
+    /// Starts a single-node cluster.
     pub fn dev(config: DevConfig) -> BoxFuture<'static, Result<Node, Failure>> {
         Self::start_dev(config).boxed()
     }
 
-    /// A node of a cluster, with threads for so many processors.
+    /// Starts a cluster node that uses `threads` CPU cores.
     pub fn cluster(
         config: NodeConfig,
         threads: usize,
@@ -73,12 +83,13 @@ impl Node {
         Self::start_cluster(config, threads, replicas_max, deadline, cors_origins).boxed()
     }
 
-    /// Stops in order: leaders go, open requests end, threads end, the engine is flushed.
+    /// Shuts down gracefully: transfers leadership, finishes open requests, stops the threads and
+    /// flushes the engine.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         self.end().boxed()
     }
 
-    /// Lets [`Node::stop`] not serve on first: nobody needs time to find other nodes.
+    /// Makes [`Node::stop`] skip the drain period, in which clients move to other nodes.
     pub fn hurry(&mut self) {
         self.drain = Duration::ZERO;
     }
@@ -95,7 +106,8 @@ impl Node {
             is_stopping,
             ..
         } = self;
-        // From now on not ready, and every answer sends its client elsewhere; whoever comes all the same is served.
+        // From now on the node reports that it is not ready, and every response tells its client to
+        // reconnect. Requests that still arrive are served.
         is_stopping.store(true, Ordering::Relaxed);
         let until = Instant::now() + HAND_OVER;
         for shard in 0..runtime.mailboxes.shards() {
@@ -180,7 +192,7 @@ mod tests {
         logs.retain(|file| file.extension().is_some_and(|end| end == "raftlog"));
         logs.sort();
         let mut bytes = std::fs::read(&logs[0]).unwrap();
-        // Behind the file's header, in what was synced.
+        // Corrupt a byte after the file header, in the part that was synced.
         bytes[100] ^= 0x10;
         std::fs::write(&logs[0], bytes).unwrap();
         let found = failure(dir.path()).await;

@@ -1,4 +1,4 @@
-//! Between the core and the other nodes: frames, who they are from, gossip.
+//! Connects the runtime to the transport and to gossip.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -20,7 +20,7 @@ use crate::transport::{
 
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Frames between the core and the transport.
+/// Sends the core's frames through the transport.
 pub(super) struct Peers {
     pub(super) transport: OnceLock<Arc<Transport>>,
     pub(super) addresses: parking_lot::Mutex<HashMap<NodeId, String>>,
@@ -33,7 +33,8 @@ impl Network for Peers {
             CoreLane::Bulk => Lane::Bulk,
         };
         if let Some(transport) = self.transport.get() {
-            // What can't be sent is as lost as on a bad network; the core sends again what matters.
+            // Frames that cannot be sent are dropped, as on a lossy network. The core retransmits
+            // where necessary.
             let frames = frames.into_iter();
             transport.send_all(frames.map(|(to, on, frame)| (to, lane(on), frame)));
         }
@@ -51,7 +52,7 @@ impl Network for Peers {
     }
 }
 
-/// What peers send.
+/// Admits peers and delivers their frames to the reactors.
 pub(super) struct Ear {
     pub(super) mailboxes: Arc<Mailboxes>,
 }
@@ -76,7 +77,7 @@ impl Inbound for Ear {
 
     fn link_event(&self, peer: NodeId, _: LinkKind, event: LinkEvent) {
         if event == LinkEvent::Refused(Reason::OldBuild) {
-            // Versions only grow: nobody of this cluster will ever listen to this build again.
+            // The cluster version never decreases, so no peer will accept this build again.
             die(&Failure::new(
                 ExitStatus::WrongIdentity,
                 format!(
@@ -89,7 +90,8 @@ impl Inbound for Ear {
     }
 }
 
-/// A node works without gossip, a little slower where others are away.
+/// Starts gossip. A failure is only logged: without gossip, requests are just slightly slower while
+/// other nodes are down.
 pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transport>) {
     let config = GossipConfig {
         cluster_id: control.cluster_id.clone(),

@@ -1,4 +1,5 @@
-//! From a runtime that has started to a node that serves: the two APIs, metrics and health, and the watch over free space.
+//! Starts everything that runs on top of the runtime: both APIs, the metrics and health endpoints,
+//! and the periodic monitor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -48,14 +49,14 @@ pub(super) fn keys_of(keys: &[AccessKey]) -> Vec<dynamo::AccessKey> {
         .collect()
 }
 
-/// Where a node is spoken to: open before anything else begins, as a taken port is a mistake to be told at once.
+/// The node's listeners. They are bound early, so that a port conflict is reported immediately.
 pub(super) struct Listeners {
     pub(super) dynamo: TcpListener,
     pub(super) kv: Option<TcpListener>,
     pub(super) metrics: Option<TcpListener>,
 }
 
-/// What both kinds of nodes have before they serve.
+/// The components that both cluster nodes and dev nodes have before they start serving.
 pub(super) struct Parts {
     pub(super) runtime: Runtime,
     pub(super) control: Arc<NodeControl>,
@@ -66,7 +67,7 @@ pub(super) struct Parts {
     pub(super) listeners: Listeners,
     pub(super) keys: Vec<dynamo::AccessKey>,
     pub(super) cors_origins: Vec<String>,
-    /// Each access key and region has tables of its own.
+    /// Whether each access key and region has its own tables.
     pub(super) apart: bool,
     pub(super) deadline: Duration,
 }
@@ -115,10 +116,11 @@ impl Parts {
             runtime.store.clone(),
             clock.clone(),
             on_fatal(dir.path()),
-            // Alone, as the stand-in for a service whose suites read what they wrote; among peers that would take a round to each.
+            // A dev node stands in for DynamoDB Local, whose users expect an index to reflect
+            // earlier writes. In a cluster, that would take a round trip to each leader.
             transport.is_none(),
         ));
-        // Set once, right here.
+        // This cannot fail, because nothing else sets the cell.
         let _ = control.database.set(client.clone());
         let front = CancellationToken::new();
         let dynamo_at = listeners
@@ -227,7 +229,8 @@ impl Parts {
     }
 }
 
-/// A node of one serves at once; one of many says so when it has joined.
+/// Waits until a dev node is ready. A cluster node does not wait, and reports readiness once it has
+/// joined.
 async fn wait_until_known(control: &NodeControl, clustered: bool) {
     if clustered {
         return;
@@ -240,7 +243,8 @@ async fn wait_until_known(control: &NodeControl, clustered: bool) {
     }
 }
 
-/// Looks after free space and the clock, and brings the core's counts into the metrics.
+/// Periodically checks free space and the clock offset, copies the core's counters into the
+/// metrics, and exchanges hints with gossip.
 async fn watch(
     control: Arc<NodeControl>,
     mailboxes: Arc<Mailboxes>,
@@ -263,10 +267,11 @@ async fn watch(
             ((shard.counts, shard.census(), shard.memory()), clocks)
         });
         let (found, clocks): (Vec<_>, Vec<_>) = found.await.into_iter().unzip();
-        // Without a shard that stands still counters would fall, and clocks be missing.
+        // If a stalled reactor did not respond, keep the previous values. Otherwise counters would
+        // decrease and clocks would be missing.
         if found.len() == mailboxes.shards() as usize {
             counts = found;
-            // A peer may have been heard by several shards.
+            // Several reactors may report the same peer.
             let clocks: BTreeMap<NodeId, i64> = clocks.into_iter().flatten().collect();
             metrics.clock_offset(clock.compare(clocks.into_values()));
         }

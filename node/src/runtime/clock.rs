@@ -1,5 +1,7 @@
-//! The node's clocks: a monotonic one that counts suspended time too, and the wall clock. A virtual machine that its host pauses may see no time pass:
-//! then a lease seems to hold for up to as long as it had left.
+//! The node's clocks: the wall clock, and a monotonic clock that includes time spent suspended.
+//!
+//! A virtual machine that is paused by its host may see no time pass. A lease then appears valid
+//! after the pause for as long as it had left.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,7 +16,7 @@ impl Clock {
     pub fn now(self) -> Now {
         let mono = clock_gettime(ClockId::Boottime);
         let mono_us = mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000;
-        // A wall clock before 1970 is as good as none.
+        // A wall clock before 1970 is treated as zero.
         let wall = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();

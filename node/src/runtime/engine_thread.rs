@@ -1,4 +1,5 @@
-//! The engine thread: flushes and installations, which take long and end with an fsync.
+//! The engine thread, which runs flushes and snapshot installations. Both are slow and end with an
+//! fsync.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,7 @@ use super::full::{Patience, RETRY};
 use super::mailbox::Mailboxes;
 use super::{FatalError, OnFatal};
 
-/// Work that takes long.
+/// A slow operation on the engine.
 pub enum Job {
     Flush {
         shard: u32,
@@ -27,7 +28,7 @@ pub enum Job {
 }
 
 impl Job {
-    /// Does it, and answers whom to tell what.
+    /// Runs the job. Returns the reactor to notify and the input for it.
     fn run(&self, store: &dyn Store) -> Result<(u32, Input)> {
         match self {
             Job::Flush { shard, number } => {
@@ -46,7 +47,7 @@ impl Job {
     }
 }
 
-/// Runs until all shards have ended.
+/// Runs jobs until all reactors have stopped.
 pub fn run(
     store: &dyn Store,
     jobs: &Receiver<Job>,
@@ -54,8 +55,9 @@ pub fn run(
     patience: &Patience,
     fatal: &OnFatal,
 ) {
-    // What a full disk refused waits its turn again: a flush must not stand behind an install that has no room. A shard has one
-    // flush under way and one install a group, so this is bounded.
+    // Jobs that failed on a full disk go to the back of this queue, so that an installation without
+    // space cannot block a flush. It is bounded, because a reactor has one flush in progress, and
+    // one installation per group.
     let mut refused: VecDeque<Job> = VecDeque::new();
     loop {
         let job = if refused.is_empty() {
@@ -70,7 +72,8 @@ pub fn run(
                     Some(job) => job,
                     None => continue,
                 },
-                // Nobody waits for it any more, and the log still has what was not flushed.
+                // No reactor waits for these jobs any more, and the log still has the unflushed
+                // data.
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         };

@@ -1,5 +1,5 @@
-//! A full disk: what it refused is tried again until there is space. Nothing is lost by waiting, and a node that ended would only
-//! meet the same disk after its restart.
+//! Retries writes that fail on a full disk until there is space. Waiting loses nothing, and a node
+//! that exited would find the same full disk after its restart.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use kv_core::store::{Error, Result};
 
-/// Told that storage is full, before each new try: gives the ballast up and refuses what may be refused. From any thread.
+/// Called from any thread before each retry on a full disk. It releases the ballast and starts
+/// rejecting writes.
 pub type OnFull = Arc<dyn Fn() + Send + Sync>;
 
-/// Between two tries.
+/// The interval between retries.
 pub const RETRY: Duration = Duration::from_millis(100);
 
-/// How threads wait for space.
+/// Lets threads wait for disk space until the node shuts down.
 #[derive(Clone)]
 pub struct Patience {
     on_full: OnFull,
@@ -28,21 +29,21 @@ impl Patience {
         }
     }
 
-    /// From now on nobody waits any more: a node that is to end must, also with a full disk.
+    /// Stops all waiting, so that the node can shut down even with a full disk.
     pub fn end(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// Notes that storage is full; false if there is no more waiting.
+    /// Reports that the disk is full. Returns `false` if the caller must stop retrying.
     pub fn relieve(&self) -> bool {
         (self.on_full)();
         !self.stopping.load(Ordering::Acquire)
     }
 
-    /// Does `attempt` until it is not refused for want of space.
+    /// Calls `attempt` until it no longer fails for lack of space.
     ///
     /// # Errors
-    /// Those of `attempt`; [`Error::Full`] only once the node is to end.
+    /// Returns the errors of `attempt`, but [`Error::Full`] only once the node is shutting down.
     pub fn until_there_is_space<T>(
         &self,
         what: &str,
@@ -52,7 +53,7 @@ impl Patience {
         loop {
             match attempt() {
                 Err(Error::Full(why)) => {
-                    // First of all: the log may lie on the same disk.
+                    // Release space before logging, because the log output may go to the same disk.
                     let goes_on = self.relieve();
                     if !is_told {
                         tracing::error!(%why, "the disk is full: {what} waits for space");
@@ -91,7 +92,7 @@ mod tests {
         let patience = Patience::new(Arc::new(move || {
             count.fetch_add(1, Ordering::Relaxed);
         }));
-        // The second call to the relief makes the space.
+        // The second call of the callback frees space.
         let done = patience.until_there_is_space("a test", || {
             if told.load(Ordering::Relaxed) < 2 {
                 Err(full())

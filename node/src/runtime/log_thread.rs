@@ -1,5 +1,5 @@
-//! The log thread: everything that waits is appended in one go and synced once, whatever shard and group it comes from. Truncated files
-//! are given back by a thread of its own, beside the appends.
+//! The log thread, which implements group commit. It writes the pending appends of all reactors and
+//! groups in one batch with one fsync. A separate thread purges truncated files concurrently.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::full::Patience;
 use super::mailbox::{Event, Mailboxes};
 use super::{FatalError, OnFatal};
 
-/// An append of one shard.
+/// An append from one reactor.
 pub struct Job {
     pub shard: u32,
     pub number: u64,
@@ -19,15 +19,16 @@ pub struct Job {
     pub sync: bool,
 }
 
-/// Appends that go together at most.
+/// The maximum number of appends in one batch.
 const JOBS_MAX: usize = 256;
-/// Appends after which truncated files are given back, and bytes: what an idle log has in an old file is carried over in the tenth round only.
+/// A purge starts after this many appends or bytes. The byte limit is low because an idle group's
+/// entries in an old file are rewritten only in the tenth purge.
 const PURGE_EVERY: u64 = 4096;
 const PURGE_EVERY_BYTES: usize = 16 << 20;
-/// Also where nothing is appended, as on a disk that is full.
+/// The maximum time between purges. It applies when nothing is appended, as on a full disk.
 const PURGE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Runs until all shards have ended.
+/// Appends batches until all reactors have stopped.
 pub fn run(
     log: &dyn LogStore,
     jobs: &Receiver<Job>,
@@ -56,7 +57,7 @@ pub fn run(
             patience.until_there_is_space("an append to the log", || log.append(&writes, sync));
         mailboxes.log_append.observe(began.elapsed().as_secs_f64());
         if let Err(error) = appended {
-            // What is on the disk is unknown now: nothing that rests on it may be said.
+            // The state on disk is now unknown, so nothing that depends on it may be acknowledged.
             fatal(FatalError::from(error));
             return;
         }
@@ -65,13 +66,13 @@ pub fn run(
         }
         if since_purge >= PURGE_EVERY || bytes >= PURGE_EVERY_BYTES {
             (since_purge, bytes) = (0, 0);
-            // Where one is wanted already it will do.
+            // If the channel is full, a purge is already pending.
             let _ = purges.try_send(());
         }
     }
 }
 
-/// Gives truncated files back whenever that is wanted, and now and then, until the log thread has ended.
+/// Purges truncated files on request and periodically, until the log thread has stopped.
 pub fn purge(log: &dyn LogStore, wanted: &Receiver<()>, mailboxes: &Mailboxes, fatal: &OnFatal) {
     while wanted.recv_timeout(PURGE_WITHIN) != Err(RecvTimeoutError::Disconnected) {
         match log.purge() {
@@ -84,7 +85,7 @@ pub fn purge(log: &dyn LogStore, wanted: &Receiver<()>, mailboxes: &Mailboxes, f
             Err(Error::Full(why)) => {
                 tracing::warn!(%why, "old log files could not be given back; it is tried again")
             }
-            // A record that can't be read would keep its file and all after it, until the disk is full.
+            // An unreadable record would pin its file and all later ones until the disk is full.
             Err(error) => {
                 fatal(FatalError::from(error));
                 return;

@@ -1,4 +1,4 @@
-//! How other threads reach the shards.
+//! The channels through which other threads reach the reactors.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use super::clock::Clock;
 use super::reads::PageMemory;
 use crate::telemetry::DropLog;
 
-/// How long shards are waited for that are asked something: one that waits for its disk answers nothing.
+/// How long [`Mailboxes::inspect`] waits. A reactor that is blocked on the disk does not respond.
 const ANSWERS: Duration = Duration::from_secs(2);
 
-/// What a shard is told.
+/// A message to a reactor.
 pub enum Event {
     Input(Input),
     Request {
@@ -41,34 +41,35 @@ pub enum Event {
         deadline_us: u64,
         reply: oneshot::Sender<Result<Outcome, MetaError>>,
     },
-    /// The token is the shard task's to give.
+    /// The reactor's task assigns the `token` field.
     Transact(Transact, oneshot::Sender<TransactResult>),
     TransactRead(TransactRead, oneshot::Sender<TransactResult>),
-    /// Looks at the shard.
+    /// Runs a closure with read access to the reactor.
     Inspect(Box<dyn FnOnce(&Shard) + Send>),
-    /// There is something that does not come by the mailbox.
+    /// Wakes the reactor for a notification or a new view, which bypass the mailbox.
     Wake,
     Stop,
 }
 
 pub type TransactResult = Result<Transacted, TransactError>;
 
-/// The way to the shards, and what they publish.
+/// The reactors' mailboxes, and the state that the reactors publish.
 pub struct Mailboxes {
     pub node: NodeId,
     pub(super) senders: Vec<Sender<Event>>,
-    /// What each shard must hear: few, for it has asked for most of it.
+    /// Each reactor's queue of inputs that must not be dropped. It is unbounded but stays short,
+    /// because most inputs complete work that the reactor requested.
     pub(super) told: Vec<Sender<Input>>,
     pub view: ArcSwap<View>,
-    /// Revision of the view, to wait for.
+    /// The revision of `view`, for tasks that wait for a revision.
     pub revision: watch::Sender<u64>,
     pub clock: Clock,
     pub page_memory: PageMemory,
     pub(super) refuse_writes: AtomicBool,
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
-    /// Time that appends to the log took, fsync included.
+    /// The duration of log appends, including the fsync.
     pub log_append: Histogram,
-    /// Frames that were dropped because a shard's mailbox was full.
+    /// Frames that were dropped because a reactor's mailbox was full.
     pub dropped_frames: Counter,
     pub(super) drop_log: DropLog,
     pub(super) refuse_entries: AtomicBool,
@@ -83,7 +84,7 @@ impl std::fmt::Debug for Mailboxes {
     }
 }
 
-/// The shard takes nothing more at present.
+/// The error for a reactor's mailbox that is full.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("too much waits for this shard")]
 pub struct Full;
@@ -93,7 +94,7 @@ impl Mailboxes {
         self.senders.len() as u32
     }
 
-    /// To the shard that owns a group.
+    /// Sends an event to the reactor that owns `group`. Never blocks.
     pub fn to_group(&self, group: GroupId, event: Event) -> Result<(), Full> {
         self.to_shard(shard_of(group, self.shards()), event)
     }
@@ -108,20 +109,22 @@ impl Mailboxes {
         self.view.load_full()
     }
 
-    /// Tells a shard what it must hear: the end of what it wanted done, or what another shard has for it. Never waits: a shard whose mailbox is full may
-    /// wait itself for whoever would.
+    /// Sends an input that must not be dropped: the completion of work that the reactor requested,
+    /// or an input from another reactor. Never blocks, because a reactor with a full mailbox may
+    /// itself be waiting for the caller.
     pub(super) fn tell(&self, shard: u32, input: Input) {
-        // A shard that has ended needs no word.
+        // This fails only if the reactor has stopped.
         let _ = self.told[shard as usize].send(input);
         self.wake(shard);
     }
 
     pub(super) fn wake(&self, shard: u32) {
-        // One with a full mailbox is awake.
+        // A reactor with a full mailbox is already awake.
         let _ = self.senders[shard as usize].try_send(Event::Wake);
     }
 
-    /// Asks every shard something; shards that have ended, or stand still, don't answer.
+    /// Runs a closure on every reactor and returns the results. Reactors that have stopped or
+    /// stalled are omitted.
     pub async fn inspect<T: Send + 'static>(
         &self,
         ask: impl Fn(&Shard) -> T + Clone + Send + 'static,
@@ -130,12 +133,12 @@ impl Mailboxes {
             let (sender, receiver) = oneshot::channel();
             let ask = ask.clone();
             let look = move |shard: &Shard| {
-                // It may have been given up long ago.
+                // The caller may have timed out long ago.
                 if !sender.is_closed() {
                     let _ = sender.send(ask(shard));
                 }
             };
-            // Where there is no place for the question there is no answer.
+            // A reactor with a full mailbox is omitted.
             let _ = self.to_shard(shard, Event::Inspect(Box::new(look)));
             receiver
         });
@@ -150,18 +153,19 @@ impl Mailboxes {
         answers
     }
 
-    /// Tells all shards that the disk is nearly full, or no longer. Never waits: a shard that takes nothing now, since it waits for
-    /// space itself, is told by the next call.
+    /// Tells all reactors whether to reject writes because the disk is nearly full. Never blocks.
+    /// If a mailbox is full, as when its reactor waits for space, the next call tries again.
     pub fn refuse_writes(&self, refuse: bool) {
         self.tell_all(&self.refuse_writes, refuse, Input::RefuseWrites);
     }
 
-    /// Tells all shards that the disk has no more than what recovery needs, or more again. Never waits either.
+    /// Tells all reactors whether to reject log entries because the disk has only the space that
+    /// recovery needs. Never blocks.
     pub fn refuse_entries(&self, refuse: bool) {
         self.tell_all(&self.refuse_entries, refuse, Input::RefuseEntries);
     }
 
-    /// Tells all shards that the volume was made larger.
+    /// Tells all reactors that the volume was expanded.
     pub fn disk_grew(&self) {
         (0..self.shards()).for_each(|shard| self.tell(shard, Input::DiskGrew));
     }
@@ -177,7 +181,7 @@ impl Mailboxes {
         }
     }
 
-    /// Tells all shards which nodes seem to be away, if that has changed.
+    /// Tells all reactors which nodes gossip suspects to be down, if the set has changed.
     pub fn suspect(&self, suspects: BTreeSet<NodeId>) {
         let mut known = self.suspects.lock();
         if *known == suspects {
@@ -185,23 +189,23 @@ impl Mailboxes {
         }
         tracing::info!(nodes = ?suspects.iter().map(|node| node.0).collect::<Vec<_>>(), "suspected to be away");
         for shard in 0..self.shards() {
-            // It is a hint: a shard that is too busy goes on without.
+            // This is only a hint, so a reactor with a full mailbox can miss it.
             let _ = self.to_shard(shard, Event::Input(Input::Suspects(suspects.clone())));
         }
         *known = suspects;
     }
 
-    /// Events that wait for the shards.
+    /// Returns the number of events in all mailboxes.
     pub fn waiting(&self) -> usize {
         self.senders.iter().map(Sender::len).sum()
     }
 
-    /// Whether the node was told to refuse users' writes.
+    /// Returns whether the node rejects user writes.
     pub fn refuses_writes(&self) -> bool {
         self.refuse_writes.load(Ordering::Relaxed)
     }
 
-    /// Waits until the view is at a revision, or until the deadline.
+    /// Waits until the view reaches `revision`. Returns `false` at the deadline.
     pub async fn wait_for(&self, revision: u64, deadline: std::time::Instant) -> bool {
         let mut receiver = self.revision.subscribe();
         let reached = receiver.wait_for(|now| *now >= revision);

@@ -1,14 +1,25 @@
-//! The rim: tasks and threads that feed the shards of kv-core and execute what they say.
+//! The tasks and threads that pass inputs to the reactors of `kv-core` and execute their outputs.
 //!
 //! ```text
-//!   HTTP, gRPC ─► Client ──────────────┐                              ┌─► log thread ─── one append and fsync for all that wait ──┐
-//!   peers ──────► Transport ─► deliver ─┼─► mailbox ─► shard task ─────┼─► engine thread ─ flush, install ─────────────────────────┤
-//!   own shards ────────────────────────┘       ▲      (step, outputs   ├─► transport, other mailboxes, clients                     │
-//!                                              │       in their order) └─► engine: writes, and reads that are quick (reads.rs)     │
-//!                                              └──────────────────────────────── Appended, Flushed, Installed ────────────────────┘
+//!  HTTP, gRPC ─► Client ────────┐                             ┌─► log thread: append, fsync ─────┐
+//!  peers ─► Transport ─► deliver┼─► mailbox ─► reactor task ──┼─► engine thread: flush, install ─┤
+//!  other reactors ──────────────┘      ▲       (step, then    ├─► transport, mailboxes, clients  │
+//!                                      │       the outputs)   └─► engine: writes, fast reads     │
+//!                                      └───────────────── Appended, Flushed, Installed ──────────┘
 //! ```
-//! Invariants: the outputs of a shard are executed in their order, and what ends later comes back as an input (shard/io.rs). A shard may wait for the
-//! log, the engine and the disk; none of them, and no other shard, ever waits for a shard.
+//!
+//! - `shard_task`: the task that drives one reactor.
+//! - [`mailbox`]: the channels into the reactors.
+//! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
+//! - [`reads`]: engine reads with bounded latency and memory.
+//! - `full`: retries on a full disk.
+//! - [`clock`]: the monotonic clock and the wall clock.
+//!
+//! Invariants:
+//! - A reactor's outputs are executed in order. Work that completes later comes back as an input
+//!   (see `kv_core::shard::io`).
+//! - A reactor may wait for the log, the engine and the disk. None of these, and no other reactor,
+//!   ever waits for a reactor.
 
 pub mod clock;
 mod engine_thread;
@@ -40,14 +51,15 @@ use self::mailbox::{Event, Mailboxes};
 use crate::machine::Memory;
 use crate::telemetry::{latency_seconds, trace};
 
-/// Events that may wait for a shard.
+/// The capacity of a reactor's mailbox.
 const MAILBOX_EVENTS: usize = 64 << 10;
-/// Appends that may wait for the log.
+/// The capacity of the queues of the log thread and the engine thread.
 const LOG_JOBS: usize = 1024;
 
-/// All logs in memory get one part in so many of what this process may have.
+/// The in-memory Raft logs may use the process's memory divided by this.
 const PARTS_OF_MEMORY: u64 = 8;
-/// So much comes to a shard's logs before the engine is flushed. Each shard has all of it flushed, so less would be too often.
+/// The bounds on the log bytes that a reactor accumulates before it flushes the engine. Each
+/// reactor flushes the whole engine, so a lower minimum would flush too often.
 const FLUSH_LOG_LEAST: usize = 4 << 20;
 const FLUSH_LOG_MOST: usize = 32 << 20;
 
@@ -57,16 +69,16 @@ fn flush_log_bytes(memory: u64, shards: u32) -> usize {
     bytes.clamp(FLUSH_LOG_LEAST, FLUSH_LOG_MOST)
 }
 
-/// How frames leave the node; without one (a cluster of one) there is nobody to talk to.
+/// Sends frames to other nodes.
 pub trait Network: Send + Sync + 'static {
-    /// Never blocks; what can't be sent is dropped.
+    /// Sends frames without blocking. Frames that cannot be sent are dropped.
     fn send_all(&self, frames: Vec<(NodeId, Lane, Bytes)>);
 
-    /// Where the nodes are.
+    /// Replaces the addresses of the peers.
     fn set_peers(&self, addresses: HashMap<NodeId, String>);
 }
 
-/// A cluster of one has nobody to talk to.
+/// The [`Network`] of a single-node cluster. It discards all frames.
 #[derive(Debug)]
 pub struct NoNetwork;
 
@@ -76,13 +88,14 @@ impl Network for NoNetwork {
     fn set_peers(&self, _: HashMap<NodeId, String>) {}
 }
 
-/// What ends the node: called once, from any thread.
+/// Terminates the node. Called once, from any thread.
 pub type OnFatal = Arc<dyn Fn(FatalError) + Send + Sync>;
 
-/// Marks the disk with a version of the cluster, durably, and has frames say so; called from any thread, again for the same version.
+/// Durably records a cluster version on disk, and then announces it to peers. May be called from
+/// any thread, and repeatedly for the same version.
 pub type OnVersion = Arc<dyn Fn(u32) -> Result<(), FatalError> + Send + Sync>;
 
-/// What the threads call when something concerns the whole node.
+/// Callbacks for events that affect the whole node.
 #[derive(Clone)]
 pub struct Hooks {
     pub fatal: OnFatal,
@@ -90,18 +103,18 @@ pub struct Hooks {
     pub version: OnVersion,
 }
 
-/// Why the node can't go on.
+/// An error after which the node cannot continue.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FatalError {
     #[error(transparent)]
     Core(#[from] Fatal),
-    /// The engine or the log failed: the state of what was being written is unknown.
+    /// The engine or the log failed. The state of the write in progress is unknown.
     #[error("{0}")]
     Storage(String),
-    /// The disk is full, and what recovery needs could not be written either.
+    /// The disk is too full even for the writes that recovery needs.
     #[error("{0}")]
     Full(String),
-    /// Bytes on the disk are not what was written.
+    /// Data on disk differs from what was written.
     #[error("{0}")]
     Corrupt(String),
 }
@@ -118,7 +131,7 @@ impl From<kv_core::store::Error> for FatalError {
     }
 }
 
-/// What a runtime is told.
+/// The configuration of a [`Runtime`].
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
@@ -126,16 +139,16 @@ pub struct Config {
     pub seed: u64,
     pub incarnation: u64,
     pub nonce: u64,
-    /// The version that the disk is marked with.
+    /// The cluster version that is recorded on disk.
     pub version: u32,
     pub seeds: Vec<NodeId>,
-    /// As [`shard::Config::replicas_max`].
+    /// See [`shard::Config::replicas_max`].
     pub replicas_max: u32,
-    /// As [`shard::Config::buffer_scale`].
+    /// See [`shard::Config::buffer_scale`].
     pub buffer_scale: usize,
-    /// Pause between two looks for expired items; zero: the default.
+    /// The interval between scans for expired items. Zero selects the default.
     pub expire: std::time::Duration,
-    /// How long the phases of an index that is added to a table last at least.
+    /// The minimum duration of each phase of an index that is added to an existing table.
     pub index_phases: shard::IndexPhases,
 }
 
@@ -175,7 +188,7 @@ impl Config {
     }
 }
 
-/// The running threads of a node.
+/// The running reactors and threads of a node.
 pub struct Runtime {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
@@ -192,7 +205,8 @@ impl std::fmt::Debug for Runtime {
     }
 }
 
-/// Mailboxes of a runtime that is about to start, so that the transport can deliver into them.
+/// A runtime that has not started yet. Its mailboxes already exist, so the transport can deliver to
+/// them.
 pub struct Prepared {
     mailboxes: Arc<Mailboxes>,
     receivers: Vec<(flume::Receiver<Event>, flume::Receiver<Input>)>,
@@ -234,7 +248,8 @@ impl Prepared {
         self.mailboxes.clone()
     }
 
-    /// Recovers the shards from the disk and starts them, and all threads; within a tokio runtime of the kind with workers.
+    /// Recovers the reactors from disk, and starts them and all threads. Must be called within a
+    /// multi-threaded tokio runtime.
     pub fn start(
         self,
         config: &Config,
@@ -263,7 +278,8 @@ impl Prepared {
         let now = mailboxes.clock.now();
         let (mut shards, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
-        // The first shard may publish another while the last is still being recovered.
+        // Load the view once, because the first reactor may publish a new one while the last is
+        // still recovering.
         let seen = mailboxes.view();
         for (number, (receiver, told)) in receivers.into_iter().enumerate() {
             let (territory, allowance) = (territory.clone(), allowance.clone());
@@ -321,7 +337,7 @@ fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle
         .map_err(StartError::Thread)
 }
 
-/// Why a runtime can't start.
+/// An error from starting a runtime.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("the log can't be read: {0}")]
@@ -333,11 +349,12 @@ pub enum StartError {
 }
 
 impl Runtime {
-    /// Ends all threads once they have done what they were told before, and makes the engine durable so that the next start is quick.
+    /// Stops all reactors and threads after their queued work, and flushes the engine so that the
+    /// next start is fast.
     pub async fn stop(self) {
         self.patience.end();
         for sender in &self.mailboxes.senders {
-            // A shard that can't be told any more has ended already.
+            // This fails only if the reactor has already stopped.
             let _ = sender.send_async(Event::Stop).await;
         }
         for shard in self.shards {
@@ -356,7 +373,8 @@ impl Runtime {
     }
 }
 
-/// Hands a frame to the shards that it is for; a shard with a full mailbox loses it, as a network would.
+/// Delivers a frame to the reactors that it addresses. If a mailbox is full, the frame is dropped,
+/// as on a lossy network.
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
     let shards = mailboxes.senders.len() as u32;
     if from != mailboxes.node {

@@ -1,10 +1,11 @@
-//! Reads of the engine for those who have others waiting: a shard, which sends heartbeats, and a worker that carries frames and requests.
+//! Engine reads for threads that must stay responsive: reactors, which send heartbeats, and tokio
+//! workers, which handle frames and requests.
 //!
-//! ```text
-//!   in memory ──────────────────────────────► read at once
-//!   not, and this thread has read little ───► read at once: what the system has cached takes no longer than to wake another thread
-//!   not, and it has waited for disks lately ► NotCached: a thread of its own reads it, beside others
-//! ```
+//! - Data in memory is read inline.
+//! - Other data is also read inline while the thread has spent little time on reads. A read from
+//!   the page cache takes no longer than waking another thread.
+//! - Once the thread has used its time budget, the read fails with `NotCached`. The caller repeats
+//!   it on a blocking thread, concurrently with other reads.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -20,17 +21,18 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
-/// Of so long a time a thread reads at most that much, and what one read more takes: far less than it takes to miss a leader.
+/// In each window, a thread spends at most the budget plus one read on inline reads. That is far
+/// below the election timeout.
 const SPAN: Duration = Duration::from_millis(100);
 const READING_MAX: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// Since when this thread counts, and how long it has read since then.
+    /// The start of this thread's current window, and the time that it has spent reading since.
     static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
 }
 
-/// The engine, for a thread that must not wait for its disk for long: then it answers
-/// [`NotCached`](kv_core::store::Error::NotCached).
+/// A reader for threads that must not block on the disk for long. It returns
+/// [`NotCached`](kv_core::store::Error::NotCached) once the thread has used its time budget.
 pub struct Prompt<'s> {
     all: &'s dyn Reader,
     cached: &'s dyn Reader,
@@ -58,7 +60,7 @@ impl Reader for Prompt<'_> {
         found
     }
 
-    /// Only from memory: it may look at many blocks.
+    /// Scans only cached data, because a scan may touch many blocks.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.cached.scan(range, reverse, visit)
     }
@@ -163,7 +165,8 @@ pub fn bytes_of(result: &ReadResult) -> usize {
     }
 }
 
-/// What a shard wants to know of the engine; `raw`: a row's record as it is.
+/// Executes a read for a reactor. If `raw` is set, a `Get` returns the stored record without
+/// decoding it.
 pub fn answer(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
     Ok(match operation {
         Operation::Get(get) if raw => ReadResult::Record(reader.get(Keyspace::Data, &get.row)?),
@@ -191,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes so long for each read.
+    /// A reader whose point reads each take the given time.
     struct Disk(Duration);
 
     impl Reader for Disk {
@@ -228,7 +231,7 @@ mod tests {
         assert!(read().is_ok());
         let (since, reading) = READING.get().unwrap();
         assert!(reading >= READING_MAX);
-        // As if no time passed from now on.
+        // Move the window far into the future, so that it cannot expire during the test.
         READING.set(Some((since + SPAN * 1000, reading)));
         assert!(matches!(read(), Err(Error::NotCached)));
         READING.set(Some((since - SPAN, reading)));

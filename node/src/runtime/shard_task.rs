@@ -1,7 +1,11 @@
-//! A shard's task: collects what has happened, steps the core, executes its outputs in their order.
+//! The task that drives one reactor. It collects events, steps the core, and executes the outputs
+//! in order.
 //!
-//! It runs on the workers that carry requests and frames, so neither has to wake another thread. Invariant: before it waits for the disk, or for a
-//! thread that does, it gives its worker's other tasks away (`block_in_place`); reads have a bound instead (`reads.rs`).
+//! It runs on the tokio workers that also handle requests and frames, so neither has to wake
+//! another thread.
+//!
+//! Invariant: the task uses `block_in_place` whenever it waits for the disk, or for a thread that
+//! does. Reads have a time budget instead (see `reads.rs`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -28,32 +32,33 @@ use super::mailbox::{Event, Mailboxes, TransactResult};
 use super::reads::{self, Prompt};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
 
-/// Events that one step takes at most.
+/// The maximum number of events in one step.
 const EVENTS_A_STEP: usize = 1024;
-/// Steps before other tasks have their turn. A write takes two: its row is read in between.
+/// The maximum number of steps before the task yields. A write takes two, because its row is read
+/// in between.
 const STEPS_A_TURN: usize = 3;
 /// After reads have returned this many bytes, further reads wait for the next step. A step evaluates
 /// what was read, so this limits both its memory and its duration.
 const READ_BYTES_A_STEP: usize = 1 << 20;
 /// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
 const PAGE_WAIT: Duration = Duration::from_secs(1);
-/// Processor time is measured over so long at least, µs.
+/// The minimum interval over which CPU usage is measured.
 const MEASURE_US: u64 = 1_000_000;
-/// Rows that a partition is sampled by when it is too large.
+/// The number of rows to sample from a partition that is too large.
 const CUTS: usize = 15;
-/// The runtime's timers are no finer.
+/// The resolution of tokio's timers.
 const ALARM_GRAIN: Duration = Duration::from_millis(1);
-/// The longest sleep.
+/// The maximum time for which the task sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
-/// Whoever waits for an answer of the core.
+/// The channel on which a caller waits for the core's response.
 pub enum Waiting {
     Request(oneshot::Sender<Result<Answer, Error>>),
     Meta(oneshot::Sender<Result<Outcome, MetaError>>),
     Transaction(oneshot::Sender<TransactResult>),
 }
 
-/// A snapshot of the engine that is being sent: what is left of it.
+/// An engine snapshot that is being sent, with a cursor into its ranges.
 pub struct OpenSnapshot {
     snapshot: Box<dyn Snapshot>,
     ranges: Vec<KeyRange>,
@@ -65,9 +70,9 @@ pub struct ShardTask {
     pub shard: Shard,
     pub number: u32,
     pub receiver: Receiver<Event>,
-    /// What it must hear, also with a full mailbox.
+    /// Inputs that must be delivered even if the mailbox is full.
     pub told: Receiver<Input>,
-    /// The last picture of the metadata that the shard was given.
+    /// The last metadata view that the reactor has seen.
     pub seen: Arc<View>,
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
@@ -92,7 +97,7 @@ pub struct Read {
     raw: bool,
 }
 
-/// Processor time of this process so far, µs.
+/// Returns the CPU time that this process has used, in microseconds.
 fn processor_us() -> u64 {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
@@ -103,14 +108,15 @@ impl ShardTask {
         let mut inputs = Vec::new();
         let mut last_tick = self.mailboxes.clock.now().mono_us;
         let (mut measured_at, mut measured) = (last_tick, processor_us());
-        // What the start itself wants done comes out with the first step, which replays the log.
+        // The first step replays the log and produces the outputs of the startup.
         let mut more = block_in_place(|| self.step(&mut inputs));
         let mut alarm = pin!(sleep(Duration::ZERO));
         loop {
             if !more && !self.wait(alarm.as_mut(), &mut inputs).await {
                 return;
             }
-            // Whoever else is ready brings theirs first: all of it shares a step, its frames and its sync.
+            // Let other ready tasks submit their events first, so that all of them share one step,
+            // its frames and its fsync.
             yield_now().await;
             if !self.collect(&mut inputs) {
                 return;
@@ -131,7 +137,7 @@ impl ShardTask {
         }
     }
 
-    /// Sleeps until something happens or time is up; false at the end.
+    /// Sleeps until an event arrives or the timer fires. Returns `false` if the reactor must stop.
     async fn wait(&mut self, mut alarm: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
         if !self.told.is_empty() {
             return true;
@@ -139,7 +145,8 @@ impl ShardTask {
         let now = self.mailboxes.clock.now().mono_us;
         let sleep =
             Duration::from_micros(self.shard.next_time().saturating_sub(now)).min(SLEEP_MAX);
-        // One that rings too early costs a step, to set it anew after each step costs more.
+        // A timer that fires early costs one step, which is cheaper than resetting it after every
+        // step.
         let at = Instant::now() + sleep;
         if alarm.is_elapsed() || at + ALARM_GRAIN < alarm.deadline() {
             alarm.as_mut().reset(at);
@@ -161,7 +168,8 @@ impl ShardTask {
                 Err(_) => break,
             }
         }
-        // Whoever sent one of these may have gone by it.
+        // The senders of these inputs may have used a newer view, so the reactor must see that view
+        // first.
         let view = self.mailboxes.view.load();
         if !Arc::ptr_eq(&view, &self.seen) {
             self.seen = Arc::clone(&view);
@@ -231,7 +239,8 @@ impl ShardTask {
         self.next_token
     }
 
-    /// One step and its outputs; returns whether there are inputs from it already.
+    /// Runs one step and executes its outputs. Returns whether they have already produced new
+    /// inputs.
     fn step(&mut self, inputs: &mut Vec<Input>) -> bool {
         let outputs = self
             .shard
@@ -240,7 +249,8 @@ impl ShardTask {
         !inputs.is_empty()
     }
 
-    /// In their order, but that frames for other nodes leave together: each link is woken once. They don't wait for the disk.
+    /// Executes outputs in order, except that frames for other nodes are batched so that each link
+    /// is woken once. The batch is sent before any output that may block on the disk.
     pub(super) fn execute_all(&mut self, outputs: Vec<Output>, inputs: &mut Vec<Input>) {
         let mut frames = Vec::new();
         for output in outputs {
@@ -274,7 +284,7 @@ impl ShardTask {
 
     fn execute(&mut self, output: Output, inputs: &mut Vec<Input>) {
         match output {
-            // For another shard of this node.
+            // The frame is for another reactor on this node.
             Output::Send { to, frame, .. } => deliver(&self.mailboxes, to, frame),
             Output::Append {
                 number,
@@ -292,7 +302,8 @@ impl ShardTask {
                 );
             }
             Output::Write(batch) => {
-                // Committed: it must be applied before anything else is, so the shard waits with it.
+                // The batch is committed and must be applied before anything else, so the reactor
+                // waits if necessary.
                 match self.store.write_at_once(&batch) {
                     Ok(true) => {}
                     Ok(false) | Err(store::Error::Full(_)) => {
@@ -314,7 +325,7 @@ impl ShardTask {
             }),
             Output::Reply { token, result } => {
                 if let Some(Waiting::Request(reply)) = self.waiting.remove(&token) {
-                    // A client that has gone needs no answer.
+                    // The client may have disconnected.
                     let _ = reply.send(result);
                 }
             }
@@ -373,7 +384,8 @@ impl ShardTask {
                 max_bytes,
             } => block_in_place(|| self.read_snapshot(transfer, max_bytes, inputs)),
             Output::CloseSnapshot(transfer) => drop(self.snapshots.remove(&transfer)),
-            // Waits for the disk: what comes behind may be of that version. It happens once a version.
+            // This blocks on the disk, because later outputs may use the new version. It happens
+            // once per version.
             Output::Mark(version) => {
                 if let Err(error) = block_in_place(|| (self.version)(version)) {
                     (self.fatal)(error);
@@ -404,8 +416,8 @@ impl ShardTask {
         }
     }
 
-    /// What is quick is read at once, the rest by a thread of its own. Returns the bytes that were
-    /// read at once.
+    /// Executes a fast read inline, and any other read on a blocking thread. Returns the bytes that
+    /// were read inline.
     pub(super) fn read(
         &self,
         id: u64,
@@ -414,7 +426,7 @@ impl ShardTask {
         raw: bool,
         inputs: &mut Vec<Input>,
     ) -> usize {
-        // Pages are long, and one that reads from memory keeps others waiting too.
+        // A page takes long enough to delay other work, even if it is read from memory.
         let is_long = matches!(operation, Operation::Page(_));
         let found = match is_long {
             true => Err(store::Error::NotCached),
@@ -428,7 +440,8 @@ impl ShardTask {
             return bytes;
         }
         let (store, mailboxes, shard) = (self.store.clone(), self.mailboxes.clone(), self.number);
-        // The feeder reads all of a partition, once; a snapshot keeps that from taking the place of what requests read.
+        // The changefeed worker reads a whole partition once. Reading through a snapshot keeps that
+        // from evicting the cached data of requests.
         let is_once = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
         let page = match &operation {
             Operation::Page(page) => Some(page.clone()),
@@ -465,7 +478,7 @@ impl ShardTask {
         0
     }
 
-    /// On a thread of its own: it may look at many files.
+    /// Measures a partition on a blocking thread, because it may touch many files.
     fn measure(&self, group: GroupId, range: KeyRange, log: Option<KeyRange>, cut_above: u64) {
         let (store, mailboxes) = (self.store.clone(), self.mailboxes.clone());
         let fatal = self.fatal.clone();
@@ -484,7 +497,7 @@ impl ShardTask {
                 })
             });
             match measured {
-                // One that is lost is measured again.
+                // If the result is dropped, the partition is measured again.
                 Ok(measured) => drop(mailboxes.to_group(group, Event::Input(measured))),
                 Err(error) => (fatal)(error.into()),
             }
@@ -518,7 +531,7 @@ impl ShardTask {
                 return (self.fatal)(error.into());
             }
             if full {
-                // Go on right behind the last key.
+                // Resume immediately after the last key.
                 let mut next = pairs
                     .last()
                     .map(|(_, key, _)| key.to_vec())
@@ -554,20 +567,22 @@ impl ShardTask {
         self.network.set_peers(addresses);
         self.seen = view.clone();
         self.mailboxes.view.store(view.clone());
-        // The other shards look there for themselves.
+        // The other reactors load the new view when they wake.
         (0..self.mailboxes.shards()).for_each(|shard| self.mailboxes.wake(shard));
         self.mailboxes.revision.send_replace(view.revision());
     }
 }
 
-/// Gives a job to the thread of the log or of the engine. These end only after the shards, unless they failed: then the process ends.
+/// Submits a job to the log thread or the engine thread, and blocks if its queue is full. These
+/// threads outlive the reactors unless they fail, which terminates the process.
 fn hand<Job>(thread: &Sender<Job>, job: Job) {
     if let Err(TrySendError::Full(job)) = thread.try_send(job) {
         let _ = block_in_place(|| thread.send(job));
     }
 }
 
-/// Whether the shard may have to wait for the disk, or for another that does. Writes mostly go to memory, and there are too many of them.
+/// Returns whether the output may block on the disk, directly or through another thread. Writes are
+/// excluded, because they are frequent and usually go to memory.
 fn may_wait(output: &Output) -> bool {
     matches!(
         output,
@@ -579,7 +594,7 @@ fn may_wait(output: &Output) -> bool {
     )
 }
 
-/// Does what takes long on a thread of its own, where there is a runtime that has some.
+/// Runs `run` on tokio's blocking pool, or inline if there is no tokio runtime.
 fn aside(run: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(run)),
@@ -587,7 +602,8 @@ fn aside(run: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// A disk that can't be read, or not as it was written: nothing on it may be trusted any more, so the node ends (DESIGN §7).
+/// Handles a failed or corrupt read. Nothing on the disk can be trusted after that, so the node
+/// terminates.
 fn unreadable(error: store::Error, fatal: &OnFatal) -> ReadResult {
     let message = error.to_string();
     fatal(error.into());

@@ -1,4 +1,4 @@
-//! A shard that takes nothing at present keeps nobody else waiting.
+//! Tests that a stalled reactor or a slow disk does not block other tasks and threads.
 
 use std::thread;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::storage::{RocksConfig, RocksStore};
 
-/// Far longer than anything here takes.
+/// A timeout far above the duration of any step in these tests.
 const LONG: Duration = Duration::from_secs(20);
 
 fn config() -> Config {
@@ -34,7 +34,7 @@ fn config() -> Config {
     }
 }
 
-/// The mailbox of the only shard is full.
+/// Returns a runtime whose only reactor has a full mailbox.
 fn stuck() -> Prepared {
     let prepared = Prepared::new(&config());
     while prepared.mailboxes.to_shard(0, Event::Wake).is_ok() {}
@@ -94,7 +94,7 @@ fn the_log_goes_on_while_a_shard_takes_nothing() {
     log.join().unwrap();
 }
 
-/// A log whose purge ends when it is told to.
+/// A log whose purge blocks until the test releases it.
 #[derive(Debug)]
 struct SlowPurge {
     log: MemoryLog,
@@ -163,7 +163,7 @@ fn appends_go_on_while_old_files_are_given_back() {
         }
         append();
         end.send(()).unwrap();
-        // Some replicas keep much of the old files.
+        // The purge reported replicas that pin old files, so the reactor is asked to flush.
         let is_wanted = |event| matches!(event, Event::Input(Input::WantFlush));
         while !is_wanted(mailbox.recv_timeout(LONG).unwrap()) {}
         drop(log_sender);
@@ -219,7 +219,7 @@ async fn a_shard_that_stands_still_is_not_waited_for() {
     assert_eq!(answers.unwrap(), [false; 0]);
 }
 
-/// The task of the only shard, which does only what it is called for.
+/// Returns the task of the only reactor without running it, so that the test can call its methods.
 fn of_shard(
     prepared: Prepared,
     store: Arc<dyn Store>,
@@ -255,7 +255,7 @@ fn of_shard(
     }
 }
 
-/// Notes how many frames come at a time, and how many appends the log was given before.
+/// Records the size of each batch of frames, and the number of appends that were queued before it.
 struct Counting {
     log: flume::Receiver<log_thread::Job>,
     calls: Mutex<Vec<(usize, usize)>>,
@@ -294,7 +294,8 @@ fn frames_leave_together_and_before_the_thread_may_wait() {
     assert_eq!(*network.calls.lock(), [(3, 0), (1, 1)]);
 }
 
-/// Whether the only worker does something else while a shard waits with an output, which `relieve` ends.
+/// Returns whether the only tokio worker runs another task while a reactor is blocked on `output`.
+/// `unblock` releases the reactor.
 fn others_go_on(
     mut task: shard_task::ShardTask,
     output: shard::Output,
@@ -373,7 +374,7 @@ fn what_a_shard_has_to_read_from_the_disk_comes_later_and_is_not_lost() {
     read(1, &mut inputs);
     assert!(inputs.is_empty());
     assert!(is_found(thread.told.recv_timeout(LONG).unwrap(), 1));
-    // From memory by now.
+    // The data is now cached.
     read(2, &mut inputs);
     assert!(is_found(inputs.remove(0), 2));
 }

@@ -1,41 +1,44 @@
-//! How large the engine's write buffers are, and what grows with them. It is decided at each start.
+//! Sizes the engine's write buffers, and the limits that depend on them, at each start.
 //!
-//! ```text
-//!   memory, the volume's size, its free space ─► scale (1 to 3) ─► memtables (32 MiB each step), ballast (64 MiB each step), bytes between two flushes
-//! ```
-//! Keys are hashes, so a compaction writes all of the level below anew, however little it brings. With three times the buffers that happens a third as often,
-//! and a row that is written again and again is flushed once. A start after a crash replays as much more of the log.
+//! Memory, volume size and free space determine a scale from 1 to 3. Each step adds 32 MiB to the
+//! memtables and 64 MiB to the ballast, and raises the bytes between flushes.
 //!
-//! Invariant: a flush fits into the ballast, and into what is free when the ballast is released, as it does with the smallest buffers.
+//! Keys are hashed, so every compaction rewrites the whole next level, however little data it adds.
+//! With buffers three times as large, that happens a third as often, and a row that is overwritten
+//! repeatedly is flushed once. Crash recovery replays correspondingly more of the log.
+//!
+//! Invariant: at every scale, a flush fits into the ballast, and into the space that is free when
+//! the ballast is released.
 
 use kv_core::store::Space;
 
 use super::{RocksConfig, SpaceConfig};
 use crate::machine::Memory;
 
-/// With more the log's files would ask for flushes first ([`LogConfig::purge_bytes`](super::LogConfig::purge_bytes)).
+/// At a larger scale, the size of the log files would trigger flushes first
+/// ([`LogConfig::purge_bytes`](super::LogConfig::purge_bytes)).
 const SCALE_MAX: u64 = 3;
-/// Buffers are at most one part in so many of the block cache.
+/// The buffers are at most the size of the block cache divided by this.
 const PARTS_OF_CACHE: usize = 8;
 
-/// How many times the smallest buffers a node may have that has this memory and this volume.
+/// Returns the multiple of the smallest buffer size that this memory and volume allow.
 pub fn scale(memory: Memory, space: Space) -> usize {
     let (engine, least) = (RocksConfig::for_memory(memory), SpaceConfig::default());
     let by_memory = (engine.cache_bytes / PARTS_OF_CACHE / engine.write_buffer_bytes) as u64;
     let by_volume = least.reserve(space.total) / least.reserve_bytes;
-    // A node that starts on a full disk needs as little room for its flushes as can be.
+    // A node that starts on a full disk should need as little space as possible for its flushes.
     let by_free = space.free / (least.reserve_bytes + least.ballast_bytes);
     by_memory.min(by_volume).min(by_free).clamp(1, SCALE_MAX) as usize
 }
 
-/// The engine's sizes at a [`scale`].
+/// Returns the engine's configuration at a [`scale`].
 pub fn engine(memory: Memory, scale: usize) -> RocksConfig {
     let mut config = RocksConfig::for_memory(memory);
     config.write_buffer_bytes *= scale;
     config
 }
 
-/// The thresholds of free space at a [`scale`].
+/// Returns the free-space thresholds at a [`scale`].
 pub fn space(scale: usize) -> SpaceConfig {
     let mut config = SpaceConfig::default();
     config.ballast_bytes *= scale as u64;

@@ -45,7 +45,8 @@ impl BackgroundMetrics {
         );
     }
 
-    /// Takes each shard's share in percent and its index builds. Builds that have ended disappear.
+    /// Takes each reactor's share in percent and its index builds. Builds that have ended
+    /// disappear.
     pub fn update(&self, shards: Vec<(u32, Vec<IndexBuild>)>) {
         if let Some(percent) = shards.iter().map(|(percent, _)| *percent).min() {
             self.share.set(f64::from(percent) / 100.0);

@@ -1,6 +1,8 @@
-//! Logs on standard error: for people on a terminal, one JSON object a line otherwise.
+//! Writes logs to standard error: human-readable on a terminal, and otherwise one JSON object per
+//! line.
 //!
-//! `RUST_LOG` chooses what is logged (`info` by default), in the syntax of `tracing_subscriber::EnvFilter`.
+//! `RUST_LOG` sets the filter in the syntax of `tracing_subscriber::EnvFilter`. The default is
+//! `info`.
 
 use std::io::{self, IsTerminal};
 
@@ -10,14 +12,14 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 const DEFAULT: &str = "info";
 
-/// How a line looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     Human,
     Json,
 }
 
-/// Why there are no logs.
+/// An error from initializing logging.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
     #[error("RUST_LOG is malformed; write for example RUST_LOG=info,kv_node::transport=debug")]
@@ -27,7 +29,7 @@ pub enum LoggingError {
 }
 
 impl Format {
-    /// Human on a terminal, JSON otherwise.
+    /// Returns `Human` if standard error is a terminal, and `Json` otherwise.
     pub fn of_stderr() -> Self {
         if io::stderr().is_terminal() {
             Format::Human
@@ -37,7 +39,7 @@ impl Format {
     }
 }
 
-/// Sets up the process's logs; once.
+/// Initializes logging for the process. Fails if `RUST_LOG` is invalid or if called twice.
 pub fn init(format: Format) -> Result<(), LoggingError> {
     let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
         Ok(directives) if !directives.trim().is_empty() => {
@@ -48,7 +50,8 @@ pub fn init(format: Format) -> Result<(), LoggingError> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
-        // They would go to standard error, too: where that can't be written, telling of it panics, and a full disk would end the node.
+        // Internal errors also go to standard error, and printing them panics if it is not
+        // writable. A full disk would then abort the node.
         .log_internal_errors(false);
     match format {
         Format::Human => lines.with_target(false).finish().try_init()?,

@@ -1,7 +1,8 @@
-//! The node's registry of metrics, in the OpenMetrics text that Prometheus reads.
+//! The node's metric registry, exported in the OpenMetrics text format.
 //!
-//! Names follow Prometheus' practice: `ringkv_` first, base units last (`_seconds`, `_bytes`), counters end in `_total`
-//! (the encoder adds unit and `_total`; don't write them in the name). Labels come from enums, never from foreign text.
+//! Names follow the Prometheus conventions: the prefix `ringkv_`, a base unit as the suffix
+//! (`_seconds`, `_bytes`), and `_total` for counters. The encoder appends the unit and `_total`, so
+//! omit them when you register a metric. Label values come from enums, never from untrusted text.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use prometheus_client::registry::Registry;
 
 const PREFIX: &str = "ringkv";
 
-/// All of a node's metrics; clones share the registry.
+/// All metrics of a node. Clones share the registry.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<RwLock<Registry>>,
@@ -34,12 +35,12 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Lets a part of the node register what it counts.
+    /// Calls `with` to register a component's metrics, and returns its result.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
         with(&mut self.registry.write())
     }
 
-    /// All values now.
+    /// Encodes the current values as OpenMetrics text.
     pub fn text(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         encode(&mut text, &self.registry.read())?;
@@ -47,7 +48,7 @@ impl Metrics {
     }
 }
 
-/// A histogram for the time that requests take: 17 buckets from 50 µs to 3.3 s.
+/// Returns a latency histogram with 17 buckets from 50 µs to 3.3 s.
 pub fn latency_seconds() -> Histogram {
     Histogram::new(exponential_buckets(50e-6, 2.0, 17))
 }

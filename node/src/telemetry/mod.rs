@@ -1,4 +1,10 @@
-//! What a node tells those who run it: logs, metrics, health.
+//! Logs, metrics and traces.
+//!
+//! - `logging`: initializes log output.
+//! - `drops`: rate-limited logging of dropped frames.
+//! - `metrics`: the metric registry.
+//! - `node` and `background`: the metrics of the core and of background work.
+//! - `trace`: exports traces to OpenTelemetry.
 
 mod background;
 mod drops;

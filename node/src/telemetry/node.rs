@@ -1,4 +1,4 @@
-//! What the core has done, as Prometheus counts it.
+//! Exports the core's counters as Prometheus metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,10 +12,10 @@ use super::background::BackgroundMetrics;
 
 type Level = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
-/// The core counts, from 0 at each start; here its totals are taken over.
+/// A counter whose value is copied from the core, which counts from 0 at each start.
 type Total = Counter<u64, AtomicU64>;
 
-/// What the core counts, taken over about once a second.
+/// The core's metrics, updated about once per second.
 #[derive(Clone, Debug, Default)]
 pub struct NodeMetrics {
     elections: Total,
@@ -53,7 +53,7 @@ pub struct NodeMetrics {
     next: Next,
 }
 
-/// Seen of what the version after this one adds.
+/// Counts how often the test features of the next version were observed.
 #[cfg(feature = "next")]
 #[derive(Clone, Debug, Default)]
 struct Next {
@@ -87,7 +87,8 @@ impl Next {
     }
 }
 
-/// What one shard reports: its counts; replicas, led and leaderless partitions; log bytes, remembered requests, requests under way.
+/// One reactor's counters, `(replicas, leaders, leaderless partitions)` and `(log bytes, dedup
+/// table entries, requests in flight)`.
 pub type Report = (Counts, (u64, u64, u64), (usize, usize, usize));
 
 impl NodeMetrics {

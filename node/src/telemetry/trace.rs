@@ -1,11 +1,14 @@
-//! Export of traces to OpenTelemetry (OTLP over gRPC), where an endpoint is given; otherwise nothing here costs more than a look.
+//! Exports traces to OpenTelemetry (OTLP over gRPC). Without an endpoint, each call costs only one
+//! check.
 //!
 //! ```text
-//!   front end ─► request span, its ids made from the request id ─┐
-//!   leader's node ─► hop span: same trace, child of the request ─┴─► batches in the background ─► collector
+//!  front end ─► request span, with ids derived from the request id ─┐
+//!  leader's node ─► hop span, a child of the request span ──────────┴─► batches ─► collector
 //! ```
-//! The request id travels with every forwarded request ([`kv_core::api::Caller::trace`]). Trace and span ids are its digest, so that spans of
-//! all nodes join without another field on the wire. A client's own `traceparent` (W3C) travels behind the id and wins.
+//!
+//! Every forwarded request carries its request id ([`kv_core::api::Caller::trace`]). Trace and span
+//! ids are derived from its digest, so the spans of all nodes are linked without another field on
+//! the wire. If the client sent a W3C `traceparent`, it follows the id and takes precedence.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -32,7 +35,7 @@ struct Export {
     tracer: SdkTracer,
 }
 
-/// Why traces can't be exported.
+/// An error from setting up trace export.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
     #[error("{endpoint} is no OTLP endpoint; write for example http://127.0.0.1:4317")]
@@ -44,7 +47,8 @@ pub enum TraceError {
     Twice,
 }
 
-/// Exports to `endpoint` from now on; in the runtime that calls. `OTEL_…` variables choose sampling, headers and batches.
+/// Starts exporting to `endpoint` on the caller's tokio runtime. The `OTEL_*` environment variables
+/// configure sampling, headers and batching.
 pub fn export_traces(endpoint: &str, node: &str) -> Result<(), TraceError> {
     let exporter = SpanExporter::builder()
         .with_tonic()
@@ -70,7 +74,7 @@ pub fn export_traces(endpoint: &str, node: &str) -> Result<(), TraceError> {
         .map_err(|_| TraceError::Twice)
 }
 
-/// Sends what waits. Blocks: not for threads of the runtime.
+/// Exports the pending spans. It blocks, so do not call it on a tokio worker.
 pub fn flush_traces() {
     if let Some(export) = EXPORT.get() {
         if let Err(error) = export.provider.force_flush() {
@@ -83,7 +87,8 @@ pub(crate) fn is_exported() -> bool {
     EXPORT.get().is_some()
 }
 
-/// What [`kv_core::api::Caller::trace`] says: the id, and behind it the client's `traceparent` if it sent one.
+/// Builds [`kv_core::api::Caller::trace`]: the request id, followed by the client's `traceparent`
+/// if that is valid.
 pub(crate) fn trace_of(request_id: &str, traceparent: Option<&str>) -> String {
     match traceparent.filter(|text| parse(text).is_some()) {
         Some(traceparent) => format!("{request_id} {traceparent}"),
@@ -91,12 +96,12 @@ pub(crate) fn trace_of(request_id: &str, traceparent: Option<&str>) -> String {
     }
 }
 
-/// The request id in a trace.
+/// Returns the request id from a `Caller::trace` value.
 fn id_of(trace: &str) -> &str {
     trace.split_once(' ').map_or(trace, |(id, _)| id)
 }
 
-/// A request that this node was asked and has answered after `took`.
+/// Records the span of a request that this node has just completed in the time `took`.
 pub(crate) fn request(
     trace: &str,
     api: &'static str,
@@ -132,12 +137,12 @@ pub(crate) fn request(
     span.end_with_timestamp(now);
 }
 
-/// A frame from another node: a request that it forwards gets a line in the log (level debug) and a span.
+/// If a peer's frame is a forwarded request, logs it at debug level and records a span.
 pub(crate) fn hop(from: NodeId, frame: &Bytes) {
     if !is_exported() && !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }
-    // Requests are for one group or shard; frames for every shard carry consensus.
+    // Requests address one group or reactor. Frames for all reactors carry only Raft messages.
     if matches!(wire::target(frame), Err(_) | Ok(Target::Every)) {
         return;
     }
@@ -184,7 +189,7 @@ fn context(trace: TraceId, span: SpanId) -> SpanContext {
     )
 }
 
-/// `00-TRACE-SPAN-FLAGS` (W3C Trace Context).
+/// Parses `00-TRACE-SPAN-FLAGS` (W3C Trace Context).
 fn parse(traceparent: &str) -> Option<SpanContext> {
     let mut parts = traceparent.split('-');
     let (version, trace, span, flags) =
@@ -203,7 +208,7 @@ fn parse(traceparent: &str) -> Option<SpanContext> {
     context.is_valid().then_some(context)
 }
 
-/// The trace and the span of a request.
+/// Derives the trace id and the span id from a request id.
 fn ids_of(request_id: &str) -> (TraceId, SpanId) {
     let digest: [u8; 32] = Sha256::digest(request_id.as_bytes()).into();
     let (mut trace, mut span) = ([0; 16], [0; 8]);
@@ -213,7 +218,7 @@ fn ids_of(request_id: &str) -> (TraceId, SpanId) {
 }
 
 thread_local! {
-    /// The ids of the span that this thread makes next.
+    /// The ids for the next span that this thread creates.
     static NEXT: Cell<Option<(TraceId, SpanId)>> = const { Cell::new(None) };
 }
 

@@ -1,4 +1,4 @@
-//! Dialling a peer: name, TCP, TLS, and whether it is who we meant.
+//! Dials a peer: resolves its name, connects over TCP and TLS, and verifies its identity.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::tls::{IdentityError, identity_of};
 
-/// Why a peer can't be reached.
+/// An error from dialing a peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
     #[error("can't resolve {address}")]
@@ -36,7 +36,7 @@ pub(super) enum DialError {
     },
 }
 
-/// Connects to `address` (`host:port`), resolved anew each time, and makes sure that `expected` answers.
+/// Resolves `address` (`host:port`), connects to it, and verifies that the peer is `expected`.
 pub(super) async fn dial(
     address: &str,
     config: Arc<ClientConfig>,

@@ -1,16 +1,18 @@
-//! Who seems alive, and small hints about each node, spread by `chitchat` (scuttlebutt reconciliation, phi-accrual failure
-//! detection) over the transport's authenticated channel.
+//! Spreads liveness and small per-node hints over the authenticated transport. It uses `chitchat`
+//! (Scuttlebutt reconciliation with a phi-accrual failure detector).
 //!
-//! A hint, never truth: it orders whom to try first and marks `Suspect` in status. With gossip silent nobody is
-//! suspected who was never heard; with gossip lying the worst is a detour.
+//! Gossip is only advisory. It decides which replica is tried first, and marks nodes as suspect in
+//! the status. A node that was never seen alive is not suspected, and wrong information costs at
+//! most a detour.
 //!
-//! Two things bend `chitchat` to this transport:
-//! - It knows peers by `SocketAddr`: each node gets a made-up one from its id ([`address_of`]), and what comes in
-//!   bears the address of the *authenticated* sender.
-//! - Its messages can be encoded only by its own UDP socket ([`Codec`]).
+//! Two adaptations fit `chitchat` to this transport:
+//! - It identifies peers by `SocketAddr`. Each node gets a synthetic address from its id
+//!   ([`address_of`]), and incoming messages carry the address of the *authenticated* sender.
+//! - Only its own UDP socket can encode its messages ([`Codec`]).
 //!
-//! Bounds: one datagram (64 KiB) a message, the lane's queue, a bounded inbox, short values; nodes that `chitchat`
-//! knows beyond twice the address book make it start afresh.
+//! A message is at most one datagram (64 KiB), and the lane's queue, the inbox and hint values are
+//! bounded. Gossip restarts if `chitchat` knows more than about twice as many nodes as there are
+//! peers.
 
 mod codec;
 
@@ -36,31 +38,32 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::{Lane, Transport};
 use codec::{Codec, PATIENCE};
 
-/// Messages that wait for the gossip task.
+/// The capacity of the gossip task's inbox.
 const INBOX: usize = 64;
-/// Peers that gossip hasn't told of yet, met a few at a time.
+/// The maximum number of peers that are contacted per round because gossip does not know them yet.
 const GREETINGS_A_ROUND: usize = 16;
-/// A value that is longer is cut off.
+/// Longer hint values are truncated.
 pub const HINT_BYTES_MAX: usize = 128;
-/// Nodes known beyond twice the address book before all is forgotten.
+/// Gossip restarts if it knows this many nodes more than twice the number of peers.
 const STRANGERS_MAX: usize = 64;
-/// A node that is silent this long is forgotten, and no longer suspected.
+/// A node that is silent for this long is forgotten, and is no longer suspected.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// The high half of made-up addresses: a unique local prefix (RFC 4193) that is never routed or bound.
+/// The upper half of synthetic addresses: a unique local prefix (RFC 4193) that is never routed or
+/// bound.
 const PREFIX: u64 = 0xfd72_696e_676b_7600;
 const PORT: u16 = 7001;
 
-/// How to gossip.
+/// The configuration of [`Gossip`].
 #[derive(Clone, Debug)]
 pub struct GossipConfig {
     pub cluster_id: String,
     pub node_id: NodeId,
     pub incarnation: u64,
-    /// Between rounds; a peer is suspected after about eight silent ones.
+    /// The time between rounds. A peer is suspected after about eight rounds of silence.
     pub interval: Duration,
 }
 
-/// Why gossip can't start; a node works without it.
+/// An error from starting gossip. A node also works without gossip.
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
     #[error("no loopback datagram sockets for the gossip codec")]
@@ -69,12 +72,12 @@ pub enum GossipError {
     Start(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// What nodes tell of themselves.
+/// A value that each node publishes about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Hint {
-    /// Work in hand, a decimal number: compare, don't add.
+    /// The requests in flight, as a decimal number. Use it only to compare nodes.
     Load,
-    /// The build's version.
+    /// The version of the node's build.
     Version,
 }
 
@@ -89,19 +92,20 @@ impl Hint {
     }
 }
 
-/// A node's hints, as it last told them; anything a peer writes may stand there.
+/// The hints that a node last published. The values are not validated.
 pub type PeerHints = BTreeMap<Hint, String>;
 
-/// What is known at the moment; replaced as a whole each round.
+/// The current gossip state. Each round replaces it as a whole.
 #[derive(Debug, Default)]
 struct View {
-    /// The life in which each peer was last heard: the library also calls those dead that it has only been told of.
+    /// The incarnation in which each peer was last seen alive. `chitchat` also reports nodes as
+    /// dead that it knows only from others.
     heard: HashMap<NodeId, u64>,
     suspects: HashSet<NodeId>,
     hints: HashMap<NodeId, PeerHints>,
 }
 
-/// Gossip with the transport's peers; stops when dropped.
+/// Gossips with the transport's peers until it is dropped.
 #[derive(Debug)]
 pub struct Gossip {
     view: Arc<ArcSwap<View>>,
@@ -110,7 +114,7 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Takes over the lane [`Lane::Gossip`].
+    /// Starts gossip, which becomes the only receiver of [`Lane::Gossip`].
     pub async fn start(
         config: GossipConfig,
         transport: Arc<Transport>,
@@ -122,7 +126,7 @@ impl Gossip {
         Ok(Gossip { view, own, task })
     }
 
-    /// Peers that were heard and have fallen silent.
+    /// Returns the peers that were seen alive and have since gone silent.
     pub fn suspects(&self) -> HashSet<NodeId> {
         self.view.load().suspects.clone()
     }
@@ -131,18 +135,18 @@ impl Gossip {
         self.view.load().suspects.contains(&node)
     }
 
-    /// Whether a peer was ever found alive: only then can it fall silent.
+    /// Returns whether a peer was ever seen alive. Only then can it be suspected.
     #[cfg(test)]
     pub(super) fn was_heard(&self, node: NodeId) -> bool {
         self.view.load().heard.contains_key(&node)
     }
 
-    /// What a peer last told.
+    /// Returns the value that a peer last published for `hint`.
     pub fn hint(&self, node: NodeId, hint: Hint) -> Option<String> {
         self.view.load().hints.get(&node)?.get(&hint).cloned()
     }
 
-    /// Tells peers with the next round.
+    /// Publishes a hint to the peers in the next round.
     pub fn publish(&self, hint: Hint, value: &str) {
         self.own.lock().insert(hint, shortened(value));
     }
@@ -158,10 +162,10 @@ fn shortened(value: &str) -> String {
     value[..value.floor_char_boundary(HINT_BYTES_MAX)].to_owned()
 }
 
-/// The library's task; stops when its keeper is dropped or replaced.
+/// The `chitchat` task. Dropping this value aborts it.
 struct Spawned {
     handle: ChitchatHandle,
-    /// Ready once the task has ended by itself, which it should not.
+    /// Completes if the task exits on its own, which is not expected.
     over: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -214,7 +218,8 @@ async fn spawn(config: &GossipConfig, transport: &Arc<Transport>) -> Result<Spaw
     Ok(Spawned { handle, over })
 }
 
-/// Each round: greets peers that the library doesn't know, hands it our hints, and publishes what it thinks.
+/// In each round, passes this node's hints to `chitchat`, publishes its state as a `View`, and
+/// contacts the peers that it does not know yet.
 async fn run(
     config: GossipConfig,
     transport: Arc<Transport>,
@@ -243,7 +248,7 @@ async fn run(
         drop(chitchat);
 
         for stranger in peers.difference(&known).take(GREETINGS_A_ROUND) {
-            // Fails only if the library's task is over, and then it is replaced.
+            // This fails only if the `chitchat` task has exited, and then the task is replaced.
             let _ = spawned.handle.gossip(address_of(*stranger));
         }
         if crowded || over {
@@ -264,7 +269,7 @@ fn known_nodes(chitchat: &Chitchat) -> HashSet<NodeId> {
         .collect()
 }
 
-/// What is known now, after what was known `before`. Of each peer's lives that gossip tells of, the youngest counts.
+/// Builds the view that follows `before`. Only the newest incarnation of each peer counts.
 fn view_of(chitchat: &Chitchat, peers: &HashSet<NodeId>, before: &View) -> View {
     let mut youngest: HashMap<NodeId, &ChitchatId> = HashMap::new();
     for id in chitchat.node_states().keys() {
@@ -299,7 +304,7 @@ fn view_of(chitchat: &Chitchat, peers: &HashSet<NodeId>, before: &View) -> View 
     view
 }
 
-/// The made-up address by which `chitchat` knows a node.
+/// Returns the synthetic address by which `chitchat` identifies a node.
 fn address_of(node: NodeId) -> SocketAddr {
     let ip = Ipv6Addr::from((u128::from(PREFIX) << 64) | u128::from(node.0));
     SocketAddrV6::new(ip, PORT, 0, 0).into()
@@ -313,7 +318,7 @@ fn node_of(address: SocketAddr) -> Option<NodeId> {
     ((bits >> 64) as u64 == PREFIX).then_some(NodeId(bits as u64))
 }
 
-/// `chitchat`'s way onto the transport.
+/// Adapts the peer transport to the transport trait of `chitchat`.
 struct Wire {
     transport: Arc<Transport>,
     own: SocketAddr,
@@ -339,8 +344,8 @@ struct WireSocket {
     own: SocketAddr,
     codec: Codec,
     inbox: mpsc::Receiver<(NodeId, Bytes)>,
-    /// Whose message the codec has, and until when it may take; survives a `recv` that was cancelled, as each round
-    /// cancels one.
+    /// The sender and deadline of the message that is being decoded. It is kept here because each
+    /// round cancels a `recv`.
     decoding: Option<(NodeId, Instant)>,
 }
 
@@ -358,7 +363,7 @@ impl Socket for WireSocket {
         let payload = self.codec.encode(envelope).await?;
         let num_bytes_sent = payload.len();
         if let Some(node) = node_of(to).filter(|_| to != self.own) {
-            // A peer that can't take it now hears the next round.
+            // If the message is dropped, the next round makes up for it.
             let _ = self.transport.send(node, Lane::Gossip, payload);
         }
         Ok(SendOutcome { num_bytes_sent })
@@ -370,7 +375,8 @@ impl Socket for WireSocket {
                 Some(decoding) => decoding,
                 None => {
                     let Some((from, payload)) = self.inbox.recv().await else {
-                        // Another gossip took over, or the transport is gone: fall silent, don't spin.
+                        // Another instance has taken over the lane, or the transport has stopped.
+                        // Wait forever instead of spinning.
                         return std::future::pending().await;
                     };
                     self.codec.begin_decode(&payload)?;

@@ -1,7 +1,8 @@
-//! Connections that this node has accepted and that are open, with the certificates that let them in.
+//! Tracks the open inbound connections and their client certificates.
 //!
-//! Invariant: once a CA is dropped, no connection stays open that only that CA vouched for. TLS looks at a certificate
-//! once, when a connection begins; so who is in is looked at again when the trust changes.
+//! Invariant: after a CA is removed, no connection stays open that was trusted only through that
+//! CA. TLS verifies a certificate only during the handshake, so open connections are verified again
+//! when the trusted CAs change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::task::{Context, Waker};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
-/// Bounded by the connections that are accepted at a time.
+/// The open inbound connections. The connection limit bounds their number.
 #[derive(Debug, Default)]
 pub(super) struct Guests {
     inside: Mutex<HashMap<u64, Arc<Guest>>>,
@@ -25,7 +26,7 @@ struct Guest {
     reader: Mutex<Option<Waker>>,
 }
 
-/// One connection's place among the guests, given up when dropped.
+/// The registration of one connection. Dropping it unregisters the connection.
 #[derive(Debug)]
 pub(super) struct Pass {
     number: u64,
@@ -34,7 +35,7 @@ pub(super) struct Pass {
 }
 
 impl Guests {
-    /// Notes a connection that was let in by these certificates, the leaf first.
+    /// Registers a connection with its certificate chain, leaf first.
     pub(super) fn admit(self: &Arc<Self>, chain: Vec<CertificateDer<'static>>) -> Pass {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let guest = Arc::new(Guest {
@@ -50,7 +51,7 @@ impl Guests {
         }
     }
 
-    /// Ends all connections whose certificates are not accepted any more; answers how many.
+    /// Closes the connections whose certificates are no longer accepted, and returns their number.
     pub(super) fn recheck(&self, accepts: impl Fn(&[CertificateDer<'static>]) -> bool) -> usize {
         let inside: Vec<_> = self.inside.lock().values().cloned().collect();
         let refused = inside.iter().filter(|guest| !accepts(&guest.chain));
@@ -72,7 +73,7 @@ impl Pass {
         &self.guest.chain
     }
 
-    /// Whether the connection is to end. If not, the reader is woken once it is.
+    /// Returns whether the connection must close. If not, the reading task is woken once it must.
     pub(super) fn is_over(&self, context: &Context<'_>) -> bool {
         if self.guest.is_out.load(Ordering::Acquire) {
             return true;
@@ -82,7 +83,8 @@ impl Pass {
             Some(reader) => reader.clone_from(context.waker()),
             reader => *reader = Some(context.waker().clone()),
         }
-        // Under the lock that `show_out` takes after it has set the flag: one of the two sees the other.
+        // `revoke` sets the flag before it takes this lock, so either it sees the waker or this
+        // load sees the flag.
         self.guest.is_out.load(Ordering::Acquire)
     }
 }

@@ -1,13 +1,16 @@
-//! One connection to one peer, for sending: kept while there is something to say, made anew when it breaks.
+//! An outbound connection to one peer. It stays open while there is traffic, and reconnects when it
+//! breaks.
 //!
 //! ```text
-//!            first message                 Welcome
-//! (no task) ───────────────► connecting ───────────► open ──► (no task)   idle
+//!            first message                 Welcome       idle
+//! (no task) ───────────────► connecting ───────────► open ──► (no task)
 //!                              ▲    │ fails:            │
-//!                              │    ▼ drop the queue    │ breaks, or certificates or address change
-//!                              └─ back off ◄────────────┘
+//!                              │    ▼ drop the queue    │ breaks, or certificates or
+//!                              └─ back off ◄────────────┘ address change
 //! ```
-//! Messages go out in order a lane; those in flight when a connection breaks are lost, none is sent twice.
+//!
+//! Messages are sent in order within each lane. Messages in flight are lost when a connection
+//! breaks, and no message is sent twice.
 
 use std::error::Error as _;
 use std::hash::{BuildHasher, RandomState};
@@ -38,19 +41,19 @@ use super::{
     FRAME_BYTES_MAX, Fingerprint, Lane, LinkEvent, LinkKind, SendError, Shared, WINDOW_BYTES,
 };
 
-/// From the first packet to the peer's Welcome.
+/// The timeout from the first packet to the peer's Welcome.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A broken link is noticed after at most the sum of these two.
+/// A broken link is detected within the sum of the keep-alive interval and timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A connection over which nothing was said for one to two of these is closed.
+/// A connection is closed after one to two such intervals without traffic.
 const IDLE: Duration = Duration::from_secs(60);
-/// How long a peer may take to read the rest of a stream that was ended in order.
+/// How long a peer may take to read the rest of a stream that was closed gracefully.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a link is not open.
+/// The reason why a link failed to connect or broke.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
     #[error(transparent)]
@@ -81,24 +84,24 @@ impl From<Status> for LinkError {
     }
 }
 
-/// How a session that was open ended.
+/// How an established session ended.
 enum End {
     Idle,
-    /// Connect again at once: certificates or address changed.
+    /// The certificates or the address changed. Reconnect immediately.
     Refresh,
     Broken(LinkError),
 }
 
-/// The sending half between this node and a peer.
+/// The sending side of a connection to a peer.
 pub(super) struct Link {
     shared: Arc<Shared>,
     peer: NodeId,
     kind: LinkKind,
     address: ArcSwap<String>,
     outbox: Outbox,
-    /// The address changed or the link was closed.
+    /// Notified when the address changes or the link is closed.
     refresh: Notify,
-    /// Failed attempts in a row.
+    /// The number of consecutive failed attempts.
     failures: Mutex<u32>,
 }
 
@@ -122,7 +125,7 @@ impl Link {
         }
     }
 
-    /// Adds to `readers` whom the caller must wake then.
+    /// Queues a message. The caller must wake the wakers that this adds to `readers`.
     pub(super) fn send(
         self: &Arc<Self>,
         lane: Lane,
@@ -142,7 +145,7 @@ impl Link {
         }
     }
 
-    /// Drops what waits and ends the connection.
+    /// Drops the queued messages and closes the connection.
     pub(super) fn close(&self) {
         self.outbox.close();
         self.refresh.notify_one();
@@ -168,7 +171,7 @@ impl Link {
         }
     }
 
-    /// Connects and stays until the connection ends; an error means that it was never open.
+    /// Connects and runs until the connection ends. An error means that it was never established.
     async fn session(self: &Arc<Self>) -> Result<End, LinkError> {
         let session = self.outbox.begin();
         let mut certificates = self.shared.tls.subscribe();
@@ -192,7 +195,8 @@ impl Link {
         let end = self.wait(&mut answers, &mut certificates).await;
         self.outbox.end();
         if !matches!(end, End::Broken(_)) {
-            // What was taken is read by the peer before a newer stream may take its place.
+            // Let the peer read the messages that were already sent, before a newer stream replaces
+            // this one.
             let _ = timeout(DRAIN_TIMEOUT, answers.message()).await;
         }
         self.shared.metrics.links.dec();
@@ -269,7 +273,7 @@ impl Link {
         }
     }
 
-    /// Waits: longer each time, never in step with other nodes.
+    /// Sleeps with exponential backoff and jitter.
     async fn back_off(&self, error: &LinkError) {
         let failures = self.note_failure(error);
         tokio::select! {
@@ -278,7 +282,8 @@ impl Link {
         }
     }
 
-    /// Says what went wrong: loudly once, until the link has been open again.
+    /// Counts and logs a failure, and returns the number of consecutive failures. Only the first is
+    /// logged as a warning.
     fn note_failure(&self, error: &LinkError) -> u32 {
         let failures = {
             let mut failures = self.failures.lock();
@@ -302,7 +307,7 @@ impl Link {
     }
 }
 
-/// HTTP/2 over a stream that is connected already, for one request: it never reconnects by itself.
+/// Creates an HTTP/2 channel on a connected stream, for one request. The channel never reconnects.
 pub(super) async fn channel_over<S>(stream: S) -> Result<Channel, tonic::transport::Error>
 where
     S: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
@@ -322,7 +327,7 @@ where
         .await
 }
 
-/// What the HTTP/2 client sends: the Hello, then batches for as long as the session lasts.
+/// The request stream: the Hello, followed by batches until the session ends.
 struct Outgoing {
     hello: Option<Frame>,
     session: u64,
@@ -353,7 +358,7 @@ impl Stream for Outgoing {
     }
 }
 
-/// Between half and all of a delay that doubles with every failure.
+/// Returns a random delay between half and all of a limit that doubles with each failure.
 fn delay(failures: u32) -> Duration {
     let full = BACKOFF_MIN
         .saturating_mul(1 << failures.saturating_sub(1).min(10))

@@ -1,4 +1,4 @@
-//! Accepting connections: TCP and TLS with the certificates that are in force at that moment.
+//! Accepts TCP connections and performs the TLS handshake with the current certificates.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,17 +23,18 @@ use super::Shared;
 use super::guests::Pass;
 use super::tls::{IdentityError, identity_of};
 
-/// A client that hasn't finished its handshake by then is dropped.
+/// A client that has not finished its handshake by this time is disconnected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most handshakes at a time. Anyone can begin one and make it buffer 64 KiB, so a new one
-/// replaces the oldest.
+/// The maximum number of concurrent handshakes. Anyone can begin one and make it buffer 64 KiB, so
+/// a new one replaces the oldest.
 const HANDSHAKES_MAX: usize = 128;
-/// After an `accept` that failed, as for want of file descriptors.
+/// The delay after a failed `accept`, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections whose handshake is done and that the server hasn't picked up.
+/// The maximum number of established connections that wait for the server to pick them up.
 const READY_MAX: usize = 16;
 
-/// Who is at the other end of a connection, by its verified certificate; in each request's extensions.
+/// The remote end of a connection, identified by its verified certificate. It is stored in the
+/// extensions of each request.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub identity: Result<Arc<Identity>, IdentityError>,
@@ -48,7 +49,7 @@ pub(super) struct Accepted {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Accepts until the transport stops; at most `limit` connections at a time.
+/// Accepts connections until the transport stops. At most `limit` are open at a time.
 pub(super) fn accept(
     listener: TcpListener,
     shared: Arc<Shared>,
@@ -110,11 +111,11 @@ async fn handshake(
             };
             let chain = chain.iter().map(|one| one.clone().into_owned());
             let pass = shared.guests.admit(chain.collect());
-            // A CA that was dropped during the handshake: from here on `recheck` would see it.
+            // A CA may have been removed during the handshake. `recheck` covers any later removal.
             if !shared.tls.current().accepts(pass.chain()) {
                 return;
             }
-            // Fails only once the server is gone.
+            // This fails only if the server has stopped.
             let _ = ready
                 .send(Ok(Accepted {
                     stream,

@@ -1,4 +1,5 @@
-//! What the transport counts. Counters a lane are resolved once, so that counting costs one atomic addition.
+//! The transport's metrics. Per-lane counters are resolved once, so that counting costs one atomic
+//! addition.
 
 use std::fmt::{self, Write};
 
@@ -30,13 +31,13 @@ struct RefusalLabel {
 /// Why a message was dropped before it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {
-    /// The lane's queue is at its bound.
+    /// The lane's queue is full.
     Full,
-    /// The peer can't be reached, or the link ended with messages waiting.
+    /// The peer is unreachable, or the link ended while messages were queued.
     Unreachable,
-    /// No address is known.
+    /// The peer's address is unknown.
     NoAddress,
-    /// Above the largest message.
+    /// The message exceeds the maximum size.
     TooLarge,
 }
 
@@ -69,7 +70,7 @@ impl EncodeLabelValue for Reason {
     }
 }
 
-/// Cheap to clone; all clones count together.
+/// The transport's metrics. Clones are cheap and share their values.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     sent_messages: Family<LaneLabel, Counter>,
@@ -98,7 +99,7 @@ pub(super) struct LaneMetrics {
 }
 
 impl Metrics {
-    /// Names all of it in the node's registry.
+    /// Registers all metrics with the prefix `peer`.
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("peer");
         registry.register(
@@ -170,19 +171,19 @@ impl Metrics {
         );
     }
 
-    /// Messages dropped so far on a lane for a reason.
+    /// Returns the number of messages that were dropped on `lane` for `reason`.
     pub fn dropped(&self, lane: Lane, reason: DropReason) -> u64 {
         self.dropped
             .get_or_create(&DropLabel { lane, reason })
             .get()
     }
 
-    /// Streams refused so far for a reason.
+    /// Returns the number of streams that this node rejected for `reason`.
     pub fn refused(&self, reason: Reason) -> u64 {
         self.refused.get_or_create(&RefusalLabel { reason }).get()
     }
 
-    /// Messages sent so far on a lane.
+    /// Returns the number of messages that were sent on `lane`.
     pub fn sent(&self, lane: Lane) -> u64 {
         self.sent_messages.get_or_create(&LaneLabel { lane }).get()
     }

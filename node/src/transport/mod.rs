@@ -1,16 +1,26 @@
-//! Messages between nodes: gRPC streams over HTTP/2 and mutual TLS (DESIGN §5, §12).
+//! Messages between nodes, sent over gRPC streams with mutual TLS.
 //!
 //! ```text
-//! send(to, lane, bytes) ─► Outbox ─► Link (one connection a peer and kind) ═══► Incoming ─► Inbound::deliver
-//!      never blocks        bounded   Hello/Welcome, back-off, keep-alive         admits or refuses
+//! send(to, lane, bytes) ─► Outbox ─► Link ════════════════► Incoming ─► Inbound::deliver
+//!      never blocks        bounded   handshake, backoff,    admits or
+//!                                    keep-alive             rejects
 //! ```
-//! - Each node dials those it has something to say to: one connection for small messages (lanes `Small`, `Gossip`),
-//!   another for `Bulk`, so that a snapshot never delays a heartbeat.
-//! - Delivery is at most once. Within a lane messages arrive in the order sent; those in flight when a connection
-//!   breaks are lost, and what waits for a peer that can't be reached is dropped.
-//! - A peer speaks only for the cluster and node id in its certificate; a removed id, an older incarnation or a newer
-//!   wire version is refused with a [`Reason`].
-//! - Every queue is bounded ([`Limits`]); at the bound `send` says [`SendError::Full`].
+//!
+//! - A node dials every peer that it sends to. It uses one connection for small messages (lanes
+//!   `Small` and `Gossip`) and another for `Bulk`, so that a snapshot never delays a heartbeat.
+//! - Delivery is at most once, and in order within a lane. Messages in flight are lost when a
+//!   connection breaks, and messages for an unreachable peer are dropped.
+//! - A peer may act only as the cluster and node id in its certificate. A removed id, an older
+//!   incarnation or a newer wire version is rejected with a [`Reason`].
+//! - Every queue is bounded ([`Limits`]). When one is full, `send` returns [`SendError::Full`].
+//!
+//! Modules:
+//! - Sending: `outbox` (queues), `link` (the connection's lifecycle) and `connect` (dialing).
+//! - Receiving: `listen` (TLS handshakes), `guests` (open connections), `serve` (the gRPC service),
+//!   `sessions` (open streams) and `refusal` (rejection reasons).
+//! - `tls`: loads and reloads certificates.
+//! - `gossip`: failure detection and hints.
+//! - `metrics`: the transport's metrics.
 
 mod connect;
 mod gossip;
@@ -67,31 +77,32 @@ use serve::PeerService;
 use sessions::Sessions;
 use tls::Tls;
 
-/// The largest message.
+/// The maximum size of a message.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 20;
-/// The largest frame: one largest message with its envelope.
+/// The maximum size of a frame: the largest message and its envelope.
 const FRAME_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + 1024;
-/// HTTP/2 flow control, for a stream and for a connection: more than bandwidth times delay between regions' zones.
+/// The HTTP/2 flow-control window of a stream and of a connection. It exceeds the bandwidth-delay
+/// product between zones.
 const WINDOW_BYTES: u32 = 8 << 20;
-/// HTTP/2 frames of this size carry a small lane's batch whole.
+/// An HTTP/2 frame of this size holds a whole batch of the small lane.
 const HTTP2_FRAME_BYTES: u32 = 256 << 10;
-/// The dialling side pings each second; this one needs only to forget half-open connections.
+/// The dialing side pings every second. The server pings only to clean up half-open connections.
 const SERVER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAMS_A_CONNECTION_MAX: u32 = 256;
-/// How often the certificates' files are looked at.
+/// How often the certificate files are checked for changes.
 const CERTIFICATE_POLL: Duration = Duration::from_secs(5);
 /// How long [`Transport::shutdown`] waits for requests in flight.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Messages of different lanes don't wait for each other's order.
+/// A class of messages with its own queue. Messages are ordered only within a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Consensus and forwarded requests.
+    /// Raft messages and forwarded requests.
     Small,
-    /// Snapshots; on a connection of their own.
+    /// Snapshots, which use a separate connection.
     Bulk,
-    /// [`Gossip`]'s own.
+    /// The messages of [`Gossip`].
     Gossip,
 }
 
@@ -104,7 +115,7 @@ impl Lane {
         }
     }
 
-    /// The connection that carries the lane.
+    /// Returns the connection that carries the lane.
     pub fn link(self) -> LinkKind {
         match self {
             Lane::Small | Lane::Gossip => LinkKind::Small,
@@ -129,22 +140,22 @@ impl LinkKind {
     }
 }
 
-/// What may wait for one peer on one lane.
+/// The limits of the queue for one peer and lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneLimits {
     pub messages: usize,
     pub bytes: usize,
-    /// Messages that wait are sent together up to this many bytes.
+    /// Queued messages are batched into frames of up to this many bytes.
     pub frame_bytes: usize,
 }
 
-/// Bounds of the transport.
+/// The limits of the transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     pub small: LaneLimits,
     pub bulk: LaneLimits,
     pub gossip: LaneLimits,
-    /// Connections accepted at a time, of peers and operators together.
+    /// The maximum number of inbound connections, from peers and operators combined.
     pub connections: usize,
 }
 
@@ -171,14 +182,15 @@ impl Default for Limits {
     }
 }
 
-/// Who this node is and where it listens.
+/// The node's identity and the transport's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub cluster_id: String,
     pub node_id: NodeId,
-    /// Grows with every start of the node (DESIGN §5).
+    /// Increases with every start of the node.
     pub incarnation: u64,
-    /// The newest wire version that this build reads; also written until [`Transport::set_wire_version`].
+    /// The newest wire version that this build can read. It is also the version that is written
+    /// until [`Transport::set_wire_version`] is called.
     pub wire_version: u32,
     pub listen: SocketAddr,
     pub tls: TlsFiles,
@@ -186,43 +198,47 @@ pub struct Config {
     pub metrics: Metrics,
 }
 
-/// What the metadata say about a peer that wants to talk.
+/// Whether the metadata allows a peer to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Known and welcome, or not known yet: its certificate vouches for it.
+    /// The peer is a member, or is not in the metadata yet and is trusted for its certificate.
     Ok,
     Removed,
-    /// A younger life of the node has registered.
+    /// A newer incarnation of the node has registered.
     LowerIncarnation {
         known: u64,
     },
 }
 
-/// What happens to a connection that this node has dialled.
+/// A state change of an outbound connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     Up,
     Down,
-    /// The peer won't talk to us.
+    /// The peer rejected this node.
     Refused(Reason),
 }
 
-/// Who receives. Called from the network's threads: must return quickly, and bound or drop what it can't take.
+/// Receives messages and events from the transport. The methods run on network threads, so they
+/// must return quickly, and must bound or drop what they cannot process.
 pub trait Inbound: Send + Sync + 'static {
-    /// Messages of one lane, in the order `from` sent them; not empty ones of [`Lane::Gossip`]. They share the memory of
-    /// the frame they came in: copy what is kept for long.
+    /// Delivers messages of one lane in the order in which `from` sent them. Never called for
+    /// [`Lane::Gossip`]. The payloads share the memory of their frame, so copy any that you keep
+    /// for long.
     fn deliver(&self, from: NodeId, lane: Lane, payloads: Vec<Bytes>);
 
-    /// Whether a peer may talk; asked when it connects and at [`Transport::recheck_peers`].
+    /// Decides whether to admit a peer. Called when it connects, and by
+    /// [`Transport::recheck_peers`].
     fn peer_state(&self, from: NodeId, incarnation: u64) -> Admission;
 
-    /// A connection came, went or was refused: a hint for those who wait for an answer over it.
+    /// Reports that a connection opened, closed or was rejected. This is a hint for callers that
+    /// wait for a response.
     fn link_event(&self, peer: NodeId, kind: LinkKind, event: LinkEvent) {
         let _ = (peer, kind, event);
     }
 }
 
-/// Why a message was not taken.
+/// The reason why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     #[error("too much waits for that peer already")]
@@ -235,7 +251,7 @@ pub enum SendError {
     Closed,
 }
 
-/// Why the transport can't start.
+/// An error from starting the transport.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -247,12 +263,12 @@ pub enum StartError {
     },
 }
 
-/// What all links and sessions have in common.
+/// The state that all links and sessions share.
 pub(crate) struct Shared {
     cluster_id: String,
     node_id: NodeId,
     incarnation: u64,
-    /// Newest that is read.
+    /// The newest wire version that this node can read.
     wire_version: u32,
     written_wire_version: AtomicU32,
     limits: Limits,
@@ -260,7 +276,7 @@ pub(crate) struct Shared {
     inbound: Arc<dyn Inbound>,
     metrics: Metrics,
     lanes: [LaneMetrics; 3],
-    /// By [`DropReason`], so that frequent drops do not hide rare ones.
+    /// One log per [`DropReason`], so that frequent drops do not hide rare ones.
     drop_logs: [DropLog; 4],
     sessions: Sessions,
     guests: Arc<Guests>,
@@ -285,7 +301,8 @@ impl Shared {
         self.drop_logs[reason as usize].dropped(reason.as_str(), to, kind, payload);
     }
 
-    /// Gossip is a hint: what finds no room is dropped.
+    /// Passes messages to the gossip task. Gossip is advisory, so they are dropped if its inbox is
+    /// full.
     fn deliver_gossip(&self, from: NodeId, messages: Messages) {
         if let Some(gossip) = &*self.gossip.load() {
             for payload in messages.payload {
@@ -307,7 +324,7 @@ impl Peer {
     }
 }
 
-/// The node's voice and ear. Dropping it shuts it down without waiting.
+/// Sends messages to peers and receives theirs. Dropping it shuts it down without waiting.
 pub struct Transport {
     shared: Arc<Shared>,
     peers: ArcSwap<HashMap<NodeId, Arc<Peer>>>,
@@ -327,8 +344,8 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// Loads the certificates, listens, and serves peers and `services` (such as [`crate::admin::service`]) on one port.
-    /// Must be called within a tokio runtime, which then runs all of the transport's tasks.
+    /// Loads the certificates, and serves peers and `services` (such as [`crate::admin::service`])
+    /// on one port. Must be called within a tokio runtime, which runs all of the transport's tasks.
     pub async fn start(
         config: Config,
         inbound: Arc<dyn Inbound>,
@@ -375,12 +392,12 @@ impl Transport {
         })
     }
 
-    /// Where the node listens; tells the port when the configured one was 0.
+    /// Returns the listen address, with the actual port if the configured one was 0.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Queues a message for a peer and returns at once. `Ok` promises nothing about its arrival.
+    /// Queues a message for a peer without blocking. `Ok` does not guarantee delivery.
     pub fn send(&self, to: NodeId, lane: Lane, payload: Bytes) -> Result<(), SendError> {
         let mut readers = Vec::new();
         let sent = self.queue(to, lane, payload, &mut readers);
@@ -388,8 +405,8 @@ impl Transport {
         sent
     }
 
-    /// The same for many messages, where those that can't be sent are dropped. Links are woken once all are queued, so that what is for
-    /// one peer leaves together.
+    /// Queues several messages, and drops those that cannot be queued. Links are woken after the
+    /// last one, so that the messages for a peer are sent together.
     pub fn send_all(&self, messages: impl IntoIterator<Item = (NodeId, Lane, Bytes)>) {
         let mut readers = Vec::new();
         for (to, lane, payload) in messages {
@@ -437,8 +454,9 @@ impl Transport {
         }
     }
 
-    /// Replaces the address book: `host:port` a peer; names are resolved at each connect. Links to peers that are gone
-    /// close, those to peers that moved connect anew and keep what waits. This node's own entry is ignored.
+    /// Replaces the peers' addresses (`host:port`). Names are resolved on each connection attempt.
+    /// Links to removed peers close. Links to peers with a new address reconnect and keep their
+    /// queues. This node's own entry is ignored.
     pub fn set_peers(&self, addresses: HashMap<NodeId, String>) {
         let _changing = self.changing.lock();
         let former = self.peers.load_full();
@@ -474,13 +492,13 @@ impl Transport {
         }
     }
 
-    /// The peers in the address book.
+    /// Returns the peers whose address is known.
     pub fn peers(&self) -> Vec<NodeId> {
         self.peers.load().keys().copied().collect()
     }
 
-    /// Asks [`Inbound::peer_state`] again about all peers that are connected and ends the streams of those that are
-    /// refused now: to be called when a node was removed or a younger incarnation registered.
+    /// Calls [`Inbound::peer_state`] again for all connected peers, and ends the streams of those
+    /// that are now rejected. Call it after a node is removed or a newer incarnation registers.
     pub fn recheck_peers(&self) {
         let shared = &self.shared;
         shared.sessions.recheck(|from, incarnation| {
@@ -492,31 +510,34 @@ impl Transport {
         });
     }
 
-    /// The wire version that messages are written in from now on (that of `cluster_version`); new connections say so.
+    /// Sets the wire version in which messages are written, which follows `cluster_version`. New
+    /// connections announce it.
     pub fn set_wire_version(&self, version: u32) {
         self.shared
             .written_wire_version
             .store(version.min(self.shared.wire_version), Ordering::Relaxed);
     }
 
-    /// The certificates in force.
+    /// Returns the fingerprint of the certificates in use.
     pub fn fingerprint(&self) -> Fingerprint {
         self.shared.tls.current().fingerprint.clone()
     }
 
-    /// Reads the certificates' files now, as otherwise happens every few seconds; true if they had changed.
+    /// Reloads the certificate files now, instead of at the next poll. Returns whether they
+    /// changed.
     pub async fn reload(&self) -> Result<bool, TlsError> {
         reload(self.shared.clone()).await
     }
 
-    /// Where gossip of peers goes from now on; one receiver at a time, which drops what it has no room for.
+    /// Returns the receiver for incoming gossip, which replaces any previous one. Messages are
+    /// dropped while it is full.
     fn subscribe_gossip(&self, room: usize) -> mpsc::Receiver<(NodeId, Bytes)> {
         let (sender, receiver) = mpsc::channel(room);
         self.shared.gossip.store(Some(Arc::new(sender)));
         receiver
     }
 
-    /// Stops listening, ends all streams, and waits a little for calls in flight.
+    /// Stops listening, ends all streams, and waits briefly for calls in flight.
     pub async fn shutdown(&self) {
         self.stop();
         let server = self.server.lock().take();
@@ -561,10 +582,10 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener, services: Routes) {
     }
 }
 
-/// Follows the certificates' files. Links connect anew by themselves; when a CA is dropped, connections end that were let in
-/// by a certificate of it.
+/// Polls the certificate files for changes. After a change, links reconnect on their own. If a CA
+/// was removed, the inbound connections that depended on it are closed.
 async fn watch_certificates(shared: Arc<Shared>) {
-    // They were read a moment ago.
+    // Skip the first tick, because the files were just loaded.
     let first = tokio::time::Instant::now() + CERTIFICATE_POLL;
     let mut poll = tokio::time::interval_at(first, CERTIFICATE_POLL);
     poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -583,7 +604,8 @@ async fn watch_certificates(shared: Arc<Shared>) {
 async fn reload(shared: Arc<Shared>) -> Result<bool, TlsError> {
     let before = shared.tls.current().fingerprint.clone();
     let work = shared.clone();
-    // The closure doesn't panic and isn't aborted; at the runtime's end nobody asks any more.
+    // The closure neither panics nor is aborted. Joining fails only at runtime shutdown, when the
+    // result is unused.
     let changed = tokio::task::spawn_blocking(move || work.tls.reload())
         .await
         .unwrap_or(Ok(false));
@@ -596,7 +618,7 @@ async fn reload(shared: Arc<Shared>) -> Result<bool, TlsError> {
                 "loaded changed certificates"
             );
             shared.metrics.set_certificate(&now);
-            // A CA that is trusted besides changes nothing for who is connected.
+            // Adding a CA does not affect open connections.
             if before.cas.iter().any(|ca| !now.cas.contains(ca)) {
                 let current = shared.tls.current();
                 let ended = shared.guests.recheck(|chain| current.accepts(chain));

@@ -1,15 +1,16 @@
-//! What waits to be sent over one link: a bounded queue a lane, filled by anyone without blocking, emptied in
-//! batches by the one stream that holds the link's current session.
+//! The send queues of one link, one bounded queue per lane. Any thread can push without blocking.
+//! The stream of the link's current session takes the messages in batches.
 //!
-//! Latency: whoever pushes into an empty queue wakes the stream, right after the last message if there are several; there is
-//! no timer. Efficiency: the stream takes all that piled up since its last poll in one batch, so a busy link makes few large
-//! frames and wakes nobody.
+//! For low latency there is no timer: a sender that pushes to an empty queue wakes the stream,
+//! after its last message if it has several. For throughput, the stream takes everything that has
+//! accumulated since its last poll, so a busy link sends few large frames and needs no wakeups.
 //!
 //! ```text
 //! push ──► [lane queues] ──poll_batch(session)──► HTTP/2 stream
-//!            ▲ begin/open/end: which session may take, and since when
+//!            ▲ begin, open and end control which session may take messages
 //! ```
-//! Invariant: a message is taken at most once, and by the current session only.
+//!
+//! Invariant: a message is taken at most once, and only by the current session.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::{Lane, LaneLimits, SendError};
 
-/// One link's lanes.
+/// The queues of one link.
 #[derive(Debug)]
 pub(super) struct Outbox {
     state: Mutex<State>,
@@ -27,17 +28,17 @@ pub(super) struct Outbox {
 
 #[derive(Debug)]
 struct State {
-    /// In the order they are served; few.
+    /// The link's few lanes, in priority order.
     lanes: Vec<LaneQueue>,
     session: u64,
-    /// The session's peer has welcomed us.
+    /// Whether the peer has sent its Welcome for this session.
     open: bool,
-    /// A task looks after the link.
+    /// Whether the link has a running task.
     running: bool,
     closed: bool,
-    /// The stream that found nothing.
+    /// The waker of the stream, if its last poll found no messages.
     reader: Option<Waker>,
-    /// Batches taken so far: tells an idle link.
+    /// The number of batches taken so far, used to detect an idle link.
     taken: u64,
 }
 
@@ -49,15 +50,15 @@ struct LaneQueue {
     bytes: usize,
 }
 
-/// What [`Outbox::push`] asks of its caller.
+/// The result of [`Outbox::push`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
     Queued,
-    /// The link has no task: start one.
+    /// The link has no task, and the caller must start one.
     StartTask,
 }
 
-/// Messages of one lane in order.
+/// Messages of one lane, in order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Batch {
     pub(super) lane: Lane,
@@ -66,7 +67,7 @@ pub(super) struct Batch {
 }
 
 impl Outbox {
-    /// `lanes` are served in this order: put rare, small ones first.
+    /// Creates the queues. `lanes` is in priority order, so put lanes with little traffic first.
     pub(super) fn new(lanes: impl IntoIterator<Item = (Lane, LaneLimits)>) -> Self {
         let lanes = lanes
             .into_iter()
@@ -90,7 +91,8 @@ impl Outbox {
         }
     }
 
-    /// Queues a message. A stream that waits for one is added to `readers`, which the caller must wake.
+    /// Queues a message. If the stream is waiting, its waker is added to `readers`, and the caller
+    /// must wake it.
     pub(super) fn push(
         &self,
         lane: Lane,
@@ -118,7 +120,7 @@ impl Outbox {
         })
     }
 
-    /// Starts a session, which ends the former; nothing is taken before [`Outbox::open`].
+    /// Starts a session and ends the previous one. No messages are taken before [`Outbox::open`].
     pub(super) fn begin(&self) -> u64 {
         let mut state = self.state.lock();
         state.session += 1;
@@ -128,7 +130,7 @@ impl Outbox {
         session
     }
 
-    /// Ends the session: its stream finishes, and what waits goes to the next one.
+    /// Ends the session and its stream. Queued messages remain for the next session.
     pub(super) fn end(&self) {
         self.begin();
     }
@@ -142,7 +144,8 @@ impl Outbox {
         }
     }
 
-    /// Next messages for the stream of `session`: one lane, up to its frame size; `None` once the session is over.
+    /// Takes the next batch for `session`: messages of one lane, up to its frame size. Returns
+    /// `None` once the session has ended.
     pub(super) fn poll_batch(
         &self,
         session: u64,
@@ -166,7 +169,7 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// Removes and returns all messages that wait.
+    /// Removes and returns all queued messages.
     pub(super) fn clear(&self) -> Vec<(Lane, Bytes)> {
         let mut state = self.state.lock();
         let dropped = state.lanes.iter_mut().flat_map(|queue| {
@@ -179,12 +182,13 @@ impl Outbox {
         dropped.collect()
     }
 
-    /// Batches taken since the start.
+    /// Returns the number of batches taken so far.
     pub(super) fn taken(&self) -> u64 {
         self.state.lock().taken
     }
 
-    /// If nothing waits, notes that the link's task ends: the next push asks for another.
+    /// If the queues are empty, marks the link's task as stopped and returns `true`. The next push
+    /// then requests a new task.
     pub(super) fn rest(&self) -> bool {
         let mut state = self.state.lock();
         let empty = state.lanes.iter().all(|queue| queue.messages.is_empty());
@@ -194,7 +198,7 @@ impl Outbox {
         empty
     }
 
-    /// Refuses all further messages and ends the session, for good.
+    /// Permanently ends the session and rejects all further messages.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -227,7 +231,7 @@ impl LaneQueue {
         Ok(())
     }
 
-    /// At least one message, more while they fit a frame.
+    /// Takes at least one message, and more while they fit in a frame.
     fn take(&mut self) -> Batch {
         let mut bytes = 0;
         let fits = self

@@ -1,7 +1,9 @@
-//! Why a node refuses a peer's stream: a fixed set of reasons for programs and metrics, a sentence for people.
+//! The reasons why a node rejects a peer's stream. Each has a fixed code for programs and metrics,
+//! and a message for people.
 //!
-//! On the wire a refusal is the status `FAILED_PRECONDITION` with the sentence as its message and the reason in
-//! the metadata entry `ringkv-refusal`. A reason that this build doesn't know reads as [`Reason::Other`].
+//! On the wire, a rejection is a `FAILED_PRECONDITION` status with that message, and with the code
+//! in the metadata entry `ringkv-refusal`. A code that this build does not know is read as
+//! [`Reason::Other`].
 
 use kv_core::ids::NodeId;
 use tonic::metadata::MetadataValue;
@@ -9,7 +11,7 @@ use tonic::{Code, Status};
 
 const METADATA_KEY: &str = "ringkv-refusal";
 
-/// Why a stream was refused, with what a person needs to mend it.
+/// Why a stream was rejected, with the details that an administrator needs to fix the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -47,7 +49,7 @@ pub enum Refusal {
     Malformed(&'static str),
 }
 
-/// The reason alone; a metric label.
+/// The code of a rejection, without details. It is also a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     OtherCluster,
@@ -58,7 +60,7 @@ pub enum Reason {
     NewerWireVersion,
     OldBuild,
     Malformed,
-    /// Said by a newer build.
+    /// A code from a newer build.
     Other,
 }
 
@@ -75,7 +77,7 @@ impl Reason {
         Reason::Other,
     ];
 
-    /// As it stands in the metadata; never changed once released.
+    /// Returns the code as it appears in the gRPC metadata. Codes never change once released.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::OtherCluster => "other-cluster",
@@ -90,7 +92,7 @@ impl Reason {
         }
     }
 
-    /// Reads a refusal out of a status; `None` for any other failure.
+    /// Extracts the code from a status. Returns `None` if the status is not a rejection.
     pub fn of(status: &Status) -> Option<Reason> {
         if status.code() != Code::FailedPrecondition {
             return None;

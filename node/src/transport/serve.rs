@@ -1,7 +1,7 @@
-//! The receiving half: who may open a stream, and what becomes of its frames.
+//! The receiving side: admits the streams of peers and delivers their frames.
 //!
-//! No task of its own: the HTTP/2 server's task that would write the answer reads the frames and hands them to
-//! [`Inbound`](super::Inbound).
+//! A stream has no task of its own. The HTTP/2 server's task that polls the response also reads the
+//! frames and passes them to [`Inbound`](super::Inbound).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use super::refusal::Refusal;
 use super::sessions::Session;
 use super::{Admission, Lane, LinkKind, Shared};
 
-/// From the stream's opening to its Hello.
+/// The timeout from the opening of a stream to its Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Frames read before other streams of the connection get a turn.
+/// The number of frames to read before yielding to the connection's other streams.
 const FRAMES_A_POLL: usize = 32;
 
 pub(super) struct PeerService {
@@ -116,7 +116,7 @@ impl PeerService {
     }
 }
 
-/// What the metadata's word on a peer means for its streams.
+/// Returns the rejection that follows from `admission`, if any.
 pub(super) fn refusal_of(node: NodeId, presented: u64, admission: Admission) -> Option<Refusal> {
     match admission {
         Admission::Ok => None,
@@ -129,7 +129,7 @@ pub(super) fn refusal_of(node: NodeId, presented: u64, admission: Admission) -> 
     }
 }
 
-/// A peer may speak only for the cluster and id in its certificate.
+/// Checks that the peer claims the cluster and node id that are in its certificate.
 fn speaks_for(caller: &Caller, cluster_id: &str, claimed: NodeId) -> Result<(), Refusal> {
     let certificate = match &caller.identity {
         Ok(identity) if **identity == Identity::node(cluster_id, claimed.0) => return Ok(()),
@@ -150,7 +150,7 @@ fn speaks_for(caller: &Caller, cluster_id: &str, claimed: NodeId) -> Result<(), 
     })
 }
 
-/// Foreign text on its way into a log line or a status.
+/// Sanitizes untrusted text for a log line or a status message.
 fn printable(text: &str) -> String {
     text.chars()
         .filter(|c| c.is_ascii_graphic())
@@ -158,7 +158,7 @@ fn printable(text: &str) -> String {
         .collect()
 }
 
-/// A peer's stream: polled for an answer, it reads what the peer sends.
+/// The response stream to a peer. Polling it reads and delivers the peer's frames.
 pub(super) struct Incoming {
     shared: Arc<Shared>,
     session: Arc<Session>,

@@ -1,4 +1,4 @@
-//! The streams that peers have opened to this node: at most one a peer and link.
+//! The streams that peers have opened to this node, at most one per peer and link.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use super::LinkKind;
 use super::refusal::Refusal;
 
-/// Bounded by the peers that hold a certificate of the cluster.
+/// The open streams. The number of peers with a certificate of the cluster bounds their number.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     open: Mutex<HashMap<(NodeId, LinkKind), Arc<Session>>>,
 }
 
-/// One peer's stream; ended from outside with or without a reason.
+/// One inbound stream. Other tasks can end it, with or without a rejection.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) from: NodeId,
@@ -34,8 +34,8 @@ struct State {
 }
 
 impl Sessions {
-    /// Starts a session and ends the peer's former one, whose connection may be half dead; a younger life of the
-    /// peer is never displaced by an older one.
+    /// Starts a session and ends the peer's previous one, whose connection may be half-open. Fails
+    /// if a newer incarnation of the peer is connected.
     pub(super) fn begin(
         &self,
         from: NodeId,
@@ -68,7 +68,7 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Forgets a session whose stream is gone.
+    /// Removes a session whose stream was dropped.
     pub(super) fn forget(&self, session: &Arc<Session>) {
         let mut open = self.open.lock();
         let key = (session.from, session.kind);
@@ -80,7 +80,7 @@ impl Sessions {
         }
     }
 
-    /// Ends those sessions for which there is a refusal now.
+    /// Ends the sessions for which the closure returns a rejection.
     pub(super) fn recheck(&self, refusal: impl Fn(NodeId, u64) -> Option<Refusal>) {
         let sessions: Vec<_> = self.open.lock().values().cloned().collect();
         for session in sessions {
@@ -90,7 +90,7 @@ impl Sessions {
         }
     }
 
-    /// Ends all of them; peers that may come back do so by themselves.
+    /// Ends all sessions. Peers reconnect on their own if they can.
     pub(super) fn end_all(&self) {
         let sessions: Vec<_> = self.open.lock().values().cloned().collect();
         for session in sessions {
@@ -109,11 +109,12 @@ impl Session {
         }
     }
 
-    /// Ready once the session was ended, with the reason if there is one.
+    /// Ready once the session has been ended, with the rejection if there is one.
     pub(super) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<Option<Refusal>> {
         if !self.ended.load(Ordering::Acquire) {
             let mut state = self.state.lock();
-            // `end` sets the flag under this lock, so that it can't pass unseen between the look and the waker.
+            // `end` sets the flag under this lock, so it cannot run between this check and storing
+            // the waker.
             if !self.ended.load(Ordering::Acquire) {
                 match &mut state.reader {
                     Some(reader) => reader.clone_from(context.waker()),

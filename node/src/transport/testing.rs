@@ -1,4 +1,4 @@
-//! Certificates and nodes for tests of whatever stands on the transport.
+//! Certificates and nodes for tests that use the transport.
 
 use std::collections::HashMap;
 use std::fs;
@@ -23,10 +23,10 @@ use super::{
 
 pub(crate) const CLUSTER: &str = "test-cluster";
 pub(crate) const WIRE_VERSION: u32 = 3;
-/// Far more than anything here takes, on a busy machine too.
+/// A timeout far above the duration of any step, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A CA.
+/// A certificate authority.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
@@ -45,12 +45,12 @@ impl Authority {
         self.issuer.pem()
     }
 
-    /// A certificate and its key, in PEM.
+    /// Returns a certificate and its key, in PEM.
     pub(crate) fn issue(&self, identity: &Identity) -> (String, String) {
         self.issue_from(identity, Duration::ZERO)
     }
 
-    /// One that holds from so long after the beginning of 1970 on.
+    /// Like `issue`, but the certificate becomes valid `begin` after the Unix epoch.
     pub(crate) fn issue_from(&self, identity: &Identity, begin: Duration) -> (String, String) {
         let mut params = CertificateParams::new([TLS_SERVER_NAME, "localhost"].map(String::from))
             .expect("names");
@@ -63,7 +63,7 @@ impl Authority {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// Writes `ca.pem`, `cert.pem` and `key.pem` into `dir`, trusting this CA alone.
+    /// Writes `ca.pem`, `cert.pem` and `key.pem` to `dir`. Only this CA is trusted.
     pub(crate) fn write(&self, dir: &Path, identity: &Identity) -> TlsFiles {
         let files = TlsFiles {
             ca: dir.join("ca.pem"),
@@ -78,7 +78,7 @@ impl Authority {
     }
 }
 
-/// Remembers what a node was told.
+/// Records the messages and link events that a node receives.
 pub(crate) struct Recorder {
     sender: mpsc::UnboundedSender<(NodeId, Lane, Bytes)>,
     pub(crate) states: Mutex<HashMap<NodeId, Admission>>,
@@ -88,7 +88,7 @@ pub(crate) struct Recorder {
 impl Inbound for Recorder {
     fn deliver(&self, from: NodeId, lane: Lane, payloads: Vec<Bytes>) {
         for payload in payloads {
-            // The test may be over.
+            // The test may have finished.
             let _ = self.sender.send((from, lane, payload));
         }
     }
@@ -106,7 +106,7 @@ impl Inbound for Recorder {
     }
 }
 
-/// A transport with its files.
+/// A transport with its certificate files.
 pub(crate) struct TestNode {
     pub(crate) id: NodeId,
     pub(crate) transport: Arc<Transport>,
@@ -171,7 +171,7 @@ impl TestNode {
         self.transport.local_addr().to_string()
     }
 
-    /// The next message, or a failed test.
+    /// Returns the next message. Panics at the deadline.
     pub(crate) async fn next(&mut self) -> (NodeId, Lane, Bytes) {
         timeout(DEADLINE, self.received.recv())
             .await
@@ -188,7 +188,7 @@ impl TestNode {
     }
 }
 
-/// Tells each node the others' addresses.
+/// Gives each node the addresses of the others.
 pub(crate) fn introduce(nodes: &[&TestNode]) {
     for node in nodes {
         node.transport
@@ -196,12 +196,12 @@ pub(crate) fn introduce(nodes: &[&TestNode]) {
     }
 }
 
-/// Waits for a condition; fails the test with `what` at the deadline.
+/// Waits for a condition. Panics with `what` at the deadline.
 pub(crate) async fn eventually(what: &str, condition: impl FnMut() -> bool) {
     within(DEADLINE, what, condition).await;
 }
 
-/// Waits for a condition that may take its time; fails the test with `what` after `patience`.
+/// Waits for a condition. Panics with `what` after `limit`.
 pub(crate) async fn within(patience: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + patience;
     let mut poll = interval(Duration::from_millis(5));

@@ -1,10 +1,12 @@
-//! The node's certificates: read from files, watched, swapped without a restart.
+//! Loads the node's certificates from files, and replaces them without a restart.
 //!
-//! TLS 1.3 only, both sides authenticated by the cluster's CA. Session resumption is off: a resumed session would
-//! outlive the CA that vouched for it, and connections between nodes are few and long.
+//! Only TLS 1.3 is used, and the cluster's CA authenticates both sides. Session resumption is
+//! disabled, because a resumed session could outlive the trust in its CA, and connections between
+//! nodes are few and long-lived.
 //!
-//! Invariant: what is loaded always belongs together (key and certificate match, the certificate names this node)
-//! — files that don't, such as a half-written rotation, leave the former set in force and are tried again.
+//! Invariant: the loaded set is always consistent. The key matches the certificate, and the
+//! certificate identifies this node. If the files are inconsistent, as in a partially written
+//! rotation, the previous set stays in use and loading is retried.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,20 +26,20 @@ use tokio::sync::watch;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 const ALPN: &[u8] = b"h2";
-/// A PEM file above this is no certificate.
+/// The maximum size of a PEM file.
 const PEM_BYTES_MAX: usize = 1 << 20;
 
-/// Where the PEM files lie.
+/// The paths of the PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The trusted CAs: one, or two in a rotation.
+    /// The trusted CAs: one, or two during a rotation.
     pub ca: PathBuf,
-    /// This node's certificate, then any intermediates.
+    /// This node's certificate, followed by any intermediates.
     pub cert: PathBuf,
     pub key: PathBuf,
 }
 
-/// What is loaded, for status and metrics.
+/// Identifies the loaded certificates, for the status and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     /// SHA-256 of the leaf certificate (DER), in hex.
@@ -46,13 +48,14 @@ pub struct Fingerprint {
     pub ca: String,
     /// SHA-256 of each CA certificate (DER), in hex.
     pub cas: Vec<String>,
-    /// The one among `cas` that vouches for the leaf certificate; empty if none does, as for one that has expired.
+    /// The entry of `cas` that issued the leaf certificate. Empty if no CA verifies it, as when it
+    /// has expired.
     pub issuer: String,
-    /// When the leaf certificate expires, in seconds since 1970.
+    /// When the leaf certificate expires, in seconds since the Unix epoch.
     pub expires_unix_seconds: i64,
 }
 
-/// Why certificates can't be used. A running node keeps the former ones.
+/// An error from loading certificates. A running node keeps its previous ones.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("can't read {}", path.display())]
@@ -93,7 +96,7 @@ pub enum TlsError {
     },
 }
 
-/// Why a certificate speaks for nobody.
+/// The reason why a certificate has no valid identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     #[error("no certificate was presented")]
@@ -108,7 +111,7 @@ pub enum IdentityError {
     Invalid(#[from] InvalidIdentity),
 }
 
-/// The identity in the URI SAN of a certificate that TLS has verified.
+/// Returns the identity in the URI SAN of a certificate that TLS has verified.
 pub fn identity_of(certificate: Option<&CertificateDer<'_>>) -> Result<Identity, IdentityError> {
     let certificate = parse(certificate.ok_or(IdentityError::Missing)?)?;
     let names = certificate
@@ -140,18 +143,18 @@ pub(super) struct Loaded {
     pub(super) client: Arc<ClientConfig>,
     pub(super) fingerprint: Fingerprint,
     verifier: Arc<dyn ClientCertVerifier>,
-    /// Of the files' bytes: tells whether they changed.
+    /// A digest of the files' contents, used to detect changes.
     digest: [u8; 32],
 }
 
 impl Loaded {
-    /// Whether who shows these certificates, the leaf first, is trusted now.
+    /// Returns whether a certificate chain, leaf first, is currently trusted.
     pub(super) fn accepts(&self, chain: &[CertificateDer<'_>]) -> bool {
         vouches(&self.verifier, chain)
     }
 }
 
-/// The set in force, and the files that it came from.
+/// The certificates in use, and the files that they came from.
 pub(super) struct Tls {
     files: TlsFiles,
     expected: Identity,
@@ -184,12 +187,14 @@ impl Tls {
         self.loaded.load_full()
     }
 
-    /// Reads the files again; true if other certificates are in force now. Blocks on the disk.
+    /// Reads the files again, and returns whether the certificates in use changed. Blocks on the
+    /// disk.
     pub(super) fn reload(&self) -> Result<bool, TlsError> {
         let texts = Texts::read(&self.files)?;
         let current = self.current();
         let is_same = texts.digest() == current.digest;
-        // One that nobody vouched for may be good by now: the clock was wrong when it was loaded.
+        // An untrusted certificate is verified again, because the clock may have been wrong when it
+        // was loaded.
         if is_same && !current.fingerprint.issuer.is_empty() {
             return Ok(false);
         }
@@ -197,7 +202,8 @@ impl Tls {
         if is_same && loaded.fingerprint.issuer.is_empty() {
             return Ok(false);
         }
-        // Only here: a node that starts has nothing better, and serves its clients whatever its peers think of it.
+        // Only a reload rejects an untrusted certificate. A starting node has no alternative, and
+        // serves its clients even if its peers reject it.
         if loaded.fingerprint.issuer.is_empty() {
             return Err(TlsError::NotTrusted {
                 cert: self.files.cert.clone(),
@@ -210,13 +216,13 @@ impl Tls {
         Ok(true)
     }
 
-    /// Wakes at each change.
+    /// Returns a receiver that is notified of each change.
     pub(super) fn subscribe(&self) -> watch::Receiver<Fingerprint> {
         self.changes.subscribe()
     }
 }
 
-/// The three files' bytes.
+/// The contents of the three files.
 struct Texts {
     ca: Vec<u8>,
     cert: Vec<u8>,
@@ -355,7 +361,7 @@ fn vouches(verifier: &Arc<dyn ClientCertVerifier>, chain: &[CertificateDer<'_>])
     })
 }
 
-/// Whether this CA alone would do.
+/// Returns whether `chain` is valid with `ca` as the only trusted root.
 fn is_issued_by(
     provider: &Arc<CryptoProvider>,
     ca: &CertificateDer<'_>,

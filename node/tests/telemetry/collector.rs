@@ -1,4 +1,4 @@
-//! A collector of OpenTelemetry in this process.
+//! An in-process OpenTelemetry collector.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
-/// A span, as far as the tests look.
+/// The fields of a span that the tests check.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub name: String,
@@ -87,7 +87,7 @@ impl Collector {
         format!("http://{}", self.address)
     }
 
-    /// The span of this name, once it is there.
+    /// Waits for a span with this name and returns it.
     pub async fn span(&self, name: &str) -> Seen {
         let mut spans = self.spans.subscribe();
         let found = spans.wait_for(|all| all.iter().any(|span| span.name == name));

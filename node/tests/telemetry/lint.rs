@@ -1,4 +1,5 @@
-//! The rules of `promtool check metrics` and of Prometheus' "Metric and label naming", over an OpenMetrics text.
+//! Checks OpenMetrics text against the rules of `promtool check metrics` and of the Prometheus
+//! guide "Metric and label naming".
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ const NOT_BASE: [&str; 20] = [
     "permille",
 ];
 
-/// What is wrong, a sentence each.
+/// Returns one message per violation.
 pub fn lint(text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let mut types = BTreeMap::new();
@@ -78,7 +79,8 @@ fn name_problems(name: &str, kind: &str) -> Vec<String> {
         problems.push(format!("{name}: {unit} is no base unit"));
     }
     for suffix in ["_total", "_count", "_sum", "_bucket", "_info"] {
-        // The encoder adds `_total` to samples; in the family's name it would be there twice.
+        // The encoder appends `_total` to samples, so it would be doubled if the family name had
+        // it.
         if name.ends_with(suffix) {
             problems.push(format!("{name} must not end in {suffix}"));
         }
@@ -95,7 +97,7 @@ fn name_problems(name: &str, kind: &str) -> Vec<String> {
     problems
 }
 
-/// A sample belongs to a family, and a counter's ends in `_total`.
+/// Checks that a sample belongs to a family, and that a counter's name ends in `_total`.
 fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<String>) {
     let name = line.split(['{', ' ']).next().unwrap_or_default();
     let family = |suffix: &str| {

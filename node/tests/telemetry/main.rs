@@ -1,4 +1,4 @@
-//! What a running node tells: metrics whose names follow Prometheus' practice, and traces at a collector.
+//! Tests that a running node follows the Prometheus naming conventions and exports traces.
 
 mod collector;
 mod lint;
@@ -26,7 +26,7 @@ async fn node() -> Node {
     Node::dev(config).await.expect("a node")
 }
 
-/// Sends one request; answers all that comes back.
+/// Sends one request and returns the raw response.
 async fn send(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("connects");
     stream.write_all(request.as_bytes()).await.expect("writes");
@@ -87,7 +87,7 @@ async fn a_request_becomes_a_span_at_the_collector() {
     let collector = collector::Collector::start().await;
     kv_node::telemetry::export_traces(&collector.endpoint(), "dev").expect("an endpoint");
     let node = node().await;
-    // The other test of this process is traced too: it asks for other things.
+    // The other test in this process is also traced, so this test uses a different operation.
     let parent = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n";
     let answer = call(
         node.dynamo,

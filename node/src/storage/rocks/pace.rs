@@ -1,13 +1,15 @@
-//! Compactions take the processor in small pieces, and the more of it the further they are behind.
+//! Limits the CPU usage of compactions, and relaxes the limit as their backlog grows.
 //!
-//! ```text
-//!   flush ─► backlog: files of level 0, bytes to compact ─► rest (0 to 5) ─► a compaction works for a slice, and sleeps for `rest` slices
-//! ```
-//! Left alone each takes a whole core for seconds, and those seconds are the requests' tail. A lower priority is no help under a limit of CPU time,
-//! as a container's: what a compaction uses up stops all threads. RocksDB's rate limiter counts compressed bytes, of which nobody knows beforehand
-//! what they cost. The idea is that of ScyllaDB's backlog controller.
+//! A compaction works for one time slice and then sleeps for 0 to 5 slices. After each flush, that
+//! number is computed from the level 0 files and the pending compaction bytes. The idea comes from
+//! ScyllaDB's backlog controller.
 //!
-//! Invariant: compactions don't rest at all before RocksDB would slow writers down (20 files, 64 GiB).
+//! An unpaced compaction uses a whole core for seconds, which dominates the tail latency of
+//! requests. A lower thread priority does not help under a container's CPU quota, because all
+//! threads stop once a compaction has used up the quota. RocksDB's rate limiter counts compressed
+//! bytes, whose CPU cost is not known in advance.
+//!
+//! Invariant: compactions stop sleeping before RocksDB would slow down writers (20 files, 64 GiB).
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -22,22 +24,24 @@ use rocksdb::properties::{ESTIMATE_PENDING_COMPACTION_BYTES, PropName, num_files
 use super::{Db, family};
 
 const NAME: &CStr = c"ringkv.pace";
-/// So long a request waits at most for the processor that a compaction has.
+/// The longest that a request waits for a core that a compaction is using.
 const SLICE: Duration = Duration::from_micros(250);
 const REST_MAX: u64 = 5;
-/// Files of level 0 from which on there is no rest; a compaction begins at eight.
+/// The number of level 0 files at which compactions stop sleeping. A compaction starts at eight.
 const FILES_MAX: u64 = 16;
-/// So many bytes that wait to be compacted take a slice off the rest.
+/// Each multiple of this in pending compaction bytes shortens the sleep by one slice.
 const BYTES_A_SLICE: u64 = 512 << 20;
-/// Between two looks at the clock.
+/// The number of rows between two reads of the clock.
 const ROWS_A_LOOK: u32 = 16;
 
-/// Slices that the compactions of an engine rest for after each one of work; none before its first flush.
+/// The number of slices for which an engine's compactions sleep after each slice of work. It is
+/// zero until the first flush.
 #[derive(Clone, Debug, Default)]
 pub struct Pace(Arc<AtomicU32>);
 
 impl Pace {
-    /// Looks at the backlog, which grows by flushes and ingests alone. One that can't be told counts as endless.
+    /// Recomputes the pace from the backlog, which grows only through flushes and ingests. A
+    /// backlog that cannot be read counts as infinite.
     pub fn follow(&self, db: &Db) {
         let most = |property: &PropName| {
             let of = |keyspace| db.property_int_value_cf(family(db, keyspace), property);
@@ -61,7 +65,8 @@ fn rest(files: u64, bytes: u64) -> u32 {
     FILES_MAX.saturating_sub(files).min(by_bytes) as u32
 }
 
-/// One compaction. A filter is all that RocksDB calls in the middle of one; this one keeps every row.
+/// Paces one compaction. A filter is the only callback that RocksDB invokes during a compaction.
+/// This one keeps every row.
 pub struct Paced {
     pace: Pace,
     rows: u32,
@@ -87,7 +92,7 @@ impl CompactionFilterFactory for Pace {
 impl CompactionFilter for Paced {
     fn filter(&mut self, _: u32, _: &[u8], _: &[u8]) -> Decision {
         self.rows = (self.rows + 1) % ROWS_A_LOOK;
-        // One that took longer has mostly waited for the disk, and owes no more for that.
+        // A slice that took longer has mostly waited for the disk, so it does not sleep longer.
         if self.rows == 0 && self.rested_at.elapsed() >= SLICE {
             std::thread::sleep(SLICE * self.pace.rest());
             self.rested_at = Instant::now();

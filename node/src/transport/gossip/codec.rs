@@ -1,12 +1,13 @@
-//! `chitchat`'s wire format, by way of its own UDP socket.
+//! Encodes and decodes `chitchat` messages by passing them through the library's UDP socket.
 //!
-//! The library keeps its encoding private: `ChitchatEnvelope` can be turned into bytes and back only inside its
-//! `UdpSocket`. So one such socket on loopback talks to a plain one here, both in this process: what the library writes is
-//! read here and goes through the authenticated channel, and the other way round. Gossip is a few messages a second,
-//! so two more system calls for each don't matter.
+//! The library's encoding is private: only its `UdpSocket` converts between `ChitchatEnvelope` and
+//! bytes. This module therefore connects such a socket to a plain one over loopback, within the
+//! process, and relays between the plain socket and the authenticated transport. Gossip sends a few
+//! messages per second, so two extra system calls per message do not matter.
 //!
-//! Invariant: nothing from outside is decoded. Our socket is connected, so the kernel drops what others send to it; on
-//! the library's socket a datagram counts only if it comes from ours.
+//! Invariant: no datagram from outside is accepted. The plain socket is connected, so the kernel
+//! drops datagrams from other senders. On the library's socket, only datagrams from the plain
+//! socket count.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,9 +18,10 @@ use chitchat::ChitchatEnvelope;
 use chitchat::transport::{Socket as _, UdpSocket};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The largest UDP payload, which the library keeps to.
+/// The maximum UDP payload, which the library does not exceed.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
-/// Loopback delivers at once; a datagram that isn't there by then was dropped by the kernel or is malformed.
+/// Loopback delivery is immediate. A datagram that has not arrived by this time is malformed or was
+/// dropped by the kernel.
 pub(super) const PATIENCE: Duration = Duration::from_millis(200);
 
 pub(super) struct Codec {
@@ -48,7 +50,8 @@ impl Codec {
     }
 
     pub(super) async fn encode(&mut self, envelope: ChitchatEnvelope) -> anyhow::Result<Bytes> {
-        // What an earlier call gave up on must not be taken for this message.
+        // Discard datagrams of earlier calls that timed out, so that they are not mistaken for this
+        // message.
         while self.ours.try_recv(&mut self.buffer).is_ok() {}
         self.library.send(self.ours_addr, envelope).await?;
         let len = timeout(PATIENCE, self.ours.recv(&mut self.buffer))
@@ -57,11 +60,12 @@ impl Codec {
         Ok(Bytes::copy_from_slice(&self.buffer[..len]))
     }
 
-    /// Puts a peer's bytes before the library; [`Codec::finish_decode`] has the outcome.
+    /// Passes a peer's bytes to the library. [`Codec::finish_decode`] returns the result.
     pub(super) fn begin_decode(&mut self, payload: &[u8]) -> io::Result<()> {
         match self.ours.try_send(payload) {
             Ok(_) => Ok(()),
-            // Too large, or no room: dropped, as finish_decode will find.
+            // The message is too large or the socket's buffer is full. `finish_decode` will time
+            // out.
             Err(error)
                 if error.kind() == io::ErrorKind::WouldBlock
                     || payload.len() > DATAGRAM_BYTES_MAX =>
@@ -73,8 +77,8 @@ impl Codec {
         }
     }
 
-    /// The message and its size; `None` if there is none by the deadline, as it was malformed. May be cancelled and
-    /// called again.
+    /// Returns the decoded message and its size, or `None` at the deadline if the message was
+    /// malformed. It is safe to cancel this and call it again.
     pub(super) async fn finish_decode(
         &mut self,
         deadline: Instant,

@@ -1,4 +1,4 @@
-//! Certificates change under a running node, as in DESIGN §9: trust both, reissue, drop the old.
+//! Tests certificate rotation on a running node: trust both CAs, reissue, and remove the old CA.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::transport::testing::{Authority, CLUSTER, TestNode, eventually, introd
 use crate::transport::tls::{Tls, TlsError};
 use crate::transport::{DropReason, Lane, LinkEvent};
 
-/// Sends until one more message has come through.
+/// Sends messages until a new one arrives.
 async fn talk(from: &TestNode, to: &mut TestNode) {
     while to.received.try_recv().is_ok() {}
     eventually("a message comes through", || {
@@ -63,7 +63,7 @@ async fn a_ca_is_replaced_without_a_restart() {
     assert_eq!(second.certificate, first.certificate);
     talk(&a, &mut b).await;
 
-    // Half way through: one has a new certificate, the other not.
+    // Halfway through the rotation, only one node has a new certificate.
     reissue(&a, &new);
     assert!(reload(&a).await);
     let third = a.transport.fingerprint();
@@ -85,7 +85,7 @@ async fn a_ca_is_replaced_without_a_restart() {
     talk(&a, &mut b).await;
     talk(&b, &mut a).await;
 
-    // Who missed it all is out.
+    // A node that missed the whole rotation cannot connect.
     let late = TestNode::start(&old, 3).await;
     late.transport.set_peers([(a.id, a.address())].into());
     late.transport
@@ -103,7 +103,7 @@ async fn certificates_that_do_not_fit_leave_the_former_in_force() {
     let node = TestNode::start(&authority, 1).await;
     let before = node.transport.fingerprint();
 
-    // Half of a rotation is on the disk: the new certificate with the old key.
+    // A partially written rotation: the new certificate with the old key.
     let (certificate, key) = authority.issue(&Identity::node(CLUSTER, 1));
     fs::write(node.dir.path().join("cert.pem"), certificate).expect("writes");
     assert!(matches!(
@@ -132,7 +132,7 @@ async fn what_only_a_dropped_ca_vouched_for_ends() {
     assert!(reload(&b).await);
     assert!(!a.saw(LinkEvent::Down), "one more CA ends nothing");
 
-    // The peer has missed the change: its connection is ended, and it can't come back.
+    // The peer missed the rotation. Its connection is closed, and it cannot reconnect.
     trust(&b, &[&new]);
     assert!(reload(&b).await);
     assert_ne!(b.transport.fingerprint(), before);
@@ -175,7 +175,7 @@ async fn a_certificate_that_only_a_wrong_clock_spoke_against_counts_once_the_clo
         Identity::node(CLUSTER, 1),
     );
     let files = authority.write(dir.path(), &own);
-    // To a clock that is behind, a certificate of today is one of the future.
+    // With a clock that is behind, a newly issued certificate is not valid yet.
     let begin = UNIX_EPOCH.elapsed().expect("after 1970") + Duration::from_secs(3);
     let (certificate, key) = authority.issue_from(&own, begin);
     fs::write(&files.cert, certificate).expect("writes");
@@ -218,7 +218,7 @@ fn each_mistake_in_the_files_has_its_own_error() {
         load(&|dir| fs::write(dir.join("ca.pem"), vec![b'x'; 2 << 20]).expect("writes")),
         Err(TlsError::TooLarge { .. })
     ));
-    // The CA's own certificate names no node.
+    // The CA's own certificate has no node identity.
     assert!(matches!(
         load(&|dir| fs::write(dir.join("cert.pem"), authority.pem()).expect("writes")),
         Err(TlsError::Identity { .. })

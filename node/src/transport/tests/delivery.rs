@@ -1,4 +1,4 @@
-//! What is sent arrives, in order, until it can't; and then nothing piles up.
+//! Tests that messages arrive in order, and that queues stay bounded when they cannot be delivered.
 
 use std::collections::HashMap;
 
@@ -68,7 +68,7 @@ async fn messages_that_are_sent_together_each_find_their_peer() {
         TestNode::start(&authority, 3).await,
     ];
     introduce(&[&a, &others[0], &others[1]]);
-    // To nobody that is known, too, which keeps none of the others.
+    // Every third message is for an unknown node, which must not affect the others.
     for first in [0, 100] {
         let message = |i| (NodeId(2 + i % 3), Lane::Small, numbered(i));
         a.transport.send_all((first..first + 100).map(message));
@@ -126,7 +126,7 @@ async fn what_waits_for_a_deaf_peer_is_bounded_and_then_dropped() {
         Routes::default(),
     )
     .await;
-    // Connects, but says nothing.
+    // This peer accepts TCP connections but never responds.
     let deaf = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     a.transport.set_peers(HashMap::from([(
         NodeId(2),

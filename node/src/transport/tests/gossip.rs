@@ -1,4 +1,5 @@
-//! Gossip spreads hints and suspicion over the transport, survives nonsense, and does nothing when it is off.
+//! Tests that gossip spreads hints, detects failures, ignores malformed messages and tolerates
+//! peers without gossip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use kv_core::ids::NodeId;
 use crate::transport::testing::{Authority, CLUSTER, TestNode, introduce, within};
 use crate::transport::{Gossip, GossipConfig, Hint, Lane};
 
-/// A failure detector learns what a slow beat is: on a busy machine that takes its time.
+/// The failure detector adapts to slow heartbeats, so detection can take long on a busy machine.
 const SLOW: Duration = Duration::from_secs(120);
 
 async fn gossip(node: &TestNode) -> Gossip {
@@ -46,7 +47,8 @@ async fn hints_spread_and_a_silent_node_is_suspected_until_it_speaks_again() {
             .all(|gossip| gossip.hint(c.id, Hint::Load).as_deref() == Some("17"))
     })
     .await;
-    // Its load may come by way of others, and before it was heard twice: who was never found alive can't fall silent.
+    // The hint may arrive through another node, before node 3 is seen alive. Only a node that was
+    // seen alive can be suspected.
     within(SLOW, "all are alive", || {
         let all_alive = |gossip: &Gossip, others: [NodeId; 2]| {
             gossip.suspects().is_empty() && others.iter().all(|node| gossip.was_heard(*node))
@@ -108,7 +110,7 @@ async fn whoever_was_never_heard_is_not_suspected() {
     introduce(&[&a, &b]);
     let at_a = gossip(&a).await;
     at_a.publish(Hint::Load, "1");
-    // Node 2 hears node 1's greetings, but has no gossip of its own.
+    // Node 2 receives the gossip of node 1, but does not run gossip itself.
     within(SLOW, "node 1 greets", || a.metrics.sent(Lane::Gossip) > 5).await;
     assert!(at_a.suspects().is_empty());
     assert_eq!(at_a.hint(b.id, Hint::Load), None);

@@ -1,4 +1,4 @@
-//! The transport over loopback sockets, with certificates of its own making.
+//! Tests the transport over loopback sockets, with generated certificates.
 
 mod certificates;
 mod delivery;

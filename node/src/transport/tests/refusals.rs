@@ -1,4 +1,5 @@
-//! Each reason to refuse a peer, by a hand-made Hello; and what a refused node learns.
+//! Tests each reason for rejecting a peer with a handcrafted Hello, and what the rejected node is
+//! told.
 
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ fn client_of(authority: &Authority, identity: Identity) -> Arc<ClientConfig> {
         .clone()
 }
 
-/// Sends the frames and returns the first answer, then what comes after it.
+/// Sends `frames`, and returns the first response frame and the rest of the stream.
 async fn open(
     server: &TestNode,
     client: Arc<ClientConfig>,
@@ -267,7 +268,7 @@ async fn a_node_that_is_removed_loses_its_streams_and_learns_why() {
         a.saw(LinkEvent::Refused(Reason::Removed))
     })
     .await;
-    // Whatever it says from now on, it is not heard.
+    // None of its later messages are delivered.
     let refused = b.metrics.refused(Reason::Removed);
     eventually("it is refused again", || {
         a.transport

@@ -1,4 +1,5 @@
-//! What a message costs; run by hand: `cargo test -p kv-node --release -- --ignored --nocapture transport_costs`.
+//! Measures the cost of a message. Run it manually:
+//! `cargo test -p kv-node --release -- --ignored --nocapture transport_costs`.
 
 use std::time::{Duration, Instant};
 
