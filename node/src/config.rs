@@ -96,7 +96,7 @@ impl std::fmt::Debug for AccessKey {
 impl AccessKey {
     /// Returns whether the account is 12 digits, as in AWS. It appears in table ARNs, which some
     /// clients validate.
-    fn has_usual_account(&self) -> bool {
+    fn has_aws_style_account(&self) -> bool {
         self.account.len() == 12 && self.account.bytes().all(|byte| byte.is_ascii_digit())
     }
 }
@@ -144,19 +144,19 @@ impl NodeConfig {
             })
         };
         if config.node_id == 0 {
-            return invalid("nodeId: ids count from 1");
+            return invalid("nodeId: must be at least 1");
         }
         if !config.seeds.iter().any(|seed| seed.id != config.node_id) && config.seeds.len() > 1 {
-            return invalid("seeds: every node of the cluster is named once");
+            return invalid("seeds: must list each node of the cluster once");
         }
         // This is only a warning. Tables are looked up by account, so an account with tables must
         // keep its name.
         let keys = config.auth.access_keys.iter();
-        for key in keys.filter(|key| !key.has_usual_account()) {
+        for key in keys.filter(|key| !key.has_aws_style_account()) {
             tracing::warn!(
                 key = key.id,
                 account = key.account,
-                "some clients (the Kinesis adapter) refuse ARNs whose account is not 12 digits: give the key another one, unless this one has tables"
+                "some clients (the Kinesis adapter) reject ARNs whose account is not 12 digits: change the key's account, unless it already has tables"
             );
         }
         Ok(config)
@@ -168,8 +168,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accounts_are_12_digits_to_clients() {
-        for (account, is_usual) in [
+    fn recognizes_aws_style_accounts() {
+        for (account, expected) in [
             (&*default_account(), true),
             ("123456789012", true),
             ("12345678901", false),
@@ -180,7 +180,7 @@ mod tests {
                 secret: "secret".into(),
                 account: account.into(),
             };
-            assert_eq!(key.has_usual_account(), is_usual, "{account}");
+            assert_eq!(key.has_aws_style_account(), expected, "{account}");
         }
     }
 }

@@ -82,29 +82,29 @@ impl ExitStatus {
     pub fn advice(self) -> &'static str {
         match self {
             ExitStatus::Ok => "Nothing needs to be done.",
-            ExitStatus::Usage => "Run `kv-node --help` and mend the command line.",
+            ExitStatus::Usage => "Run `kv-node --help` and fix the command line.",
             ExitStatus::Corrupt => {
-                "Replace the node by one with a new id and an empty disk; its data is rebuilt from its peers."
+                "Replace the node with one that has a new id and an empty disk; its data is rebuilt from its peers."
             }
             ExitStatus::Address => {
-                "Stop the program that holds the address, or choose another one with --listen (port 0 takes a free one)."
+                "Stop the program that holds the address, or choose another one with --listen (port 0 selects a free port)."
             }
             ExitStatus::InUse => {
                 "Stop the kv-node that runs on this data directory, or choose another one with --data-dir."
             }
             ExitStatus::Internal => {
-                "This is a bug: please report it with the log's last lines; starting again is safe."
+                "This is a bug: please report it with the last lines of the log; it is safe to restart the node."
             }
             ExitStatus::System => {
                 "Raise the limits of the process (open files, threads, memory) and start it again."
             }
             ExitStatus::CantCreate => {
-                "Give this user the right to write to the data directory, or choose another one with --data-dir."
+                "Give this user write permission for the data directory, or choose another one with --data-dir."
             }
             ExitStatus::Io => {
-                "Check the disk and the kernel's log; if the disk is failing, replace the node by one with a new id."
+                "Check the disk and the kernel's log; if the disk is failing, replace the node with one that has a new id."
             }
-            ExitStatus::Temporary => "Start it again in a while.",
+            ExitStatus::Temporary => "Restart the node later.",
             ExitStatus::WrongIdentity => {
                 "Start it with the disk, certificate and build that belong together, or with an empty disk under a new node id."
             }
@@ -112,7 +112,7 @@ impl ExitStatus {
                 "Free space on the data directory's disk or enlarge it, then start the node again."
             }
             ExitStatus::Config => {
-                "Mend the configuration or certificate that is named above and start the node again."
+                "Fix the configuration or certificate that is named above and start the node again."
             }
         }
     }
@@ -137,7 +137,7 @@ impl ExitStatus {
     }
 
     /// Returns the status for an I/O error in the data directory.
-    pub fn of_io(error: &io::Error) -> Self {
+    pub fn for_io_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ExitStatus::DiskFull,
             io::ErrorKind::PermissionDenied
@@ -150,7 +150,7 @@ impl ExitStatus {
     }
 
     /// Returns the status for an error from binding a listener.
-    pub fn of_listen(error: &io::Error) -> Self {
+    pub fn for_listen_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::AddrInUse
             | io::ErrorKind::AddrNotAvailable
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_status_has_its_own_number_and_one_sentence() {
+    fn every_status_has_a_unique_code_and_one_sentence_of_advice() {
         let codes: HashSet<u8> = ExitStatus::ALL.iter().map(|status| status.code()).collect();
         assert_eq!(codes.len(), ExitStatus::ALL.len());
         for status in ExitStatus::ALL {
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_system_find_their_status() {
-        let of = |kind: io::ErrorKind| ExitStatus::of_io(&kind.into());
+    fn maps_io_errors_to_statuses() {
+        let of = |kind: io::ErrorKind| ExitStatus::for_io_error(&kind.into());
         assert_eq!(of(io::ErrorKind::StorageFull), ExitStatus::DiskFull);
         assert_eq!(of(io::ErrorKind::PermissionDenied), ExitStatus::CantCreate);
         assert_eq!(of(io::ErrorKind::Other), ExitStatus::Io);
         assert_eq!(
-            ExitStatus::of_listen(&io::ErrorKind::AddrInUse.into()),
+            ExitStatus::for_listen_error(&io::ErrorKind::AddrInUse.into()),
             ExitStatus::Address
         );
     }

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_none_is_not_taken_for_one() {
+    fn ignores_limits_at_or_above_the_machine_memory() {
         assert_eq!(Memory::of(64, Some(4)).limit, Some(4));
         for limit in [None, Some(64), Some(u64::MAX)] {
             assert_eq!(Memory::of(64, limit).limit, None);

@@ -40,7 +40,7 @@ struct Cli {
     command: Command,
 }
 
-const EXIT_HELP: &str = "Exit statuses: 0 stopped as asked; 64 usage; 65 data damaged; 68 address taken; 69 directory in use; 70 a bug; \
+const EXIT_HELP: &str = "Exit statuses: 0 clean shutdown; 64 usage; 65 corrupt data; 68 address in use; 69 directory in use; 70 internal error; \
 71 system limits; 73 no permission; 74 disk error; 75 try again; 76 directory, certificate or id of another cluster, node or version; \
 77 disk full; 78 configuration.";
 
@@ -139,7 +139,7 @@ struct Run {
 fn access_key_id(text: &str) -> Result<String, &'static str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.+=@".contains(c);
     if text.is_empty() || !text.chars().all(is_plain) {
-        return Err("it is made of letters, digits and -_.+=@, of one at least");
+        return Err("expected one or more letters, digits or characters from -_.+=@");
     }
     Ok(text.to_owned())
 }
@@ -160,8 +160,8 @@ fn request_timeout() -> RangedU64ValueParser {
 
 /// Prints why the process exits. Write errors are ignored, because the exit status also reports the
 /// cause.
-fn complain(why: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "kv-node: {why}");
+fn print_error(message: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "kv-node: {message}");
 }
 
 fn main() -> ExitCode {
@@ -178,8 +178,8 @@ fn main() -> ExitCode {
             };
         }
     };
-    if let Err(error) = telemetry::init(telemetry::Format::of_stderr()) {
-        complain(error);
+    if let Err(error) = telemetry::init(telemetry::Format::for_stderr()) {
+        print_error(error);
         return ExitCode::from(ExitStatus::Config.code());
     }
     // A panic may leave shared state inconsistent, so it must abort the whole process. `panic =
@@ -203,16 +203,14 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             let advice = ExitStatus::System.advice();
-            complain(format_args!(
-                "the system gives no threads: {error}. {advice}"
-            ));
+            print_error(format_args!("cannot start threads: {error}. {advice}"));
             return ExitCode::from(ExitStatus::System.code());
         }
     };
     match runtime.block_on(run(cli.command, cli.otlp_endpoint)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            complain(format_args!("{failure}. {}", failure.status.advice()));
+            print_error(format_args!("{failure}. {}", failure.status.advice()));
             // A start that failed half way has left its threads running.
             failure.status.end_process()
         }
@@ -222,7 +220,7 @@ fn main() -> ExitCode {
 async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     let system = |error: std::io::Error| Failure {
         status: ExitStatus::System,
-        message: format!("signals can't be caught: {error}"),
+        message: format!("cannot install signal handlers: {error}"),
     };
     let mut interrupt = signal(SignalKind::interrupt()).map_err(system)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(system)?;
@@ -234,8 +232,8 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
             status: ExitStatus::Internal,
             message: error.to_string(),
         })??,
-        _ = interrupt.recv() => cut_short(),
-        _ = terminate.recv() => cut_short(),
+        _ = interrupt.recv() => exit_during_startup(),
+        _ = terminate.recv() => exit_during_startup(),
     };
     // Test suites wait for this line. The node serves even if it cannot be written.
     let mut out = std::io::stdout();
@@ -249,7 +247,7 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     let _ = out.flush();
     tokio::select! {
         // SIGINT comes from a terminal or stops all nodes at once, so skip the drain period.
-        _ = interrupt.recv() => node.hurry(),
+        _ = interrupt.recv() => node.skip_drain(),
         _ = terminate.recv() => {}
     }
     tracing::info!("stopping");
@@ -268,19 +266,19 @@ async fn start(command: Command, otlp: Option<String>) -> Result<Node, Failure> 
 
 /// Exits on a stop signal during startup. For the data on disk this is a crash, which is safe at
 /// any point.
-fn cut_short() -> ! {
-    tracing::info!("stopped before the start was over");
+fn exit_during_startup() -> ! {
+    tracing::info!("stopped during startup");
     ExitStatus::Ok.end_process()
 }
 
 /// Without access keys any client can write, so only loopback addresses are accepted unless
 /// `allowed` is set.
-fn guard(address: SocketAddr, keys: &[AccessKey], allowed: bool) -> Result<(), Failure> {
+fn check_exposure(address: SocketAddr, keys: &[AccessKey], allowed: bool) -> Result<(), Failure> {
     if address.ip().is_loopback() || !keys.is_empty() || allowed {
         return Ok(());
     }
     let message = format!(
-        "{address} can be reached from other machines, and no access key is configured: give one, or say --allow-unauthenticated"
+        "{address} can be reached from other machines, and no access key is configured: configure one, or pass --allow-unauthenticated"
     );
     Err(Failure {
         status: ExitStatus::Config,
@@ -288,7 +286,7 @@ fn guard(address: SocketAddr, keys: &[AccessKey], allowed: bool) -> Result<(), F
     })
 }
 
-fn export(otlp: Option<&str>, node: &str) -> Result<(), Failure> {
+fn init_tracing(otlp: Option<&str>, node: &str) -> Result<(), Failure> {
     match otlp.filter(|endpoint| !endpoint.is_empty()) {
         Some(endpoint) => telemetry::export_traces(endpoint, node).map_err(|error| Failure {
             status: ExitStatus::Config,
@@ -299,7 +297,7 @@ fn export(otlp: Option<&str>, node: &str) -> Result<(), Failure> {
 }
 
 async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
-    export(otlp, "dev")?;
+    init_tracing(otlp, "dev")?;
     let keys = match (dev.access_key, dev.secret_key) {
         (Some(id), Some(secret)) => vec![AccessKey {
             id,
@@ -309,7 +307,7 @@ async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
         _ => Vec::new(),
     };
     for address in [Some(dev.listen), dev.grpc_listen].into_iter().flatten() {
-        guard(address, &keys, dev.allow_unauthenticated)?;
+        check_exposure(address, &keys, dev.allow_unauthenticated)?;
     }
     Node::dev(DevConfig {
         listen: dev.listen,
@@ -330,19 +328,17 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
         status: ExitStatus::Config,
         message: error.to_string(),
     })?;
-    export(otlp, &config.name)?;
+    init_tracing(otlp, &config.name)?;
     let is_empty = |key: &AccessKey| key.id.is_empty() || key.secret.is_empty();
     if config.auth.access_keys.iter().any(is_empty) {
         let file = run.config.display();
         return Err(Failure {
             status: ExitStatus::Config,
-            message: format!(
-                "{file}: auth.accessKeys: a key without an id or a secret is everybody's"
-            ),
+            message: format!("{file}: auth.accessKeys: every key must have an id and a secret"),
         });
     }
     for address in [config.listen.dynamo, config.listen.kv] {
-        guard(address, &config.auth.access_keys, run.allow_unauthenticated)?;
+        check_exposure(address, &config.auth.access_keys, run.allow_unauthenticated)?;
     }
     let threads = run.threads.or_else(|| available_parallelism().ok());
     let threads = threads.map_or(1, NonZero::get);

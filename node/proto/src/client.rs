@@ -60,16 +60,16 @@ impl ClientTls {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A PEM file cannot be read.
-    #[error("can't read {}", path.display())]
+    #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     /// The address is not `host:port`, or the PEM data is invalid.
-    #[error("no client for {address}: address or certificates are malformed")]
+    #[error("cannot create a client for {address}: the address or the certificates are malformed")]
     Configuration {
         address: String,
         source: tonic::transport::Error,
     },
     /// The server is unreachable, or one side does not trust the other.
-    #[error("can't connect to {address}")]
+    #[error("cannot connect to {address}")]
     Connect {
         address: String,
         source: tonic::transport::Error,

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn identities_round_trip() {
         for identity in [
             Identity::node("0b9e-A", 7),
             Identity::node("c", u64::MAX),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn rejects_malformed_uris() {
         let long = format!("ringkv://{}/operator", "a".repeat(CLUSTER_ID_LEN_MAX + 1));
         let bad = [
             "",

@@ -113,17 +113,17 @@ pub trait Control: Send + Sync + 'static {
 pub enum ControlError {
     /// `FAILED_PRECONDITION`: the node does not have the cluster metadata yet.
     #[error(
-        "this node belongs to no cluster yet: bootstrap the cluster, or wait until the node has joined"
+        "this node is not part of a cluster yet: bootstrap the cluster, or wait until the node has joined"
     )]
     NotJoined,
     /// `UNAVAILABLE`: retry, on `leader` if it is known.
-    #[error("the metadata group's leader is needed, {}", leader_text(*leader))]
+    #[error("this call must go to the metadata leader, {}", leader_text(*leader))]
     NotLeader { leader: Option<NodeId> },
     /// `UNAVAILABLE`: retry on a node that has a replica of the partition.
     #[error("the partition has no replica on this node; ask its leader, {}", leader_text(*node))]
-    Elsewhere { node: Option<NodeId> },
+    NoLocalReplica { node: Option<NodeId> },
     /// `DEADLINE_EXCEEDED`: the outcome is unknown.
-    #[error("the metadata group did not answer in time")]
+    #[error("the metadata group did not respond in time")]
     Timeout,
     /// `ALREADY_EXISTS`: the cluster was bootstrapped with different values.
     #[error("the cluster was bootstrapped with other values: {what} differs")]
@@ -137,13 +137,13 @@ pub enum ControlError {
     /// `INVALID_ARGUMENT`: the key does not match the table's schema. Holds the table's key
     /// attributes.
     #[error(
-        "that is no key of the table: its key attributes are {0}, to be given in DynamoDB's JSON, such as {{\"pk\":{{\"S\":\"a\"}}}}"
+        "invalid key for the table: its key attributes are {0}; give them in DynamoDB JSON, such as {{\"pk\":{{\"S\":\"a\"}}}}"
     )]
-    NotItsKey(String),
+    InvalidKey(String),
     /// `FAILED_PRECONDITION`: the current state does not allow the change, or the change was
     /// planned for an earlier state.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// `UNAVAILABLE`: the node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
@@ -160,15 +160,15 @@ impl From<ControlError> for Status {
     fn from(error: ControlError) -> Status {
         let message = error.to_string();
         match error {
-            ControlError::NotJoined | ControlError::Refused(_) => {
+            ControlError::NotJoined | ControlError::Rejected(_) => {
                 Status::failed_precondition(message)
             }
             ControlError::NotLeader { .. }
-            | ControlError::Elsewhere { .. }
+            | ControlError::NoLocalReplica { .. }
             | ControlError::ShuttingDown => Status::unavailable(message),
             ControlError::Timeout => Status::deadline_exceeded(message),
             ControlError::Conflict { .. } => Status::already_exists(message),
-            ControlError::Invalid { .. } | ControlError::NotItsKey(_) => {
+            ControlError::Invalid { .. } | ControlError::InvalidKey(_) => {
                 Status::invalid_argument(message)
             }
         }

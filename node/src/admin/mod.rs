@@ -76,28 +76,28 @@ impl<C: Control> Admin for Service<C> {
         &self,
         _: Request<GetIdentityRequest>,
     ) -> Result<Response<GetIdentityReply>, Status> {
-        answer(self.control.identity().await)
+        respond(self.control.identity().await)
     }
 
     async fn bootstrap(
         &self,
         request: Request<BootstrapRequest>,
     ) -> Result<Response<BootstrapReply>, Status> {
-        answer(self.control.bootstrap(request.into_inner()).await)
+        respond(self.control.bootstrap(request.into_inner()).await)
     }
 
     async fn get_cluster(
         &self,
         _: Request<GetClusterRequest>,
     ) -> Result<Response<GetClusterReply>, Status> {
-        answer(self.control.cluster().await)
+        respond(self.control.cluster().await)
     }
 
     async fn get_node_status(
         &self,
         _: Request<GetNodeStatusRequest>,
     ) -> Result<Response<GetNodeStatusReply>, Status> {
-        answer(self.control.node_status().await)
+        respond(self.control.node_status().await)
     }
 
     async fn reserve_node(
@@ -110,91 +110,91 @@ impl<C: Control> Admin for Service<C> {
                 "object_name must have 1 to {OBJECT_NAME_LEN_MAX} bytes"
             )));
         }
-        answer(self.control.reserve_node(request).await)
+        respond(self.control.reserve_node(request).await)
     }
 
     async fn describe_node(
         &self,
         request: Request<DescribeNodeRequest>,
     ) -> Result<Response<DescribeNodeReply>, Status> {
-        answer(self.control.describe_node(request.into_inner()).await)
+        respond(self.control.describe_node(request.into_inner()).await)
     }
 
     async fn change_ring(
         &self,
         request: Request<ChangeRingRequest>,
     ) -> Result<Response<ChangeRingReply>, Status> {
-        answer(self.control.change_ring(request.into_inner()).await)
+        respond(self.control.change_ring(request.into_inner()).await)
     }
 
     async fn drain_node(
         &self,
         request: Request<DrainNodeRequest>,
     ) -> Result<Response<DrainNodeReply>, Status> {
-        answer(self.control.drain_node(request.into_inner()).await)
+        respond(self.control.drain_node(request.into_inner()).await)
     }
 
     async fn remove_node(
         &self,
         request: Request<RemoveNodeRequest>,
     ) -> Result<Response<RemoveNodeReply>, Status> {
-        answer(self.control.remove_node(request.into_inner()).await)
+        respond(self.control.remove_node(request.into_inner()).await)
     }
 
     async fn configure(
         &self,
         request: Request<ConfigureRequest>,
     ) -> Result<Response<ConfigureReply>, Status> {
-        answer(self.control.configure(request.into_inner()).await)
+        respond(self.control.configure(request.into_inner()).await)
     }
 
     async fn ask_permit(
         &self,
         request: Request<AskPermitRequest>,
     ) -> Result<Response<AskPermitReply>, Status> {
-        answer(self.control.ask_permit(request.into_inner()).await)
+        respond(self.control.ask_permit(request.into_inner()).await)
     }
 
     async fn return_permit(
         &self,
         request: Request<ReturnPermitRequest>,
     ) -> Result<Response<ReturnPermitReply>, Status> {
-        answer(self.control.return_permit(request.into_inner()).await)
+        respond(self.control.return_permit(request.into_inner()).await)
     }
 
     async fn raise_version(
         &self,
         request: Request<RaiseVersionRequest>,
     ) -> Result<Response<RaiseVersionReply>, Status> {
-        answer(self.control.raise_version(request.into_inner()).await)
+        respond(self.control.raise_version(request.into_inner()).await)
     }
 
     async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitReply>, Status> {
-        answer(self.control.split(request.into_inner()).await)
+        respond(self.control.split(request.into_inner()).await)
     }
 
     async fn get_top(
         &self,
         request: Request<GetTopRequest>,
     ) -> Result<Response<GetTopReply>, Status> {
-        answer(self.control.top(request.into_inner()).await)
+        respond(self.control.top(request.into_inner()).await)
     }
 
     async fn control_table(
         &self,
         request: Request<ControlTableRequest>,
     ) -> Result<Response<ControlTableReply>, Status> {
-        answer(self.control.control_table(request.into_inner()).await)
+        respond(self.control.control_table(request.into_inner()).await)
     }
 
     async fn get_progress(
         &self,
         _: Request<GetProgressRequest>,
     ) -> Result<Response<GetProgressReply>, Status> {
-        answer(self.control.progress().await)
+        respond(self.control.progress().await)
     }
 }
 
-fn answer<T>(result: Result<T, ControlError>) -> Result<Response<T>, Status> {
+fn respond<T>(result: Result<T, ControlError>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(Status::from)
 }

@@ -23,9 +23,9 @@ use crate::transport::testing::{Authority, CLUSTER, TestNode};
 use kv_core::ids::NodeId;
 
 /// A node that has not joined yet, and whose metadata leader is node 2.
-struct Lonely;
+struct StubControl;
 
-impl Control for Lonely {
+impl Control for StubControl {
     async fn identity(&self) -> Result<GetIdentityReply, ControlError> {
         Ok(GetIdentityReply {
             cluster_id: CLUSTER.to_owned(),
@@ -123,7 +123,7 @@ async fn serve(authority: &Authority) -> TestNode {
         1,
         ([127, 0, 0, 1], 0).into(),
         Limits::default(),
-        service(CLUSTER, Arc::new(Lonely)),
+        service(CLUSTER, Arc::new(StubControl)),
     )
     .await
 }
@@ -152,7 +152,7 @@ async fn only_the_operator_of_the_cluster_may_call() {
         .await
         .get_identity(GetIdentityRequest {})
         .await
-        .expect("answers")
+        .expect("responds")
         .into_inner();
     assert_eq!((reply.cluster_id.as_str(), reply.node_id), (CLUSTER, 1));
     for identity in [
@@ -165,7 +165,7 @@ async fn only_the_operator_of_the_cluster_may_call() {
             .await
             .get_identity(GetIdentityRequest {})
             .await
-            .expect_err("refused");
+            .expect_err("rejected");
         assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     }
     // A certificate from another CA cannot make any call.
@@ -175,7 +175,7 @@ async fn only_the_operator_of_the_cluster_may_call() {
         certificate: certificate.into(),
         key: key.into(),
     };
-    let stranger = match connect_admin(&node.address(), &tls).await {
+    let untrusted = match connect_admin(&node.address(), &tls).await {
         Ok(mut client) => client
             .get_identity(GetIdentityRequest {})
             .await
@@ -183,11 +183,11 @@ async fn only_the_operator_of_the_cluster_may_call() {
             .map_err(|_| ()),
         Err(_) => Err(()),
     };
-    assert!(stranger.is_err());
+    assert!(untrusted.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_become_codes_with_a_sentence() {
+async fn maps_errors_to_grpc_codes() {
     let authority = Authority::new();
     let node = serve(&authority).await;
     let mut client = client(&authority, &node, &Identity::operator(CLUSTER)).await;

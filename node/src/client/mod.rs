@@ -30,19 +30,19 @@ use crate::database::Database;
 use crate::dynamo::WallClock;
 use crate::runtime::OnFatal;
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResult};
-use crate::runtime::reads::Prompt;
+use crate::runtime::reads::InlineReader;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
 /// they reject deadlines that are two minutes away. The difference allows for clock skew.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(100);
 /// How long to wait for a reactor's response after the deadline. The reactor itself responds at the
 /// deadline.
-const GRACE: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 /// How long the response to a table change waits for the change to complete.
-const TABLE_SETTLES: Duration = Duration::from_secs(5);
+const TABLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an index read waits for earlier writes to reach the index.
-const INDEXES_SETTLE: Duration = Duration::from_secs(1);
-const SETTLE_STEP: Duration = Duration::from_millis(1);
+const INDEX_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Routes the requests of the front ends to the local engine or to a reactor.
 pub struct Client {
@@ -50,23 +50,23 @@ pub struct Client {
     store: Arc<dyn Store>,
     clock: Arc<WallClock>,
     fatal: OnFatal,
-    settles: bool,
+    waits_for_indexes: bool,
     /// When the last successful request for the latest revision began, and its result. Callers that
     /// were already waiting at that time share the result.
     barrier: Mutex<Option<(Instant, u64)>>,
-    shown: RwLock<Shown>,
+    table_cache: RwLock<TableCache>,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
 /// converting one takes a dozen allocations. The number of tables in the metadata bounds the size.
 #[derive(Debug, Default)]
-struct Shown {
+struct TableCache {
     revision: u64,
     /// Tables by account and name.
     tables: HashMap<String, HashMap<String, Arc<Table>>>,
 }
 
-impl Shown {
+impl TableCache {
     fn find(&self, revision: u64, account: &str, name: &str) -> Option<Arc<Table>> {
         if self.revision != revision {
             return None;
@@ -74,7 +74,7 @@ impl Shown {
         self.tables.get(account)?.get(name).cloned()
     }
 
-    fn keep(&mut self, revision: u64, table: &Arc<Table>) {
+    fn insert(&mut self, revision: u64, table: &Arc<Table>) {
         if self.revision > revision {
             return;
         }
@@ -82,8 +82,8 @@ impl Shown {
             self.revision = revision;
             self.tables.clear();
         }
-        let of_account = self.tables.entry(table.account.clone()).or_default();
-        of_account.insert(table.name.clone(), table.clone());
+        let account_tables = self.tables.entry(table.account.clone()).or_default();
+        account_tables.insert(table.name.clone(), table.clone());
     }
 }
 
@@ -95,22 +95,22 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     /// Creates a client. `fatal` is called if the engine cannot be read, and must stop the node. If
-    /// `settles` is true, index reads wait for earlier writes.
+    /// `waits_for_indexes` is true, index reads wait for earlier writes.
     pub fn new(
         mailboxes: Arc<Mailboxes>,
         store: Arc<dyn Store>,
         clock: Arc<WallClock>,
         fatal: OnFatal,
-        settles: bool,
+        waits_for_indexes: bool,
     ) -> Client {
         Client {
             mailboxes,
             store,
             clock,
             fatal,
-            settles,
+            waits_for_indexes,
             barrier: Mutex::new(None),
-            shown: RwLock::default(),
+            table_cache: RwLock::default(),
         }
     }
 
@@ -129,7 +129,7 @@ impl Client {
         group: GroupId,
         deadline: Instant,
     ) -> Result<Answer, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let write = operation.changes();
         let event = Event::Request {
             caller: caller.clone(),
@@ -139,52 +139,52 @@ impl Client {
         };
         if self.mailboxes.to_group(group, event).is_err() {
             return Err(Error::Throttled(
-                "too many requests wait on this node".into(),
+                "too many requests are queued on this node".into(),
             ));
         }
-        match tokio::time::timeout_at((deadline + GRACE).into(), answer).await {
+        match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
             Ok(Ok(result)) => result,
             _ if write => Err(Error::OutcomeUnknown(
-                "the node is stopping, or too busy to answer".into(),
+                "the node is stopping or too busy to respond".into(),
             )),
             _ => Err(Error::Unavailable(
-                "the node is stopping, or too busy to answer".into(),
+                "the node is stopping or too busy to respond".into(),
             )),
         }
     }
 
     async fn change(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let event = Event::Meta {
             change,
             deadline_us: self.deadline_us(deadline),
             reply,
         };
-        if self.mailboxes.to_shard(0, event).is_err() {
+        if self.mailboxes.to_reactor(0, event).is_err() {
             return Err(Error::Throttled(
-                "too many requests wait on this node".into(),
+                "too many requests are queued on this node".into(),
             ));
         }
-        match tokio::time::timeout_at((deadline + GRACE).into(), answer).await {
+        match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
             Ok(Ok(Ok(outcome))) => Ok(outcome),
             Ok(Ok(Err(error))) => Err(Error::Unavailable(error.to_string())),
             _ => Err(Error::OutcomeUnknown(
-                "the metadata's leader did not answer in time".into(),
+                "the metadata leader did not respond in time".into(),
             )),
         }
     }
 
     /// Applies a metadata change and waits until it is visible on this node.
-    async fn change_and_see(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
-        let outcome = accepted(self.change(change, deadline).await?)?;
+    async fn change_and_wait(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
+        let outcome = check_outcome(self.change(change, deadline).await?)?;
         self.mailboxes.wait_for(outcome.revision, deadline).await;
         Ok(outcome)
     }
 
     /// Waits until a table is usable or its name is free again, so that the client can continue
     /// without polling.
-    async fn settle_table(&self, id: u64, deadline: Instant) {
-        let deadline = deadline.min(Instant::now() + TABLE_SETTLES);
+    async fn wait_for_table(&self, id: u64, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + TABLE_CHANGE_TIMEOUT);
         loop {
             let revision = {
                 let view = self.mailboxes.view.load();
@@ -201,37 +201,35 @@ impl Client {
         }
     }
 
-    fn known(&self, account: &str, name: &str) -> Option<Arc<Table>> {
+    fn local_table(&self, account: &str, name: &str) -> Option<Arc<Table>> {
         let view = self.mailboxes.view.load();
         let revision = view.state.revision();
-        if let Some(table) = self.shown.read().find(revision, account, name) {
+        if let Some(table) = self.table_cache.read().find(revision, account, name) {
             return Some(table);
         }
         let table = Arc::new(tables::table_of(view.state.table_named(account, name)?));
-        self.shown.write().keep(revision, &table);
+        self.table_cache.write().insert(revision, &table);
         Some(table)
     }
 
-    fn here(&self, id: u64) -> Result<Arc<Table>, Error> {
+    fn local_table_by_id(&self, id: u64) -> Result<Arc<Table>, Error> {
         let view = self.mailboxes.view.load();
-        let table = view
-            .state
-            .tables
-            .get(&id)
-            .ok_or_else(|| Error::OutcomeUnknown("the table is not known here yet".into()))?;
+        let table = view.state.tables.get(&id).ok_or_else(|| {
+            Error::OutcomeUnknown("this node has not received the table's metadata yet".into())
+        })?;
         Ok(Arc::new(tables::table_of(table)))
     }
 
     /// Serves a read from the local engine if the read delegate allows it both before and after the
     /// read.
-    fn read_here<T>(
+    fn read_local<T>(
         &self,
         route: &Route,
         strong: bool,
         read: impl FnOnce(&dyn Store) -> Option<T>,
     ) -> Option<T> {
         let clock = self.mailboxes.clock;
-        let pass = if strong {
+        let guard = if strong {
             route.ticket.strong(route.group.range_version, clock.now())
         } else {
             route
@@ -239,21 +237,21 @@ impl Client {
                 .eventual(route.group.range_version, clock.now())
         }?;
         let result = read(&*self.store)?;
-        let still = if strong {
-            route.ticket.still_strong(pass, clock.now())
+        let is_still_valid = if strong {
+            route.ticket.still_strong(guard, clock.now())
         } else {
-            route.ticket.still_eventual(pass)
+            route.ticket.still_eventual(guard)
         };
-        still.then_some(result)
+        is_still_valid.then_some(result)
     }
 
-    fn unreadable<T>(&self, error: kv_core::store::Error) -> Option<T> {
+    fn fail_read<T>(&self, error: kv_core::store::Error) -> Option<T> {
         (self.fatal)(error.into());
         None
     }
 
     /// Reads one page from one partition.
-    async fn page_of(
+    async fn read_partition_page(
         &self,
         caller: &Caller,
         page: Page,
@@ -266,10 +264,10 @@ impl Client {
             let _memory =
                 memory.ok_or_else(|| Error::Throttled("too many pages are being read".into()))?;
             let local = block_in_place(|| {
-                self.read_here(route, strong, |store| {
+                self.read_local(route, strong, |store| {
                     match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
                         Ok(paged) => Some(paged),
-                        Err(read::Error::Store(error)) => self.unreadable(error),
+                        Err(read::Error::Store(error)) => self.fail_read(error),
                         // Fall back to the reactor, which produces the error message.
                         Err(read::Error::Request(_)) => None,
                     }
@@ -287,7 +285,7 @@ impl Client {
         {
             Answer::Paged(paged) => Ok(paged),
             _ => Err(Error::Unavailable(
-                "the partition answered something else".into(),
+                "the partition returned an unexpected response".into(),
             )),
         }
     }
@@ -302,14 +300,14 @@ impl Database for Client {
     ) -> Result<Arc<Table>, Error> {
         // A transitional state may be outdated, and another node may already have shown this client
         // the newer one.
-        let settled = |table: &Arc<Table>| {
+        let is_stable = |table: &Arc<Table>| {
             matches!(table.status, TableStatus::Active | TableStatus::Updating)
         };
-        if let Some(table) = self.known(account, name).filter(settled) {
+        if let Some(table) = self.local_table(account, name).filter(is_stable) {
             return Ok(table);
         }
         self.catch_up(deadline).await?;
-        self.known(account, name)
+        self.local_table(account, name)
             .ok_or_else(|| Error::TableNotFound(name.to_owned()))
     }
 
@@ -347,10 +345,10 @@ impl Database for Client {
     ) -> Result<Arc<Table>, Error> {
         let change = tables::create(caller, table, self.now_ms());
         let outcome = self
-            .change_and_see(Change::CreateTable(change), deadline)
+            .change_and_wait(Change::CreateTable(change), deadline)
             .await?;
-        let table = self.here(outcome.value)?;
-        self.settle_table(table.id.0, deadline).await;
+        let table = self.local_table_by_id(outcome.value)?;
+        self.wait_for_table(table.id.0, deadline).await;
         Ok(table)
     }
 
@@ -363,13 +361,13 @@ impl Database for Client {
     ) -> Result<Arc<Table>, Error> {
         let change = tables::update(caller, name, change, self.now_ms());
         let outcome = self
-            .change_and_see(Change::UpdateTable(change), deadline)
+            .change_and_wait(Change::UpdateTable(change), deadline)
             .await?;
-        let table = self.here(outcome.value)?;
+        let table = self.local_table_by_id(outcome.value)?;
         let changing = |index: &Index| index.status != TableStatus::Active;
         // An index change takes time in proportion to the table size, so it is not awaited.
         if !table.indexes.iter().any(changing) {
-            self.settle_table(table.id.0, deadline).await;
+            self.wait_for_table(table.id.0, deadline).await;
         }
         Ok(table)
     }
@@ -382,8 +380,8 @@ impl Database for Client {
     ) -> Result<Arc<Table>, Error> {
         let table = self.table(&caller.account, name, deadline).await?;
         let change = Change::DeleteTable(tables::name_of(caller, name));
-        self.change_and_see(change, deadline).await?;
-        self.settle_table(table.id.0, deadline).await;
+        self.change_and_wait(change, deadline).await?;
+        self.wait_for_table(table.id.0, deadline).await;
         let mut table = (*table).clone();
         table.status = TableStatus::Deleting;
         Ok(Arc::new(table))
@@ -407,7 +405,7 @@ impl Database for Client {
         {
             Answer::Written(written) => Ok(written),
             _ => Err(Error::OutcomeUnknown(
-                "the partition answered something else".into(),
+                "the partition returned an unexpected response".into(),
             )),
         }
     }
@@ -417,13 +415,13 @@ impl Database for Client {
         let route = view.route(&get.row);
         if let Some(route) = route {
             let strong = get.consistency() == Consistency::Strong;
-            let local = self.read_here(route, strong, |store| {
-                let got = match read::get(&Prompt::of(store), &get) {
+            let local = self.read_local(route, strong, |store| {
+                let got = match read::get(&InlineReader::new(store), &get) {
                     // This worker also handles peer frames, so it must not block.
                     Err(store::Error::NotCached) => block_in_place(|| read::get(store, &get)),
                     got => got,
                 };
-                got.map_or_else(|error| self.unreadable(error), Some)
+                got.map_or_else(|error| self.fail_read(error), Some)
             });
             if let Some(got) = local {
                 let bytes = got.item.as_ref().map_or(0, |item| item.len());
@@ -439,7 +437,7 @@ impl Database for Client {
         {
             Answer::Got(got) => Ok(got),
             _ => Err(Error::Unavailable(
-                "the partition answered something else".into(),
+                "the partition returned an unexpected response".into(),
             )),
         }
     }
@@ -477,14 +475,14 @@ impl Database for Client {
         {
             Answer::Rows(read) => Ok(read),
             _ => Err(Error::Unavailable(
-                "the partition answered something else".into(),
+                "the partition returned an unexpected response".into(),
             )),
         }
     }
 
     async fn settle_indexes(&self, table: u64, deadline: Instant) {
-        let deadline = deadline.min(Instant::now() + INDEXES_SETTLE);
-        while self.settles && Instant::now() < deadline {
+        let deadline = deadline.min(Instant::now() + INDEX_WAIT_TIMEOUT);
+        while self.waits_for_indexes && Instant::now() < deadline {
             {
                 let view = self.mailboxes.view.load();
                 let mut groups = view.state.groups_of(table);
@@ -492,7 +490,7 @@ impl Database for Client {
                     return;
                 }
             }
-            tokio::time::sleep(SETTLE_STEP).await;
+            tokio::time::sleep(INDEX_POLL_INTERVAL).await;
         }
     }
 
@@ -505,17 +503,17 @@ impl Database for Client {
     }
 
     async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {
-        let asked = Instant::now();
+        let called_at = Instant::now();
         // The caller that holds the lock may have a later deadline than this one.
         let last = tokio::time::timeout_at(deadline.into(), self.barrier.lock()).await;
         let mut last = last.map_err(|_| {
             Error::Unavailable("the metadata leader did not respond in time".into())
         })?;
-        if let Some((_, revision)) = last.filter(|(began, _)| *began >= asked) {
+        if let Some((_, revision)) = last.filter(|(began, _)| *began >= called_at) {
             return Ok(revision);
         }
         let began = Instant::now();
-        let outcome = accepted(self.change(Change::Barrier(true), deadline).await?)?;
+        let outcome = check_outcome(self.change(Change::Barrier(true), deadline).await?)?;
         *last = Some((began, outcome.revision));
         Ok(outcome.revision)
     }
@@ -554,7 +552,9 @@ impl Database for Client {
             }
             part.max_bytes = page.max_bytes.saturating_sub(whole.looked_at()).max(1);
             let (from, to) = (part.start.clone(), part.end.clone());
-            let paged = self.page_of(caller, part, route, deadline).await?;
+            let paged = self
+                .read_partition_page(caller, part, route, deadline)
+                .await?;
             whole.count += paged.count;
             whole.scanned += paged.scanned;
             whole.fetched += paged.fetched;
@@ -577,14 +577,14 @@ impl Database for Client {
 }
 
 /// Converts a rejected metadata change to an API error.
-fn accepted(outcome: Outcome) -> Result<Outcome, Error> {
+fn check_outcome(outcome: Outcome) -> Result<Outcome, Error> {
     Err(match outcome.refusal() {
         MetaRefusal::None => return Ok(outcome),
         MetaRefusal::NotFound => Error::TableNotFound(outcome.message),
         MetaRefusal::InUse => Error::TableInUse(outcome.message),
         // An overloaded leader returns `Limit` without a message.
         MetaRefusal::Limit if outcome.message.is_empty() => {
-            Error::Throttled("the metadata's leader is busy".into())
+            Error::Throttled("the metadata leader is busy".into())
         }
         MetaRefusal::Limit => Error::LimitExceeded(outcome.message),
         MetaRefusal::Stale => Error::PolicyMismatch {
@@ -607,7 +607,7 @@ mod tests {
     fn client(clock: Arc<WallClock>) -> Client {
         let prepared = Prepared::new(&Config {
             node: NodeId(1),
-            shards: 1,
+            reactors: 1,
             seed: 1,
             incarnation: 1,
             nonce: 1,
@@ -615,7 +615,7 @@ mod tests {
             seeds: Vec::new(),
             replicas_max: 0,
             buffer_scale: 1,
-            expire: Duration::ZERO,
+            ttl_interval: Duration::ZERO,
             index_phases: IndexPhases::default(),
         });
         let store = Arc::new(MemoryStore::default());
@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_and_streams_go_by_the_clocks_of_most_nodes() {
+    fn now_follows_the_majority_clock() {
         const HOUR_MS: u64 = 3_600_000;
         let clock: Arc<WallClock> = Arc::default();
         let client = client(clock.clone());
@@ -638,27 +638,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_beyond_the_deadline_for_another_who_asks_the_metadata() {
+    async fn catch_up_times_out_while_another_caller_holds_the_barrier() {
         let client = client(Arc::default());
-        let _asks = client.barrier.lock().await;
+        let _guard = client.barrier.lock().await;
         let deadline = Instant::now() + Duration::from_millis(10);
-        let refused = tokio::time::timeout(Duration::from_secs(20), client.catch_up(deadline));
-        let refused = refused.await.expect("an answer at the deadline");
-        assert!(matches!(refused, Err(Error::Unavailable(_))), "{refused:?}");
+        let rejected = tokio::time::timeout(Duration::from_secs(20), client.catch_up(deadline));
+        let rejected = rejected.await.expect("a response at the deadline");
+        assert!(
+            matches!(rejected, Err(Error::Unavailable(_))),
+            "{rejected:?}"
+        );
     }
 
     #[test]
-    fn a_limit_is_no_throttle() {
-        let refused = |message: &str| {
+    fn distinguishes_limits_from_throttling() {
+        let rejected = |message: &str| {
             let outcome = Outcome {
                 refusal: MetaRefusal::Limit as i32,
                 message: message.into(),
                 ..Default::default()
             };
-            accepted(outcome).expect_err("refused")
+            check_outcome(outcome).expect_err("rejected")
         };
-        assert_eq!(refused("full"), Error::LimitExceeded("full".into()));
+        assert_eq!(rejected("full"), Error::LimitExceeded("full".into()));
         // A retry may succeed.
-        assert!(matches!(refused(""), Error::Throttled(_)));
+        assert!(matches!(rejected(""), Error::Throttled(_)));
     }
 }

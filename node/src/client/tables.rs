@@ -66,7 +66,7 @@ pub fn create(caller: &Caller, new: NewTable, created_ms: u64) -> CreateTable {
         consumers: Vec::new(),
         indexes: indexes.into_iter().map(index).collect(),
         stream: stream.map(|view| new_stream(view, created_ms)),
-        extras: (extras != ExtrasChange::default()).then(|| dated(extras, created_ms)),
+        extras: (extras != ExtrasChange::default()).then(|| with_timestamps(extras, created_ms)),
         expiry: None,
     }
 }
@@ -115,12 +115,12 @@ pub fn update(caller: &Caller, name: &str, change: TableChange, at_ms: u64) -> U
             enabled,
             changed_ms: at_ms,
         }),
-        extras: extras.map(|extras| dated(extras, at_ms)),
+        extras: extras.map(|extras| with_timestamps(extras, at_ms)),
     }
 }
 
 /// Sets the timestamps of changes to the table class and to contributor insights.
-fn dated(mut extras: ExtrasChange, at_ms: u64) -> ExtrasChange {
+fn with_timestamps(mut extras: ExtrasChange, at_ms: u64) -> ExtrasChange {
     if let Some(class) = &mut extras.class {
         class.at_ms = at_ms;
     }
@@ -146,7 +146,7 @@ fn index(new: NewIndex) -> records::Index {
         range,
         projection,
         billing,
-        vector: searched,
+        vector: vector_schema,
     } = new;
     let (read_units, write_units) = units(billing);
     let (projection, include) = match projection {
@@ -163,7 +163,7 @@ fn index(new: NewIndex) -> records::Index {
         include,
         read_units,
         write_units,
-        vector: searched.map(vector),
+        vector: vector_schema.map(vector),
         ..Default::default()
     }
 }

@@ -13,12 +13,12 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
-use super::{Client, GRACE};
+use super::{Client, RESPONSE_GRACE};
 use crate::runtime::mailbox::{Event, TransactResult};
 
 impl Client {
     /// Creates the table of transaction records if it is missing, and waits until it is active.
-    async fn records(&self, deadline: Instant) -> Result<(), Error> {
+    async fn ensure_records_table(&self, deadline: Instant) -> Result<(), Error> {
         loop {
             let view = self.mailboxes.view.load_full();
             let table = view
@@ -31,8 +31,8 @@ impl Client {
                     let uuid = uuid::Uuid::new_v4().to_string();
                     let now_ms = self.mailboxes.clock.now().wall_ms;
                     let create = transactions::create_table(uuid, now_ms);
-                    let made = self.change_and_see(Change::CreateTable(create), deadline);
-                    match made.await {
+                    let created = self.change_and_wait(Change::CreateTable(create), deadline);
+                    match created.await {
                         // `TableInUse` means that another node created it first.
                         Ok(_) | Err(Error::TableInUse(_)) => {}
                         Err(error) => return Err(error),
@@ -41,36 +41,36 @@ impl Client {
             }
             let revision = view.state.revision() + 1;
             if !self.mailboxes.wait_for(revision, deadline).await {
-                let words = "the table of transaction records could not be made in time";
-                return Err(Error::Unavailable(words.into()));
+                let message = "the table of transaction records could not be created in time";
+                return Err(Error::Unavailable(message.into()));
             }
         }
     }
 
     /// Returns the group that owns `row`. If this node leads that group, a coordinator on the
     /// group's reactor needs no network hop for the row.
-    fn shard_of_row(&self, row: Option<&[u8]>) -> GroupId {
+    fn group_of_row(&self, row: Option<&[u8]>) -> GroupId {
         let view = self.mailboxes.view.load();
         row.and_then(|row| view.route(row))
             .map_or(GroupId::META, |route| route.group.group())
     }
 
-    async fn outcome(
+    async fn submit(
         &self,
         group: GroupId,
         event: Event,
-        answer: oneshot::Receiver<TransactResult>,
+        response: oneshot::Receiver<TransactResult>,
         deadline: Instant,
     ) -> TransactResult {
         if self.mailboxes.to_group(group, event).is_err() {
-            let words = "too many requests wait on this node";
-            return Err(TransactError::Failed(Error::Throttled(words.into())));
+            let message = "too many requests are queued on this node";
+            return Err(TransactError::Failed(Error::Throttled(message.into())));
         }
-        match tokio::time::timeout_at((deadline + GRACE).into(), answer).await {
+        match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
             Ok(Ok(result)) => result,
             _ => {
-                let words = "the node is stopping, or too busy to answer";
-                Err(TransactError::Failed(Error::OutcomeUnknown(words.into())))
+                let message = "the node is stopping or too busy to respond";
+                Err(TransactError::Failed(Error::OutcomeUnknown(message.into())))
             }
         }
     }
@@ -82,18 +82,18 @@ impl Client {
         writes: Vec<Write>,
         deadline: Instant,
     ) -> TransactResult {
-        self.records(deadline).await?;
+        self.ensure_records_table(deadline).await?;
         let mut digest = Sha256::new();
         for write in &writes {
             // A retry may ask for a different level of capacity reporting, and must have the same
             // digest.
-            let asked = Write {
+            let normalized = Write {
                 count_indexes: false,
                 ..write.clone()
             };
-            digest.update(asked.encode_length_delimited_to_vec());
+            digest.update(normalized.encode_length_delimited_to_vec());
         }
-        let group = self.shard_of_row(writes.first().map(|write| &write.row[..]));
+        let group = self.group_of_row(writes.first().map(|write| &write.row[..]));
         let transact = Transact {
             token: 0,
             caller: caller.clone(),
@@ -102,9 +102,9 @@ impl Client {
             writes,
             deadline_us: self.deadline_us(deadline),
         };
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let event = Event::Transact(transact, reply);
-        self.outcome(group, event, answer, deadline).await
+        self.submit(group, event, response, deadline).await
     }
 
     pub(super) async fn transact_gets(
@@ -113,15 +113,15 @@ impl Client {
         gets: Vec<Get>,
         deadline: Instant,
     ) -> TransactResult {
-        let group = self.shard_of_row(gets.first().map(|get| &get.row[..]));
+        let group = self.group_of_row(gets.first().map(|get| &get.row[..]));
         let read = TransactRead {
             token: 0,
             caller: caller.clone(),
             gets,
             deadline_us: self.deadline_us(deadline),
         };
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let event = Event::TransactRead(read, reply);
-        self.outcome(group, event, answer, deadline).await
+        self.submit(group, event, response, deadline).await
     }
 }

@@ -36,10 +36,10 @@ use crate::storage::SpaceMonitor;
 use crate::transport::{Gossip, Hint, Transport};
 
 /// How long a bootstrap waits for the metadata to become visible on this node.
-const BOOTSTRAP: Duration = Duration::from_secs(20);
-const ANSWER: Duration = Duration::from_secs(5);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the scheduler's status is cached.
-const GOVERNED: Duration = Duration::from_millis(100);
+const SCHEDULER_STATUS_TTL: Duration = Duration::from_millis(100);
 
 /// The node's state that the admin operations use.
 #[derive(Debug)]
@@ -65,41 +65,44 @@ impl NodeControl {
     /// leader. It is cached because it takes a pass over all groups, and callers make several calls
     /// in a row.
     async fn governed(&self) -> Option<Arc<Governed>> {
-        let mut known = self.governed.lock().await;
-        if let Some((_, governed)) = known.as_ref().filter(|(at, _)| at.elapsed() < GOVERNED) {
+        let mut cached = self.governed.lock().await;
+        if let Some((_, governed)) = cached
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < SCHEDULER_STATUS_TTL)
+        {
             return Some(governed.clone());
         }
-        let found = self.mailboxes.inspect(|shard| shard.governed()).await;
+        let found = self.mailboxes.inspect(|reactor| reactor.governed()).await;
         let found = found.into_iter().flatten().next().map(Arc::new);
-        *known = found.clone().map(|governed| (Instant::now(), governed));
+        *cached = found.clone().map(|governed| (Instant::now(), governed));
         found
     }
 
     /// Sends a change to the metadata leader and returns the outcome.
     async fn change(&self, change: Change) -> Result<Outcome, ControlError> {
-        let (reply, answer) = oneshot::channel();
-        let deadline_us = self.mailboxes.clock.now().mono_us + ANSWER.as_micros() as u64;
+        let (reply, response) = oneshot::channel();
+        let deadline_us = self.mailboxes.clock.now().mono_us + CHANGE_TIMEOUT.as_micros() as u64;
         let event = Event::Meta {
             change,
             deadline_us,
             reply,
         };
         self.mailboxes
-            .to_shard(0, event)
+            .to_reactor(0, event)
             .map_err(|_| ControlError::Timeout)?;
-        answer
+        response
             .await
             .map_err(|_| ControlError::ShuttingDown)?
             .map_err(|_| ControlError::Timeout)
     }
 
     /// Applies a change and returns its result value. A rejection becomes an error.
-    async fn decide(&self, change: Change) -> Result<u64, ControlError> {
+    async fn apply(&self, change: Change) -> Result<u64, ControlError> {
         self.joined()?;
         let outcome = self.change(change).await?;
         match outcome.refusal() {
             MetaRefusal::None => Ok(outcome.value),
-            _ => Err(ControlError::Refused(outcome.message)),
+            _ => Err(ControlError::Rejected(outcome.message)),
         }
     }
 
@@ -128,20 +131,20 @@ impl NodeControl {
     pub fn not_ready(&self) -> Option<&'static str> {
         let view = self.mailboxes.view.load();
         if !view.state.is_known() {
-            return Some("the cluster's metadata are not known here yet");
+            return Some("this node has not received the cluster metadata yet");
         }
         match view.node(self.node) {
             Some(node) if node.incarnation == self.incarnation => None,
-            _ => Some("the cluster does not know this start of the node yet"),
+            _ => Some("this incarnation of the node is not registered yet"),
         }
     }
 }
 
 /// Builds the initial metadata from the operator's bootstrap request.
-fn first_state(request: BootstrapRequest) -> Result<MetaState, ControlError> {
+fn initial_state(request: BootstrapRequest) -> Result<MetaState, ControlError> {
     let invalid = |field, problem| Err(ControlError::Invalid { field, problem });
     if request.nodes.is_empty() {
-        return invalid("nodes", "a cluster has at least one");
+        return invalid("nodes", "must not be empty");
     }
     let replicas = request.replication_factor as usize;
     if replicas == 0 || replicas > request.nodes.len() {
@@ -188,7 +191,10 @@ fn first_state(request: BootstrapRequest) -> Result<MetaState, ControlError> {
     match state.ring() {
         Ok(ring) if !ring.placement(kv_ring::Token(0), replicas).is_empty() => Ok(state),
         Ok(_) => invalid("nodes.tokens", "no node has a token"),
-        Err(_) => invalid("nodes", "ids, zones, weights and tokens don't make a ring"),
+        Err(_) => invalid(
+            "nodes",
+            "the ids, zones, weights and tokens do not form a valid ring",
+        ),
     }
 }
 
@@ -257,15 +263,19 @@ impl Control for NodeControl {
         if first != Some(self.node.0) {
             return Err(ControlError::Invalid {
                 field: "nodes",
-                problem: "bootstrap is called on the node with the lowest id",
+                problem: "bootstrap must be called on the node with the lowest id",
             });
         }
-        let state = first_state(request)?;
+        let state = initial_state(request)?;
         let event = Event::Input(Input::Bootstrap(Box::new(state)));
         self.mailboxes
-            .to_shard(0, event)
+            .to_reactor(0, event)
             .map_err(|_| ControlError::Timeout)?;
-        if self.mailboxes.wait_for(1, Instant::now() + BOOTSTRAP).await {
+        if self
+            .mailboxes
+            .wait_for(1, Instant::now() + BOOTSTRAP_TIMEOUT)
+            .await
+        {
             Ok(BootstrapReply {})
         } else {
             Err(ControlError::Timeout)
@@ -298,13 +308,13 @@ impl Control for NodeControl {
             ..Default::default()
         };
         let governed = self.governed().await;
-        topology::tell_groups(&mut reply, &view, governed.as_deref());
+        topology::add_group_status(&mut reply, &view, governed.as_deref());
         reply.hot_keys = governed.map_or_else(Vec::new, |governed| top::hot_keys(&view, &governed));
         Ok(reply)
     }
 
     async fn node_status(&self) -> Result<GetNodeStatusReply, ControlError> {
-        let censuses = self.mailboxes.inspect(|shard| shard.census()).await;
+        let censuses = self.mailboxes.inspect(|reactor| reactor.census()).await;
         let sum = |pick: fn(&(u64, u64, u64)) -> u64| censuses.iter().map(pick).sum();
         let space = self.space.space().ok();
         let reason = self.not_ready();
@@ -318,7 +328,7 @@ impl Control for NodeControl {
             leaderless: sum(|c| c.2),
             disk_free_bytes: space.map_or(0, |s| s.free),
             disk_total_bytes: space.map_or(0, |s| s.total),
-            writes_refused: self.mailboxes.refuses_writes(),
+            writes_refused: self.mailboxes.rejects_writes(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_fingerprint: fingerprint
                 .as_ref()
@@ -347,7 +357,7 @@ impl Control for NodeControl {
         if request.object_name.is_empty() || request.object_name.len() > 253 {
             return Err(ControlError::Invalid {
                 field: "object_name",
-                problem: "is 1 to 253 bytes long",
+                problem: "must be 1 to 253 bytes long",
             });
         }
         let outcome = self
@@ -361,7 +371,7 @@ impl Control for NodeControl {
             }),
             _ => Err(ControlError::Invalid {
                 field: "object_name",
-                problem: "the cluster has as many nodes as it can",
+                problem: "the cluster has reached its maximum number of nodes",
             }),
         }
     }
@@ -374,7 +384,7 @@ impl Control for NodeControl {
             field: "node",
             problem: "is missing",
         })?;
-        self.decide(topology::describe(node)).await?;
+        self.apply(topology::describe(node)).await?;
         Ok(DescribeNodeReply {})
     }
 
@@ -382,13 +392,13 @@ impl Control for NodeControl {
         &self,
         request: ChangeRingRequest,
     ) -> Result<ChangeRingReply, ControlError> {
-        let epoch = self.decide(topology::change_ring(request)?).await?;
+        let epoch = self.apply(topology::change_ring(request)?).await?;
         Ok(ChangeRingReply { epoch })
     }
 
     async fn drain_node(&self, request: DrainNodeRequest) -> Result<DrainNodeReply, ControlError> {
         let now_ms = self.mailboxes.clock.now().wall_ms;
-        self.decide(topology::drain(&request, now_ms)).await?;
+        self.apply(topology::drain(&request, now_ms)).await?;
         Ok(DrainNodeReply {})
     }
 
@@ -397,28 +407,28 @@ impl Control for NodeControl {
         request: RemoveNodeRequest,
     ) -> Result<RemoveNodeReply, ControlError> {
         let now_ms = self.mailboxes.clock.now().wall_ms;
-        self.decide(topology::remove(&request, now_ms)).await?;
+        self.apply(topology::remove(&request, now_ms)).await?;
         Ok(RemoveNodeReply {})
     }
 
     async fn configure(&self, request: ConfigureRequest) -> Result<ConfigureReply, ControlError> {
-        self.decide(topology::configure(request)).await?;
+        self.apply(topology::configure(request)).await?;
         Ok(ConfigureReply {})
     }
 
     async fn ask_permit(&self, request: AskPermitRequest) -> Result<AskPermitReply, ControlError> {
         let now_ms = self.mailboxes.clock.now().wall_ms;
-        let asked = self.decide(topology::ask_permit(request, now_ms)).await;
-        let out = self.mailboxes.view().state.cluster.permit.clone();
-        let (given, why_not) = match asked {
+        let result = self.apply(topology::ask_permit(request, now_ms)).await;
+        let current = self.mailboxes.view().state.cluster.permit.clone();
+        let (given, why_not) = match result {
             Ok(_) => (true, String::new()),
-            Err(ControlError::Refused(why)) => (false, why),
+            Err(ControlError::Rejected(why)) => (false, why),
             Err(error) => return Err(error),
         };
         Ok(AskPermitReply {
             given,
             why_not,
-            permit: out.map(topology::permit_of),
+            permit: current.map(topology::restart_lock_of),
         })
     }
 
@@ -426,11 +436,11 @@ impl Control for NodeControl {
         &self,
         request: ReturnPermitRequest,
     ) -> Result<ReturnPermitReply, ControlError> {
-        let back = Change::ReturnPermit(ReturnPermit {
+        let release = Change::ReturnPermit(ReturnPermit {
             node: request.node_id,
             incarnation: request.incarnation,
         });
-        self.decide(back).await?;
+        self.apply(release).await?;
         Ok(ReturnPermitReply {})
     }
 
@@ -438,7 +448,7 @@ impl Control for NodeControl {
         &self,
         request: RaiseVersionRequest,
     ) -> Result<RaiseVersionReply, ControlError> {
-        self.decide(Change::RaiseVersion(request.version)).await?;
+        self.apply(Change::RaiseVersion(request.version)).await?;
         Ok(RaiseVersionReply {})
     }
 
@@ -450,7 +460,7 @@ impl Control for NodeControl {
             tokio::task::spawn_blocking(move || splits::plan(&view, &*store, node, &request));
         let split = planned.await.map_err(|_| ControlError::ShuttingDown)??;
         let group = split.group;
-        let child = self.decide(Change::BeginSplit(split)).await?;
+        let child = self.apply(Change::BeginSplit(split)).await?;
         Ok(SplitReply { group, child })
     }
 
@@ -459,7 +469,7 @@ impl Control for NodeControl {
         let governed = self.governed().await.ok_or(ControlError::NotLeader {
             leader: view.meta_leader,
         })?;
-        top::answer(&view, &governed, &request)
+        top::respond(&view, &governed, &request)
     }
 
     async fn control_table(

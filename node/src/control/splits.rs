@@ -27,7 +27,7 @@ pub const NO_TABLE: ControlError = ControlError::Invalid {
 pub fn plan(
     view: &View,
     store: &dyn Store,
-    me: u64,
+    local_node: u64,
     request: &SplitRequest,
 ) -> Result<BeginSplit, ControlError> {
     let table = view.state.table_named(&request.account, &request.table);
@@ -44,7 +44,7 @@ pub fn plan(
     };
     let group = match (request.group, &at) {
         (0, Some(at)) => view.route(at).map(|route| &*route.group),
-        (0, None) => largest(view, store, table, me)?,
+        (0, None) => largest(view, store, table, local_node)?,
         (group, _) => view.group(kv_core::ids::GroupId(group)),
     };
     let group = group
@@ -55,7 +55,7 @@ pub fn plan(
         })?;
     let at = match at {
         Some(at) => at,
-        None => sampled(view, store, group, me)?,
+        None => sample_split_key(view, store, group, local_node)?,
     };
     Ok(BeginSplit {
         group: group.id,
@@ -74,7 +74,7 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
         let attributes: Vec<String> = attributes
             .map(|attribute| format!("{} ({})", attribute.name, attribute.kind))
             .collect();
-        ControlError::NotItsKey(attributes.join(", "))
+        ControlError::InvalidKey(attributes.join(", "))
     };
     let parsed: Checked<Item> = serde_json::from_str(json).map_err(|_| invalid())?;
     let key = parsed.into_result().map_err(|_| invalid())?;
@@ -94,7 +94,7 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
     }
 }
 
-fn data_of(group: &Group) -> KeyRange {
+fn data_range(group: &Group) -> KeyRange {
     KeyRange {
         keyspace: Keyspace::Data,
         start: group.start.clone(),
@@ -102,12 +102,12 @@ fn data_of(group: &Group) -> KeyRange {
     }
 }
 
-fn is_here(group: &Group, me: u64) -> bool {
-    group.members.iter().any(|member| member.node == me)
+fn has_local_replica(group: &Group, local_node: u64) -> bool {
+    group.members.iter().any(|member| member.node == local_node)
 }
 
-fn unreadable(error: store::Error) -> ControlError {
-    ControlError::Refused(format!("the partition can't be sampled: {error}"))
+fn sample_error(error: store::Error) -> ControlError {
+    ControlError::Rejected(format!("cannot sample the partition: {error}"))
 }
 
 /// Returns the table's largest partition. Partitions without a replica on this node count as empty,
@@ -116,14 +116,14 @@ fn largest<'a>(
     view: &'a View,
     store: &dyn Store,
     table: &Table,
-    me: u64,
+    local_node: u64,
 ) -> Result<Option<&'a Group>, ControlError> {
     let mut largest = None;
     for group in view.state.groups_of(table.id) {
-        let bytes = match is_here(group, me) {
+        let bytes = match has_local_replica(group, local_node) {
             true => store
-                .approximate_bytes(&data_of(group))
-                .map_err(unreadable)?,
+                .approximate_bytes(&data_range(group))
+                .map_err(sample_error)?,
             false => 0,
         };
         if largest.is_none_or(|(most, _)| bytes > most) {
@@ -134,16 +134,21 @@ fn largest<'a>(
 }
 
 /// Returns a row key that divides the partition roughly in half.
-fn sampled(view: &View, store: &dyn Store, group: &Group, me: u64) -> Result<Bytes, ControlError> {
-    if !is_here(group, me) {
+fn sample_split_key(
+    view: &View,
+    store: &dyn Store,
+    group: &Group,
+    local_node: u64,
+) -> Result<Bytes, ControlError> {
+    if !has_local_replica(group, local_node) {
         let leader = view
             .ticket(group.group())
             .and_then(|ticket| ticket.leader());
-        return Err(ControlError::Elsewhere { node: leader });
+        return Err(ControlError::NoLocalReplica { node: leader });
     }
     let rows = store
-        .split_sample(&data_of(group), 15)
-        .map_err(unreadable)?;
+        .split_sample(&data_range(group), 15)
+        .map_err(sample_error)?;
     // Try the samples from the middle outwards, until one leaves rows on both sides.
     let mut rows: Vec<(usize, &Bytes)> = rows.iter().enumerate().collect();
     let middle = rows.len() / 2;
@@ -151,8 +156,8 @@ fn sampled(view: &View, store: &dyn Store, group: &Group, me: u64) -> Result<Byt
     rows.into_iter()
         .find_map(|(_, row)| view.state.split_point(group, row))
         .ok_or_else(|| {
-            ControlError::Refused(format!(
-                "partition {} has too few keys to be cut by a sample: say where, by a key",
+            ControlError::Rejected(format!(
+                "partition {} has too few keys to choose a split point by sampling: specify a key",
                 group.id
             ))
         })
@@ -222,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_says_where() {
+    fn splits_at_the_given_key() {
         let (view, store) = (view(), MemoryStore::default());
         let whole = plan(
             &view,
@@ -237,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_by_name() {
+    fn rejects_invalid_keys_and_unknown_tables() {
         let (view, store) = (view(), MemoryStore::default());
         for bad in [
             "x",
@@ -245,26 +250,26 @@ mod tests {
             r#"{"pk":{"N":"1"},"sk":{"S":"m"}}"#,
             r#"{"k":{"S":"1"}}"#,
         ] {
-            let refused = plan(&view, &store, 1, &request(bad)).unwrap_err();
-            let expected = ControlError::NotItsKey("pk (S), sk (S)".into());
-            assert_eq!(refused, expected, "{bad}");
+            let error = plan(&view, &store, 1, &request(bad)).unwrap_err();
+            let expected = ControlError::InvalidKey("pk (S), sk (S)".into());
+            assert_eq!(error, expected, "{bad}");
         }
-        let nobody = SplitRequest {
+        let unknown_table = SplitRequest {
             table: "other".into(),
             ..request("")
         };
-        let refused = plan(&view, &store, 1, &nobody).unwrap_err();
+        let error = plan(&view, &store, 1, &unknown_table).unwrap_err();
         assert!(matches!(
-            refused,
+            error,
             ControlError::Invalid { field: "table", .. }
         ));
     }
 
     #[test]
-    fn a_sample_halves_what_is_here() {
+    fn sampling_halves_a_local_partition() {
         let (view, store) = (view(), MemoryStore::default());
         let empty = plan(&view, &store, 1, &request("")).unwrap_err();
-        assert!(matches!(empty, ControlError::Refused(_)));
+        assert!(matches!(empty, ControlError::Rejected(_)));
         let mut batch = Batch::default();
         for n in 0..100 {
             let hash = partition_key(&[Part::S(&format!("k{n}"))]);
@@ -281,11 +286,11 @@ mod tests {
         let (left, all) = (
             store.approximate_bytes(&left).unwrap(),
             store
-                .approximate_bytes(&data_of(view.group(kv_core::ids::GroupId(7)).unwrap()))
+                .approximate_bytes(&data_range(view.group(kv_core::ids::GroupId(7)).unwrap()))
                 .unwrap(),
         );
         assert!(left * 3 > all && left * 3 < all * 2, "{left} of {all}");
         let elsewhere = plan(&view, &store, 2, &request("")).unwrap_err();
-        assert!(matches!(elsewhere, ControlError::Elsewhere { .. }));
+        assert!(matches!(elsewhere, ControlError::NoLocalReplica { .. }));
     }
 }

@@ -24,7 +24,7 @@ const ACCOUNT_LEN_MAX: usize = 256;
 const PRINCIPAL: &str = "kv-operator";
 
 /// The operations that the operator may call.
-const SERVED: &[Operation] = &[
+const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::DescribeTable,
     Operation::ListTagsOfResource,
     Operation::DescribeTimeToLive,
@@ -42,7 +42,7 @@ pub async fn run<D: Database>(
     database: &Arc<D>,
     request: ControlTableRequest,
 ) -> Result<ControlTableReply, ControlError> {
-    let operation = checked(&request)?;
+    let operation = validate(&request)?;
     let ControlTableRequest {
         account,
         operation: _,
@@ -66,16 +66,16 @@ pub async fn run<D: Database>(
 }
 
 /// Validates the request and returns its operation.
-fn checked(request: &ControlTableRequest) -> Result<Operation, ControlError> {
+fn validate(request: &ControlTableRequest) -> Result<Operation, ControlError> {
     let invalid = |field, problem| ControlError::Invalid { field, problem };
-    let asked = |served: &&Operation| served.name() == request.operation;
-    let operation = SERVED.iter().find(asked);
-    let operation = operation.ok_or(invalid("operation", "is none on a table as a whole"))?;
+    let is_requested = |allowed: &&Operation| allowed.name() == request.operation;
+    let operation = ALLOWED_OPERATIONS.iter().find(is_requested);
+    let operation = operation.ok_or(invalid("operation", "is not a table-level operation"))?;
     if request.account.is_empty() || request.account.len() > ACCOUNT_LEN_MAX {
-        return Err(invalid("account", "is 1 to 256 bytes long"));
+        return Err(invalid("account", "must be 1 to 256 bytes long"));
     }
     if request.body.is_empty() || request.body.len() > BODY_LEN_MAX {
-        return Err(invalid("body", "is 1 byte to 256 KiB long"));
+        return Err(invalid("body", "must be 1 byte to 256 KiB long"));
     }
     Ok(*operation)
 }
@@ -85,15 +85,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_operations_on_a_table_as_a_whole_are_served() {
+    fn allows_only_table_level_operations() {
         let request = |operation: &str, account: &str, bytes: usize| ControlTableRequest {
             account: account.into(),
             operation: operation.into(),
             body: vec![b'x'; bytes].into(),
         };
-        let whole = checked(&request("CreateTable", "0", BODY_LEN_MAX));
+        let whole = validate(&request("CreateTable", "0", BODY_LEN_MAX));
         assert_eq!(whole, Ok(Operation::CreateTable));
-        for (bad, blamed) in [
+        for (bad, expected_field) in [
             (request("PutItem", "0", 2), "operation"),
             (request("createtable", "0", 2), "operation"),
             (request("", "0", 2), "operation"),
@@ -102,10 +102,10 @@ mod tests {
             (request("DeleteTable", "0", 0), "body"),
             (request("DeleteTable", "0", BODY_LEN_MAX + 1), "body"),
         ] {
-            let refused = checked(&bad).unwrap_err();
+            let error = validate(&bad).unwrap_err();
             assert!(
-                matches!(refused, ControlError::Invalid { field, .. } if field == blamed),
-                "{blamed}: {refused}"
+                matches!(error, ControlError::Invalid { field, .. } if field == expected_field),
+                "{expected_field}: {error}"
             );
         }
     }

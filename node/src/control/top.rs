@@ -17,7 +17,7 @@ use super::splits;
 use crate::admin::ControlError;
 
 /// The default number of rows in a response.
-const ROWS: u32 = 20;
+const ROWS_DEFAULT: u32 = 20;
 const ROWS_MAX: u32 = 1000;
 /// A row key begins with the table id and the token. These are the offsets at which they end.
 const TABLE_END: usize = 8;
@@ -29,31 +29,33 @@ const HOT_KEYS_MAX: usize = 16;
 ///
 /// # Errors
 /// Fails if the kind or the table is unknown.
-pub fn answer(
+pub fn respond(
     view: &View,
     governed: &Governed,
     request: &GetTopRequest,
 ) -> Result<GetTopReply, ControlError> {
     let limit = match request.limit {
-        0 => ROWS,
+        0 => ROWS_DEFAULT,
         limit => limit.min(ROWS_MAX),
     } as usize;
     let mut reply = GetTopReply::default();
     match &*request.kind {
-        "partitions" => reply.partitions = partitions(view, governed, limit, only(view, request)?),
+        "partitions" => {
+            reply.partitions = partitions(view, governed, limit, table_filter(view, request)?)
+        }
         "keys" => reply.keys = keys(view, governed, limit),
         "nodes" => reply.nodes = nodes(view, governed),
         _ => {
             return Err(ControlError::Invalid {
                 field: "kind",
-                problem: "is one of partitions, keys, nodes",
+                problem: "must be one of partitions, keys, nodes",
             });
         }
     }
     Ok(reply)
 }
 
-fn requests(heat: &Heat) -> f64 {
+fn request_rate(heat: &Heat) -> f64 {
     heat.reads_per_second + heat.writes_per_second
 }
 
@@ -64,7 +66,11 @@ fn busiest(governed: &Governed) -> Vec<(GroupId, u64, &Heat, u64)> {
         .iter()
         .map(|(group, (node, heat, bytes))| (GroupId(*group), *node, heat, *bytes))
         .collect();
-    all.sort_by(|a, b| requests(b.2).total_cmp(&requests(a.2)).then(a.0.cmp(&b.0)));
+    all.sort_by(|a, b| {
+        request_rate(b.2)
+            .total_cmp(&request_rate(a.2))
+            .then(a.0.cmp(&b.0))
+    });
     all
 }
 
@@ -81,7 +87,7 @@ fn name_of(view: &View, keyspace: u64) -> String {
 }
 
 /// Returns the id of the table that the request filters by, if any.
-fn only(view: &View, request: &GetTopRequest) -> Result<Option<u64>, ControlError> {
+fn table_filter(view: &View, request: &GetTopRequest) -> Result<Option<u64>, ControlError> {
     if request.table.is_empty() {
         return Ok(None);
     }
@@ -95,19 +101,21 @@ fn partitions(
     view: &View,
     governed: &Governed,
     limit: usize,
-    only: Option<u64>,
+    table_filter: Option<u64>,
 ) -> Vec<TopPartition> {
-    let is_asked = |group: &&Group| group.table > 0 && only.is_none_or(|id| group.table == id);
-    let told = busiest(governed).into_iter().filter_map(|told| {
-        let group = view.group(told.0).filter(is_asked)?;
-        Some((group, told))
+    let is_selected =
+        |group: &&Group| group.table > 0 && table_filter.is_none_or(|id| group.table == id);
+    let reports = busiest(governed).into_iter().filter_map(|report| {
+        let group = view.group(report.0).filter(is_selected)?;
+        Some((group, report))
     });
-    told.take(limit)
+    reports
+        .take(limit)
         .map(|(group, (_, leader, heat, bytes))| TopPartition {
             group: group.id,
             table: name_of(view, group.table),
-            start: border(view, group.table, &group.start),
-            end: border(view, group.table, &group.end),
+            start: format_boundary(view, group.table, &group.start),
+            end: format_boundary(view, group.table, &group.end),
             leader,
             reads_per_second: heat.reads_per_second,
             writes_per_second: heat.writes_per_second,
@@ -125,10 +133,10 @@ fn cpu_of(governed: &Governed, node: u64, heat: &Heat) -> f64 {
         .heats
         .values()
         .filter(|(leader, ..)| *leader == node);
-    let all: f64 = all.map(|(_, heat, _)| requests(heat)).sum();
+    let all: f64 = all.map(|(_, heat, _)| request_rate(heat)).sum();
     let cores = governed.cpu_us.get(&node).copied().unwrap_or(0) as f64 / 1e6;
     match all > 0.0 {
-        true => cores * requests(heat) / all,
+        true => cores * request_rate(heat) / all,
         false => 0.0,
     }
 }
@@ -139,9 +147,9 @@ fn keys(view: &View, governed: &Governed, limit: usize) -> Vec<HotKey> {
         .filter(|(_, _, heat, _)| !heat.top.is_empty())
         .filter_map(|(group, _, heat, _)| {
             let table = view.group(group)?.table;
-            let rate = requests(heat) * heat.top_share;
+            let rate = request_rate(heat) * heat.top_share;
             Some(HotKey {
-                key: key_text(view, table, &heat.top)?,
+                key: format_key(view, table, &heat.top)?,
                 ..hot_key(view, table, &heat.top, rate)
             })
         })
@@ -155,7 +163,7 @@ fn nodes(view: &View, governed: &Governed) -> Vec<TopNode> {
     let mut replicas: BTreeMap<u64, u64> = BTreeMap::new();
     let mut bytes: BTreeMap<u64, u64> = BTreeMap::new();
     for group in view.state.groups.values().filter(|group| group.table > 0) {
-        let size = governed.heats.get(&group.id).map_or(0, |told| told.2);
+        let size = governed.heats.get(&group.id).map_or(0, |report| report.2);
         for member in &group.members {
             *replicas.entry(member.node).or_default() += 1;
             *bytes.entry(member.node).or_default() += size;
@@ -166,7 +174,7 @@ fn nodes(view: &View, governed: &Governed) -> Vec<TopNode> {
         .nodes
         .values()
         .map(|node| {
-            let led = governed.heats.values().filter(|told| told.0 == node.id);
+            let led = governed.heats.values().filter(|report| report.0 == node.id);
             let (mut reads, mut writes) = (0.0, 0.0);
             for (_, heat, _) in led {
                 reads += heat.reads_per_second;
@@ -191,7 +199,12 @@ pub fn hot_keys(view: &View, governed: &Governed) -> Vec<HotKey> {
     let keys = governed.hot_keys.iter().filter_map(|(group, row)| {
         let table = view.group(GroupId(*group))?.table;
         let (_, heat, _) = governed.heats.get(group)?;
-        Some(hot_key(view, table, row, requests(heat) * heat.hot_share))
+        Some(hot_key(
+            view,
+            table,
+            row,
+            request_rate(heat) * heat.hot_share,
+        ))
     });
     keys.take(HOT_KEYS_MAX).collect()
 }
@@ -209,22 +222,22 @@ fn hot_key(view: &View, table: u64, row: &[u8], rate: f64) -> HotKey {
 }
 
 /// Formats a partition boundary as a key, or as a token if it lies between keys.
-fn border(view: &View, table: u64, row: &[u8]) -> String {
-    key_text(view, table, row).unwrap_or_else(|| {
+fn format_boundary(view: &View, table: u64, row: &[u8]) -> String {
+    format_key(view, table, row).unwrap_or_else(|| {
         let token = row.get(TABLE_END..row.len().min(TOKEN_END));
         token.map(hex::encode).unwrap_or_default()
     })
 }
 
 /// Formats a row key as DynamoDB JSON: an item for a table, or an array of key parts for an index.
-fn key_text(view: &View, keyspace: u64, row: &[u8]) -> Option<String> {
+fn format_key(view: &View, keyspace: u64, row: &[u8]) -> Option<String> {
     let key = RowKey::parse(row).ok()?;
     let mut parts = decode_tuple(key.partition_key).ok()?;
     parts.extend(decode_tuple(key.sort_key).ok()?);
     let table = view.state.table_of_keyspace(keyspace)?;
     let mut out = Vec::new();
     match table.id == keyspace {
-        true => write_item(&named(table, parts), &mut out),
+        true => write_item(&key_item(table, parts), &mut out),
         false => {
             out.push(b'[');
             for (number, part) in parts.iter().enumerate() {
@@ -239,7 +252,7 @@ fn key_text(view: &View, keyspace: u64, row: &[u8]) -> Option<String> {
     String::from_utf8(out).ok()
 }
 
-fn named(table: &Table, parts: Vec<AttributeValue>) -> Item {
+fn key_item(table: &Table, parts: Vec<AttributeValue>) -> Item {
     let schema = table.schema();
     let names = std::iter::once(schema.hash.name).chain(schema.range.map(|range| range.name));
     names.zip(parts).collect()
@@ -309,37 +322,37 @@ mod tests {
         }
     }
 
-    fn asked(kind: &str, limit: u32) -> Result<GetTopReply, ControlError> {
+    fn get_top(kind: &str, limit: u32) -> Result<GetTopReply, ControlError> {
         let kind = kind.into();
         let request = GetTopRequest {
             kind,
             limit,
             ..Default::default()
         };
-        answer(&view(), &governed(), &request)
+        respond(&view(), &governed(), &request)
     }
 
     #[test]
-    fn the_busiest_come_first_with_their_keys() {
-        let reply = asked("partitions", 1).unwrap();
+    fn lists_the_busiest_first() {
+        let reply = get_top("partitions", 1).unwrap();
         let [top] = &reply.partitions[..] else {
             panic!("{reply:?}")
         };
         assert_eq!((top.group, &*top.table, top.bytes), (8, "rides", 6));
         assert!((top.cpu - 0.3).abs() < 1e-9);
         assert_eq!(top.end, r#"{"id":{"S":"x"}}"#);
-        let keys = asked("keys", 0).unwrap().keys;
+        let keys = get_top("keys", 0).unwrap().keys;
         assert_eq!(keys.len(), 2);
         assert_eq!(keys[0].key, r#"{"id":{"S":"x"}}"#);
         assert!((keys[0].requests_per_second - 15.0).abs() < 1e-9);
         assert!(matches!(
-            asked("rows", 0),
+            get_top("rows", 0),
             Err(ControlError::Invalid { field: "kind", .. })
         ));
     }
 
     #[test]
-    fn partitions_of_one_table_are_told_alone() {
+    fn filters_partitions_by_table() {
         let of = |account: &str, table: &str| -> Result<Vec<u64>, ControlError> {
             let request = GetTopRequest {
                 kind: "partitions".into(),
@@ -347,8 +360,8 @@ mod tests {
                 table: table.into(),
                 ..Default::default()
             };
-            let told = answer(&view(), &governed(), &request)?.partitions;
-            Ok(told.iter().map(|row| row.group).collect())
+            let rows = respond(&view(), &governed(), &request)?.partitions;
+            Ok(rows.iter().map(|row| row.group).collect())
         };
         assert_eq!(of("", ""), Ok(vec![8, 7, 9]));
         assert_eq!(of("a", "rides"), Ok(vec![8, 7]));
@@ -356,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_has_the_hash_and_not_the_key() {
+    fn hot_keys_have_only_the_hash() {
         let keys = hot_keys(&view(), &governed());
         let [key] = &keys[..] else { panic!("{keys:?}") };
         assert_eq!(key.key_hash, hex::encode(&row("x")[8..24]));

@@ -17,11 +17,11 @@ use kv_proto::admin::{self, GetClusterReply, GetProgressReply};
 use crate::admin::ControlError;
 
 /// The maximum number of moves listed in a response.
-const MOVES_TOLD: usize = 100;
+const MOVES_LISTED_MAX: usize = 100;
 /// The number of index builds in a response. The list is copied into the status of a `KvCluster`.
 const INDEX_BUILDS_MAX: usize = 100;
 /// The maximum duration of a restart lock.
-const PERMIT_MS_MAX: u64 = 3_600_000;
+const RESTART_LOCK_MS_MAX: u64 = 3_600_000;
 
 pub fn describe(node: admin::Node) -> Change {
     let address = |network: &str, address: String| Address {
@@ -153,7 +153,7 @@ pub fn ask_permit(request: admin::AskPermitRequest, now_ms: u64) -> Change {
         permit: Permit {
             node: request.node_id,
             incarnation: request.incarnation,
-            expires_ms: now_ms + request.ttl_ms.min(PERMIT_MS_MAX),
+            expires_ms: now_ms + request.ttl_ms.min(RESTART_LOCK_MS_MAX),
             reason: request.reason,
         },
         allow_unavailable: request.allow_unavailable,
@@ -161,7 +161,7 @@ pub fn ask_permit(request: admin::AskPermitRequest, now_ms: u64) -> Change {
     })
 }
 
-pub fn permit_of(permit: Permit) -> admin::Permit {
+pub fn restart_lock_of(permit: Permit) -> admin::Permit {
     admin::Permit {
         node_id: permit.node,
         incarnation: permit.incarnation,
@@ -171,7 +171,7 @@ pub fn permit_of(permit: Permit) -> admin::Permit {
 }
 
 /// Adds the replica counts from the metadata and, on the metadata leader, the scheduler's status.
-pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&Governed>) {
+pub fn add_group_status(reply: &mut GetClusterReply, view: &View, governed: Option<&Governed>) {
     let state = &view.state;
     let mut replicas: BTreeMap<u64, u64> = BTreeMap::new();
     let mut bytes: BTreeMap<u64, u64> = BTreeMap::new();
@@ -181,7 +181,7 @@ pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&G
             *replicas.entry(member.node).or_default() += 1;
         }
         for member in &group.members {
-            *bytes.entry(member.node).or_default() += size(group.id).map_or(0, |told| told.2);
+            *bytes.entry(member.node).or_default() += size(group.id).map_or(0, |report| report.2);
         }
     }
     let of = |counts: &BTreeMap<u64, u64>, node: u64| counts.get(&node).copied().unwrap_or(0);
@@ -205,7 +205,7 @@ pub fn tell_groups(reply: &mut GetClusterReply, view: &View, governed: Option<&G
         state.cluster.replication_factor,
         state.cluster.settings.clone().unwrap_or_default(),
     ));
-    reply.permit = state.cluster.permit.clone().map(permit_of);
+    reply.permit = state.cluster.permit.clone().map(restart_lock_of);
     if let Some(governed) = governed {
         reply.moves_left = governed.moves_left(state, reply.moves_left);
         reply.weakened = governed.health.weakened;
@@ -219,29 +219,31 @@ pub fn progress(view: &View, governed: &Governed) -> GetProgressReply {
     let state = &view.state;
     let moving = state.groups.values().filter(|g| !g.target.is_empty());
     let moves = moving
-        .take(MOVES_TOLD)
+        .take(MOVES_LISTED_MAX)
         .map(|group| admin::Move {
             group: group.id,
             table: state
                 .tables
                 .get(&group.table)
                 .map_or_else(|| "metadata".to_owned(), |t| t.name.clone()),
-            from: leaving(group),
-            to: coming(group),
+            from: source_node(group),
+            to: target_node(group),
             step: step(group, governed).to_owned(),
             bytes_done: governed.moving.get(&group.id).map_or(0, |bytes| bytes.0),
             bytes: governed.moving.get(&group.id).map_or(0, |bytes| bytes.1),
         })
         .collect();
     let ring = state.ring().ok();
-    let off: Vec<u64> = ring.as_ref().map_or_else(Vec::new, |ring| {
+    let misplaced: Vec<u64> = ring.as_ref().map_or_else(Vec::new, |ring| {
         plan::off(state, ring).map(|group| group.id).collect()
     });
-    let left = off.iter().filter_map(|group| governed.moving.get(group));
+    let left = misplaced
+        .iter()
+        .filter_map(|group| governed.moving.get(group));
     let builds = governed.index_builds.iter().take(INDEX_BUILDS_MAX);
     GetProgressReply {
         moves,
-        moves_left: governed.moves_left(state, off.len() as u64),
+        moves_left: governed.moves_left(state, misplaced.len() as u64),
         bytes_done: governed.moved_bytes,
         bytes_left: left.map(|(moving, all)| all.saturating_sub(*moving)).sum(),
         bytes_per_second: governed.moved_rate,
@@ -260,13 +262,13 @@ fn index_build(build: &IndexBuild) -> admin::IndexBuild {
     }
 }
 
-fn leaving(group: &Group) -> u64 {
+fn source_node(group: &Group) -> u64 {
     let stays = |replica: u64| group.target.iter().any(|m| m.replica == replica);
     let out = group.members.iter().find(|m| !stays(m.replica));
     out.map_or(0, |m| m.node)
 }
 
-fn coming(group: &Group) -> u64 {
+fn target_node(group: &Group) -> u64 {
     let votes = |replica: u64| {
         let mut members = group.members.iter();
         members.any(|m| m.replica == replica && m.role() == Role::Voter)
@@ -276,12 +278,12 @@ fn coming(group: &Group) -> u64 {
 }
 
 fn step(group: &Group, governed: &Governed) -> &'static str {
-    let new = coming(group);
-    let learns = group
+    let new = target_node(group);
+    let learner = group
         .members
         .iter()
         .find(|m| m.node == new && m.role() == Role::Learner);
-    match learns {
+    match learner {
         _ if new == 0 && group.id != GroupId::META.0 => "Removing",
         None => "Waiting",
         Some(m) if governed.close.contains(&m.replica) => "Switching",

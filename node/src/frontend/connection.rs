@@ -21,10 +21,10 @@ use super::pool::PROGRESS_BYTES;
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// A client that accepts fewer bytes between two checks is stalled. A few pings can add up to this
 /// much.
-const TAKEN_BYTES_MIN: usize = 1024;
+const CHECK_BYTES_MIN: usize = 1024;
 /// An HTTP/2 client may process a response for this many timeouts before it accepts more, as one
 /// that scans a table does. It is evicted earlier if others need the memory.
-const LOOKS_AT_WORK: u32 = 30;
+const HTTP2_STALLED_CHECKS_MAX: u32 = 30;
 
 /// How long the server waits for a client.
 #[derive(Clone, Copy, Debug)]
@@ -41,104 +41,104 @@ pub struct Timeouts {
 pub struct Connection<S> {
     stream: S,
     /// `None` once the protocol is known.
-    silence: Option<Silence>,
-    reader: Reader,
+    detection: Option<ProtocolDetection>,
+    progress: ReadProgress,
 }
 
 /// The state of a connection whose protocol is not known yet.
 #[derive(Debug)]
-struct Silence {
+struct ProtocolDetection {
     /// The number of preface bytes received so far.
-    bytes_heard: usize,
-    over: Pin<Box<Sleep>>,
+    preface_bytes: usize,
+    deadline: Pin<Box<Sleep>>,
 }
 
 /// Tracks whether the client reads its responses. Setting a timer for each write would cost more
 /// than the write, so progress is checked periodically, and only while output is pending.
 #[derive(Debug)]
-struct Reader {
+struct ReadProgress {
     client: Arc<Client>,
     /// Bytes that were written since progress was last reported to `client`.
     bytes_unreported: usize,
     timeout: Duration,
     /// Bytes that were written since the last check.
-    bytes_taken: usize,
+    bytes_since_check: usize,
     /// The number of consecutive checks without progress.
-    looks: u32,
+    stalled_checks: u32,
     /// Fires at the next check. `None` until the server first has to wait for the client.
-    look: Option<Pin<Box<Sleep>>>,
+    check_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Connection<S> {
     pub fn new(stream: S, timeouts: Timeouts, client: Arc<Client>) -> Self {
-        let silence = Silence {
-            bytes_heard: 0,
-            over: Box::pin(tokio::time::sleep(timeouts.opening)),
+        let detection = ProtocolDetection {
+            preface_bytes: 0,
+            deadline: Box::pin(tokio::time::sleep(timeouts.opening)),
         };
         Connection {
             stream,
-            silence: Some(silence),
-            reader: Reader {
+            detection: Some(detection),
+            progress: ReadProgress {
                 client,
                 bytes_unreported: 0,
                 timeout: timeouts.unread,
-                bytes_taken: 0,
-                looks: 0,
-                look: None,
+                bytes_since_check: 0,
+                stalled_checks: 0,
+                check_timer: None,
             },
         }
     }
 }
 
-impl Silence {
+impl ProtocolDetection {
     /// Consumes `bytes` and returns whether the protocol is still undetermined.
-    fn goes_on(&mut self, bytes: &[u8]) -> bool {
-        let rest = &PREFACE[self.bytes_heard..];
-        self.bytes_heard += bytes.len();
+    fn is_undetermined(&mut self, bytes: &[u8]) -> bool {
+        let rest = &PREFACE[self.preface_bytes..];
+        self.preface_bytes += bytes.len();
         !bytes.is_empty() && bytes.len() < rest.len() && rest.starts_with(bytes)
     }
 }
 
-impl Reader {
+impl ReadProgress {
     /// Called while the server waits for input. Over HTTP/2, responses may also be waiting for the
     /// client's flow-control window.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if !self.client.has_unsent_responses() {
             // The client has read everything, which counts as progress however little it was.
-            self.bytes_taken = TAKEN_BYTES_MIN;
+            self.bytes_since_check = CHECK_BYTES_MIN;
             return Poll::Pending;
         }
-        self.poll_over(LOOKS_AT_WORK, context)
+        self.poll_stalled(HTTP2_STALLED_CHECKS_MAX, context)
     }
 
     /// Called while output is pending. Ready after `checks` consecutive checks without progress.
-    fn poll_over(&mut self, looks: u32, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_stalled(&mut self, checks: u32, context: &mut Context<'_>) -> Poll<()> {
         let timeout = self.timeout;
-        let look = self
-            .look
+        let check_timer = self
+            .check_timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
-        while look.as_mut().poll(context).is_ready() {
-            self.looks = match self.bytes_taken < TAKEN_BYTES_MIN {
-                true => self.looks + 1,
+        while check_timer.as_mut().poll(context).is_ready() {
+            self.stalled_checks = match self.bytes_since_check < CHECK_BYTES_MIN {
+                true => self.stalled_checks + 1,
                 false => 0,
             };
-            if self.looks >= looks {
+            if self.stalled_checks >= checks {
                 return Poll::Ready(());
             }
-            self.bytes_taken = 0;
-            look.as_mut().reset(Instant::now() + timeout);
+            self.bytes_since_check = 0;
+            check_timer.as_mut().reset(Instant::now() + timeout);
         }
         Poll::Pending
     }
 
-    fn heed(
+    fn record_write(
         &mut self,
         written: Poll<io::Result<usize>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         match &written {
             Poll::Ready(Ok(bytes)) => {
-                self.bytes_taken = self.bytes_taken.saturating_add(*bytes);
+                self.bytes_since_check = self.bytes_since_check.saturating_add(*bytes);
                 self.bytes_unreported += bytes;
                 if self.bytes_unreported >= PROGRESS_BYTES {
                     self.bytes_unreported = 0;
@@ -146,7 +146,7 @@ impl Reader {
                 }
             }
             Poll::Ready(Err(_)) => {}
-            Poll::Pending => return self.poll_over(1, context).map(|()| Err(timed_out())),
+            Poll::Pending => return self.poll_stalled(1, context).map(|()| Err(timed_out())),
         }
         written
     }
@@ -165,16 +165,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if read.is_pending() {
-            let over = match &mut self.silence {
-                Some(silence) => silence.over.as_mut().poll(context),
-                None => self.reader.poll_idle(context),
+            let expired = match &mut self.detection {
+                Some(detection) => detection.deadline.as_mut().poll(context),
+                None => self.progress.poll_idle(context),
             };
-            return over.map(|()| Err(timed_out()));
+            return expired.map(|()| Err(timed_out()));
         }
-        if let Some(silence) = &mut self.silence
-            && !silence.goes_on(&buffer.filled()[before..])
+        if let Some(detection) = &mut self.detection
+            && !detection.is_undetermined(&buffer.filled()[before..])
         {
-            self.silence = None;
+            self.detection = None;
         }
         read
     }
@@ -187,7 +187,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, buffer);
-        self.reader.heed(written, context)
+        self.progress.record_write(written, context)
     }
 
     fn poll_write_vectored(
@@ -196,7 +196,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, buffers);
-        self.reader.heed(written, context)
+        self.progress.record_write(written, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -235,38 +235,42 @@ mod tests {
 
     /// Returns what the server reads from a client that sends `parts` in order and then nothing
     /// more.
-    async fn heard(parts: &[&[u8]]) -> io::Result<Vec<u8>> {
+    async fn read_from_client(parts: &[&[u8]]) -> io::Result<Vec<u8>> {
         let (mut client, mut connection) = connected(64);
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         for part in parts {
             client.write_all(part).await?;
-            connection.read_buf(&mut heard).await?;
+            connection.read_buf(&mut received).await?;
         }
-        let more = timeout(LONG, connection.read_buf(&mut heard)).await;
-        more.unwrap_or(Ok(0)).map(|_| heard)
+        let more = timeout(LONG, connection.read_buf(&mut received)).await;
+        more.unwrap_or(Ok(0)).map(|_| received)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_does_not_show_a_protocol_is_hung_up_on() {
+    async fn times_out_clients_that_identify_no_protocol() {
         let silent: [&[&[u8]]; 3] = [&[], &[b"P"], &[b"PRI * HTTP/2.0", b"\r\n\r\nSM"]];
         for parts in silent {
-            let ended = heard(parts).await.expect_err("it is silent");
-            assert_eq!(ended.kind(), io::ErrorKind::TimedOut, "{parts:?}");
+            let result = read_from_client(parts)
+                .await
+                .expect_err("the protocol is undetermined");
+            assert_eq!(result.kind(), io::ErrorKind::TimedOut, "{parts:?}");
         }
-        let spoken: [&[&[u8]]; 4] = [
+        let identified: [&[&[u8]]; 4] = [
             &[PREFACE],
             &[b"PRI * HTTP/2.0\r\n\r\nSM", b"\r\n\r\n\0\0"],
             &[b"P", b"OST"],
             &[b"GET"],
         ];
-        for parts in spoken {
-            let bytes = heard(parts).await.expect("it has spoken");
+        for parts in identified {
+            let bytes = read_from_client(parts)
+                .await
+                .expect("the protocol is known");
             assert_eq!(bytes, parts.concat(), "{parts:?}");
         }
     }
 
     /// Sends more than the buffer holds to a client that reads 2 KiB after each `pause`.
-    async fn sent(pause: Duration) -> io::Result<()> {
+    async fn send_to_slow_reader(pause: Duration) -> io::Result<()> {
         let (mut client, mut connection) = connected(4096);
         let reading = async {
             loop {
@@ -276,37 +280,41 @@ mod tests {
         };
         tokio::select! {
             sent = connection.write_all(&[0; 100_000]) => sent,
-            ended = reading => ended,
+            result = reading => result,
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_reads_is_waited_for_however_long_it_takes() {
-        sent(TIMEOUTS.unread - Duration::from_secs(1))
+    async fn keeps_slow_readers_and_times_out_stalled_ones() {
+        send_to_slow_reader(TIMEOUTS.unread - Duration::from_secs(1))
             .await
-            .expect("it reads");
-        let ended = sent(LONG).await.expect_err("it does not read");
-        assert_eq!(ended.kind(), io::ErrorKind::TimedOut);
+            .expect("the client reads");
+        let result = send_to_slow_reader(LONG)
+            .await
+            .expect_err("the client is stalled");
+        assert_eq!(result.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_the_client_never_wants_ends_the_connection() {
+    async fn times_out_when_a_response_is_never_read() {
         let (mut client, mut connection) = connected(4096);
         client.write_all(b"GET").await.expect("sent");
-        let mut heard = Vec::new();
-        connection.read_buf(&mut heard).await.expect("heard");
+        let mut received = Vec::new();
+        connection.read_buf(&mut received).await.expect("received");
         // Responses that are read promptly never cause a timeout, however many there are.
         for _ in 0..3 {
-            let answer = connection.reader.client.hold("answer".into());
-            let soon = timeout(TIMEOUTS.unread / 2, connection.read_buf(&mut heard)).await;
+            let response = connection.progress.client.hold("answer".into());
+            let soon = timeout(TIMEOUTS.unread / 2, connection.read_buf(&mut received)).await;
             assert!(soon.is_err(), "{soon:?}");
-            drop(answer);
-            let later = timeout(LONG, connection.read_buf(&mut heard)).await;
+            drop(response);
+            let later = timeout(LONG, connection.read_buf(&mut received)).await;
             assert!(later.is_err(), "{later:?}");
         }
-        let _answer = connection.reader.client.hold("answer".into());
-        let ended = timeout(LONG, connection.read_buf(&mut heard)).await;
-        let ended = ended.expect("it ends").expect_err("nothing was said");
-        assert_eq!(ended.kind(), io::ErrorKind::TimedOut);
+        let _response = connection.progress.client.hold("answer".into());
+        let result = timeout(LONG, connection.read_buf(&mut received)).await;
+        let result = result
+            .expect("the read completes")
+            .expect_err("the connection times out");
+        assert_eq!(result.kind(), io::ErrorKind::TimedOut);
     }
 }

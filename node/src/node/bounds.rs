@@ -9,7 +9,7 @@ use crate::transport;
 
 /// The open files are divided equally among the engine's SST files, authenticated clients, other
 /// clients, and everything else, including the log and peers.
-const PARTS_OF_FILES: usize = 4;
+const OPEN_FILE_SHARES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
@@ -29,13 +29,13 @@ impl Bounds {
             tracing::warn!(
                 "the limit of open files allows only {} client connections; raise it to {} (ulimit -n)",
                 self.clients.connections,
-                Sizes::CONNECTIONS_MAX * PARTS_OF_FILES
+                Sizes::CONNECTIONS_MAX * OPEN_FILE_SHARES
             );
         }
     }
 
     fn of(open_files: usize, memory: u64) -> Bounds {
-        let files = open_files / PARTS_OF_FILES;
+        let files = open_files / OPEN_FILE_SHARES;
         Bounds {
             clients: Sizes::new(memory, files),
             // The other half is for outbound connections.

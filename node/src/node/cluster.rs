@@ -11,9 +11,9 @@ use kv_core::wire::WIRE_VERSION;
 use super::Node;
 use super::bounds::Bounds;
 use super::disk::{Disk, Opened, open_dir};
-use super::failure::{Failure, chain, start_failure};
+use super::failure::{Failure, error_chain, start_failure};
 use super::hooks::{on_fatal, on_full, on_version};
-use super::peers::{Ear, Peers, start_gossip};
+use super::peers::{PeerInbound, Peers, start_gossip};
 use super::serve::{Listeners, Parts, keys_of, listen};
 use crate::config::NodeConfig;
 use crate::control::NodeControl;
@@ -21,7 +21,7 @@ use crate::exit::ExitStatus;
 use crate::runtime::{self, Hooks, Prepared};
 use crate::transport::{self, TlsFiles, Transport};
 
-const SHARDS_MAX: usize = 64;
+const REACTORS_MAX: usize = 64;
 
 impl Node {
     pub(super) async fn start_cluster(
@@ -49,7 +49,7 @@ impl Node {
         let seeds = config.seeds.iter().map(|s| NodeId(s.id)).collect();
         let runtime_config = runtime::Config {
             node,
-            shards: threads.min(SHARDS_MAX) as u32,
+            reactors: threads.min(REACTORS_MAX) as u32,
             seed: nonce,
             incarnation,
             nonce,
@@ -57,7 +57,7 @@ impl Node {
             seeds,
             replicas_max,
             buffer_scale,
-            expire: Duration::ZERO,
+            ttl_interval: Duration::ZERO,
             index_phases: IndexPhases::default(),
         };
         let prepared = Prepared::new(&runtime_config);
@@ -99,18 +99,20 @@ impl Node {
             metrics: transport::Metrics::default(),
         };
         let transport_metrics = transport_config.metrics.clone();
-        let ear = Arc::new(Ear {
+        let inbound = Arc::new(PeerInbound {
             mailboxes: prepared.mailboxes(),
         });
         let services = crate::admin::service(&cluster_id, control.clone());
-        let transport = Transport::start(transport_config, ear, services)
+        let transport = Transport::start(transport_config, inbound, services)
             .await
             .map_err(|error| {
                 let status = match &error {
-                    transport::StartError::Listen { source, .. } => ExitStatus::of_listen(source),
+                    transport::StartError::Listen { source, .. } => {
+                        ExitStatus::for_listen_error(source)
+                    }
                     transport::StartError::Tls(_) => ExitStatus::Config,
                 };
-                Failure::new(status, chain(&error))
+                Failure::new(status, error_chain(&error))
             })?;
         let transport = Arc::new(transport);
         // Set this before dialing any peer. An older build would reject a wire version above the
@@ -154,7 +156,7 @@ impl Node {
             },
             keys: keys_of(&config.auth.access_keys),
             cors_origins,
-            apart: false,
+            separate_accounts: false,
             deadline,
         };
         parts.serve().await

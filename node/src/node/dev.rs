@@ -52,8 +52,8 @@ impl Node {
             Some(_) => None,
             None => Some(MemoryDir::new().map_err(|e| {
                 Failure::new(
-                    ExitStatus::of_io(&e),
-                    format!("no directory in memory: {e}"),
+                    ExitStatus::for_io_error(&e),
+                    format!("cannot create a directory in memory: {e}"),
                 )
             })?),
         };
@@ -85,7 +85,7 @@ impl Node {
         let disk = Disk::open(dir, space, buffer_scale)?;
         let runtime_config = runtime::Config {
             node: NodeId(node),
-            shards: 1,
+            reactors: 1,
             seed: nonce,
             incarnation,
             nonce,
@@ -93,7 +93,7 @@ impl Node {
             seeds: vec![NodeId(node)],
             replicas_max: crate::machine::Memory::here().replicas_max(),
             buffer_scale,
-            expire: config.ttl_interval,
+            ttl_interval: config.ttl_interval,
             index_phases: IndexPhases::default(),
         };
         let prepared = Prepared::new(&runtime_config);
@@ -130,7 +130,7 @@ impl Node {
             let event = Event::Input(Input::Bootstrap(Box::new(state)));
             runtime
                 .mailboxes
-                .to_shard(0, event)
+                .to_reactor(0, event)
                 .map_err(|e| Failure::new(ExitStatus::Internal, e))?;
         }
         let control = Arc::new(NodeControl {
@@ -159,7 +159,7 @@ impl Node {
             },
             keys: keys_of(&config.keys),
             cors_origins: config.cors_origins.clone(),
-            apart: !config.shared,
+            separate_accounts: !config.shared,
             deadline: config.deadline,
         };
         parts.serve().await

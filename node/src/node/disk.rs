@@ -40,7 +40,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
         return Err(Failure::new(
             ExitStatus::WrongIdentity,
             format!(
-                "{place} belongs to node {node} of cluster {cluster}, which `kv-node run` serves: choose another --data-dir"
+                "{place} belongs to node {node} of cluster {cluster}, which was created by `kv-node run`: choose another --data-dir"
             ),
         ));
     }
@@ -50,11 +50,11 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
     let (cluster, node) = match (dir.identity(), identity) {
         (Some(found), _) => (found.cluster, found.node),
         (None, Some(expected)) => expected,
-        (None, None) => (new_cluster_of_one(), 1),
+        (None, None) => (new_single_node_cluster_id(), 1),
     };
     dir.claim(cluster, node)?;
-    let grown = dir.next_incarnation()?;
-    let (counter, nonce) = grown.map_or((1, 0), |g| (g.counter, g.nonce));
+    let next = dir.next_incarnation()?;
+    let (counter, nonce) = next.map_or((1, 0), |g| (g.counter, g.nonce));
     Ok(Opened {
         version: dir.version(),
         dir,
@@ -67,7 +67,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
     })
 }
 
-fn new_cluster_of_one() -> Uuid {
+fn new_single_node_cluster_id() -> Uuid {
     uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
 }
 
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_of_one_takes_its_own_directory_and_none_of_a_node_among_others() {
+    fn dev_node_rejects_the_directory_of_a_cluster_node() {
         let own = tempfile::tempdir().unwrap();
         let first = open_dir(own.path().to_owned(), None).unwrap();
         let cluster = first.cluster;
@@ -123,10 +123,13 @@ mod tests {
         let cluster = Uuid::new_v4();
         drop(open_dir(other.path().to_owned(), Some((cluster, 1))).unwrap());
         let before = std::fs::read(other.path().join("identity")).unwrap();
-        let refused = open_dir(other.path().to_owned(), None).err().unwrap();
-        assert_eq!(refused.status, ExitStatus::WrongIdentity, "{refused}");
-        assert!(refused.message.contains(&cluster.to_string()), "{refused}");
+        let rejected = open_dir(other.path().to_owned(), None).err().unwrap();
+        assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
+        assert!(
+            rejected.message.contains(&cluster.to_string()),
+            "{rejected}"
+        );
         let after = std::fs::read(other.path().join("identity")).unwrap();
-        assert_eq!(before, after, "no start is counted there");
+        assert_eq!(before, after, "the incarnation must not change");
     }
 }

@@ -40,7 +40,7 @@ impl From<OpenError> for Failure {
             | OpenError::Retired { .. } => ExitStatus::Corrupt,
             OpenError::Full(_) => ExitStatus::DiskFull,
             OpenError::ReadOnly(_) => ExitStatus::Io,
-            OpenError::Io { source, .. } => ExitStatus::of_io(source),
+            OpenError::Io { source, .. } => ExitStatus::for_io_error(source),
         };
         Failure::new(status, error)
     }
@@ -64,7 +64,7 @@ impl From<kv_core::store::Error> for Failure {
     }
 }
 
-pub(super) fn chain(error: &dyn std::error::Error) -> String {
+pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(inner) = source {
@@ -79,19 +79,19 @@ pub(super) fn chain(error: &dyn std::error::Error) -> String {
 /// exits.
 pub(super) fn retire(dir: &Path, failure: &Failure) {
     if failure.status == ExitStatus::Corrupt {
-        note_retired(dir, failure);
+        mark_retired(dir, failure);
     }
 }
 
-pub(super) fn note_retired(dir: &Path, failure: &Failure) {
+pub(super) fn mark_retired(dir: &Path, failure: &Failure) {
     if let Err(error) = DataDir::retire(dir, &failure.message) {
-        tracing::error!(%error, "can't note on the disk that this node is retired");
+        tracing::error!(%error, "cannot record on disk that this node is retired");
     }
 }
 
 /// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
 /// acknowledging requests.
-pub(super) fn die(failure: &Failure) -> ! {
+pub(super) fn terminate(failure: &Failure) -> ! {
     tracing::error!(status = failure.status.code(), "{failure}");
     // Write errors are ignored, because the exit status also reports the cause.
     let _ = writeln!(
@@ -109,8 +109,8 @@ pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
         runtime::StartError::Log(error) => error.into(),
         // A read error may be temporary, so it does not count as corruption.
         runtime::StartError::Recover(RecoverError::Store(error)) => error.into(),
-        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, chain(&error)),
-        runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, chain(&error)),
+        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, error_chain(&error)),
+        runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, error_chain(&error)),
     };
     retire(dir, &failure);
     failure

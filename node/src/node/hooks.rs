@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kv_core::shard::Fatal;
 
-use super::failure::{Failure, die, note_retired, retire};
+use super::failure::{Failure, mark_retired, retire, terminate};
 use crate::runtime::mailbox::Mailboxes;
 use crate::runtime::{self, FatalError};
 use crate::storage::{DataDir, OpenError, SpaceMonitor, WriteMode};
@@ -20,11 +20,11 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
         if is_old_copy {
             // Each start increments the incarnation on disk. After a few more starts, the cluster
             // would mistake this old copy for the current disk.
-            note_retired(&dir, &failure);
+            mark_retired(&dir, &failure);
         } else {
             retire(&dir, &failure);
         }
-        die(&failure)
+        terminate(&failure)
     })
 }
 
@@ -33,8 +33,8 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
 pub(super) fn on_full(space: &Arc<SpaceMonitor>, mailboxes: &Arc<Mailboxes>) -> runtime::OnFull {
     let (space, mailboxes) = (space.clone(), mailboxes.clone());
     Arc::new(move || match space.check() {
-        Ok(mode) => heed(&mailboxes, mode),
-        Err(error) => tracing::warn!(%error, "free space can't be measured"),
+        Ok(mode) => apply_write_mode(&mailboxes, mode),
+        Err(error) => tracing::warn!(%error, "cannot measure free disk space"),
     })
 }
 
@@ -45,7 +45,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
     // Several reactors may learn of the version at the same time.
     let marking = parking_lot::Mutex::new(());
     Arc::new(move |version| {
-        let _alone = marking.lock();
+        let _guard = marking.lock();
         DataDir::raise_version(&dir, version).map_err(|error| match error {
             OpenError::Full(_) => FatalError::Full(error.to_string()),
             OpenError::DamagedIdentity(_) | OpenError::LostIdentity(_) => {
@@ -55,7 +55,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
         })?;
         tracing::info!(
             version,
-            "the directory is marked with the cluster's version"
+            "recorded the cluster version in the data directory"
         );
         if let Some(transport) = &transport {
             transport.set_wire_version(version);
@@ -64,7 +64,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
     })
 }
 
-pub(super) fn heed(mailboxes: &Mailboxes, mode: WriteMode) {
-    mailboxes.refuse_writes(mode.rejects_writes());
-    mailboxes.refuse_entries(mode.rejects_entries());
+pub(super) fn apply_write_mode(mailboxes: &Mailboxes, mode: WriteMode) {
+    mailboxes.reject_writes(mode.rejects_writes());
+    mailboxes.reject_entries(mode.rejects_entries());
 }

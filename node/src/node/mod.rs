@@ -37,7 +37,7 @@ use crate::storage::{DataDir, MemoryDir};
 use crate::transport::Transport;
 
 /// How long a shutdown waits for leader transfers.
-const HAND_OVER: Duration = Duration::from_secs(3);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
 ///
@@ -49,9 +49,9 @@ pub struct Node {
     pub control: Arc<NodeControl>,
     transport: Option<Arc<Transport>>,
     probes: Option<tokio::task::JoinHandle<()>>,
-    front: CancellationToken,
-    fronts: Vec<tokio::task::JoinHandle<()>>,
-    space_watch: tokio::task::JoinHandle<()>,
+    frontend_shutdown: CancellationToken,
+    frontend_tasks: Vec<tokio::task::JoinHandle<()>>,
+    monitor_task: tokio::task::JoinHandle<()>,
     /// The address of the DynamoDB API.
     pub dynamo: SocketAddr,
     /// The address of the gRPC API.
@@ -86,22 +86,22 @@ impl Node {
     /// Shuts down gracefully: transfers leadership, finishes open requests, stops the threads and
     /// flushes the engine.
     pub fn stop(self) -> BoxFuture<'static, ()> {
-        self.end().boxed()
+        self.shutdown().boxed()
     }
 
     /// Makes [`Node::stop`] skip the drain period, in which clients move to other nodes.
-    pub fn hurry(&mut self) {
+    pub fn skip_drain(&mut self) {
         self.drain = Duration::ZERO;
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         let Node {
             runtime,
             transport,
             probes,
-            front,
-            fronts,
-            space_watch,
+            frontend_shutdown,
+            frontend_tasks,
+            monitor_task,
             drain,
             is_stopping,
             ..
@@ -109,17 +109,17 @@ impl Node {
         // From now on the node reports that it is not ready, and every response tells its client to
         // reconnect. Requests that still arrive are served.
         is_stopping.store(true, Ordering::Relaxed);
-        let until = Instant::now() + HAND_OVER;
-        for shard in 0..runtime.mailboxes.shards() {
+        let until = Instant::now() + LEADER_TRANSFER_TIMEOUT;
+        for reactor in 0..runtime.mailboxes.reactors() {
             let _ = runtime
                 .mailboxes
-                .to_shard(shard, Event::Input(Input::HandOver));
+                .to_reactor(reactor, Event::Input(Input::HandOver));
         }
         if transport.is_some() {
             loop {
                 let relied_on: u64 = runtime
                     .mailboxes
-                    .inspect(|shard| shard.relied_on())
+                    .inspect(|reactor| reactor.relied_on())
                     .await
                     .iter()
                     .sum();
@@ -130,11 +130,11 @@ impl Node {
             }
             tokio::time::sleep(drain).await;
         }
-        front.cancel();
-        for task in fronts {
+        frontend_shutdown.cancel();
+        for task in frontend_tasks {
             let _ = task.await;
         }
-        space_watch.abort();
+        monitor_task.abort();
         if let Some(transport) = transport {
             transport.shutdown().await;
         }
@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_made_read_only_fails() {
+    fn read_only_disk_is_a_retryable_io_error() {
         let failure = Failure::from(OpenError::ReadOnly("/data".into()));
         assert_eq!(failure.status, ExitStatus::Io);
         assert!(failure.status.may_restart());
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_whose_disk_opens_corrupt_is_retired() {
+    async fn corruption_at_startup_retires_the_node() {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::dev(config(dir.path())).await.unwrap();
         node.stop().await;
@@ -204,6 +204,6 @@ mod tests {
         let retired = format!("is retired: {}", found.message);
         assert!(again.message.ends_with(&retired), "{again}");
         let kept = std::fs::read_to_string(dir.path().join("retired")).unwrap();
-        assert_eq!(kept, found.message, "the first reason stays");
+        assert_eq!(kept, found.message, "the first reason must be kept");
     }
 }

@@ -9,7 +9,7 @@ use kv_core::ids::NodeId;
 use kv_core::meta::records::NodeState;
 use kv_core::shard::Lane as CoreLane;
 
-use super::failure::{Failure, chain, die};
+use super::failure::{Failure, error_chain, terminate};
 use crate::control::NodeControl;
 use crate::exit::ExitStatus;
 use crate::runtime::mailbox::Mailboxes;
@@ -53,11 +53,11 @@ impl Network for Peers {
 }
 
 /// Admits peers and delivers their frames to the reactors.
-pub(super) struct Ear {
+pub(super) struct PeerInbound {
     pub(super) mailboxes: Arc<Mailboxes>,
 }
 
-impl Inbound for Ear {
+impl Inbound for PeerInbound {
     fn deliver(&self, from: NodeId, _: Lane, payloads: Vec<Bytes>) {
         for payload in payloads {
             deliver(&self.mailboxes, from, payload);
@@ -76,12 +76,12 @@ impl Inbound for Ear {
     }
 
     fn link_event(&self, peer: NodeId, _: LinkKind, event: LinkEvent) {
-        if event == LinkEvent::Refused(Reason::OldBuild) {
+        if event == LinkEvent::Rejected(Reason::OldBuild) {
             // The cluster version never decreases, so no peer will accept this build again.
-            die(&Failure::new(
+            terminate(&Failure::new(
                 ExitStatus::WrongIdentity,
                 format!(
-                    "node {} says that the cluster writes a version that this build can't, which is {} at most: start the newer build again",
+                    "node {} reports a cluster version above {}, the highest that this build supports: start the newer build again",
                     peer.0,
                     kv_core::version::NEWEST
                 ),
@@ -104,6 +104,6 @@ pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transpor
             gossip.publish(Hint::Version, env!("CARGO_PKG_VERSION"));
             let _ = control.gossip.set(gossip);
         }
-        Err(error) => tracing::warn!(error = chain(&error), "goes on without gossip"),
+        Err(error) => tracing::warn!(error = error_chain(&error), "continuing without gossip"),
     }
 }

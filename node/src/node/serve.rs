@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Node;
 use super::bounds::Bounds;
-use super::failure::{Failure, chain, die};
-use super::hooks::{heed, on_fatal};
+use super::failure::{Failure, error_chain, terminate};
+use super::hooks::{apply_write_mode, on_fatal};
 use crate::client::Client;
 use crate::config::AccessKey;
 use crate::control::NodeControl;
@@ -28,13 +28,13 @@ use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
 use crate::{dynamo, kv};
 
-const SPACE_POLL: Duration = Duration::from_secs(1);
+const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     TcpListener::bind(address).await.map_err(|error| {
         Failure::new(
-            ExitStatus::of_listen(&error),
-            format!("can't listen on {address}: {error}"),
+            ExitStatus::for_listen_error(&error),
+            format!("cannot listen on {address}: {error}"),
         )
     })
 }
@@ -68,7 +68,7 @@ pub(super) struct Parts {
     pub(super) keys: Vec<dynamo::AccessKey>,
     pub(super) cors_origins: Vec<String>,
     /// Whether each access key and region has its own tables.
-    pub(super) apart: bool,
+    pub(super) separate_accounts: bool,
     pub(super) deadline: Duration,
 }
 
@@ -84,7 +84,7 @@ impl Parts {
             listeners,
             keys,
             cors_origins,
-            apart,
+            separate_accounts,
             deadline,
         } = self;
         let metrics = Metrics::default();
@@ -93,19 +93,19 @@ impl Parts {
             metrics.register(|registry| transport_metrics.register(registry));
         }
         let node_metrics = NodeMetrics::default();
-        node_metrics.started(control.incarnation);
+        node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
         metrics.register(|registry| {
             registry.register(
                 "shard_dropped_frames",
-                "Received frames that were dropped because a shard's queue was full",
+                "Received frames that were dropped because a reactor's mailbox was full",
                 dropped_frames,
             );
             registry.register_with_unit(
                 "raft_log_append_duration",
-                "Time that an append to the log took, fsync included",
+                "Duration of appends to the Raft log, including fsync",
                 Unit::Seconds,
                 log_append,
             )
@@ -122,11 +122,11 @@ impl Parts {
         ));
         // This cannot fail, because nothing else sets the cell.
         let _ = control.database.set(client.clone());
-        let front = CancellationToken::new();
-        let dynamo_at = listeners
+        let frontend_shutdown = CancellationToken::new();
+        let dynamo_address = listeners
             .dynamo
             .local_addr()
-            .map_err(|e| Failure::new(ExitStatus::of_listen(&e), e))?;
+            .map_err(|e| Failure::new(ExitStatus::for_listen_error(&e), e))?;
         let bounds = Bounds::for_this_machine();
         bounds.warn_if_low();
         let limits = Arc::new(Limits::new(bounds.clients));
@@ -135,7 +135,7 @@ impl Parts {
             keys: keys.clone(),
             deadline,
             limits: limits.clone(),
-            apart: apart.then(|| dynamo::DEFAULT_REGION.into()),
+            apart: separate_accounts.then(|| dynamo::DEFAULT_REGION.into()),
             clock: clock.clone(),
             ..kv::Config::default()
         };
@@ -144,22 +144,22 @@ impl Parts {
             keys,
             cors_origins,
             deadline,
-            apart,
+            apart: separate_accounts,
             limits,
             is_stopping: is_stopping.clone(),
             clock: clock.clone(),
             ..dynamo::Config::default()
         };
-        let mut fronts = Vec::new();
+        let mut frontend_tasks = Vec::new();
         let serving = dynamo::serve(
             listeners.dynamo,
             client.clone(),
             config,
             dynamo_metrics,
-            front.clone(),
+            frontend_shutdown.clone(),
         );
-        fronts.push(tokio::spawn(serving));
-        let kv_at = listeners
+        frontend_tasks.push(tokio::spawn(serving));
+        let kv_address = listeners
             .kv
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
@@ -170,13 +170,13 @@ impl Parts {
                 client.clone(),
                 kv_config,
                 kv_metrics,
-                front.clone(),
+                frontend_shutdown.clone(),
             );
-            fronts.push(tokio::spawn(async move {
+            frontend_tasks.push(tokio::spawn(async move {
                 if let Err(error) = serving.await {
-                    die(&Failure::new(
+                    terminate(&Failure::new(
                         ExitStatus::System,
-                        format!("the gRPC API can't go on: {}", chain(&error)),
+                        format!("the gRPC server failed: {}", error_chain(&error)),
                     ));
                 }
             }));
@@ -185,7 +185,7 @@ impl Parts {
             Some(listener) => {
                 let address = listener
                     .local_addr()
-                    .map_err(|e| Failure::new(ExitStatus::of_listen(&e), e))?;
+                    .map_err(|e| Failure::new(ExitStatus::for_listen_error(&e), e))?;
                 let ready = control.clone();
                 let stopping = is_stopping.clone();
                 let health = move || match ready.not_ready() {
@@ -202,13 +202,13 @@ impl Parts {
             }
             None => None,
         };
-        let space_watch = tokio::spawn(watch(
+        let monitor_task = tokio::spawn(monitor(
             control.clone(),
             runtime.mailboxes.clone(),
             node_metrics,
             clock,
         ));
-        wait_until_known(&control, transport.is_some()).await;
+        wait_until_ready(&control, transport.is_some()).await;
         let transport = transport.map(|(transport, _)| transport);
         Ok(Node {
             runtime,
@@ -216,11 +216,11 @@ impl Parts {
             transport,
             metrics: probes.as_ref().map(|(address, _)| *address),
             probes: probes.map(|(_, task)| task),
-            front,
-            fronts,
-            space_watch,
-            dynamo: dynamo_at,
-            kv: kv_at,
+            frontend_shutdown,
+            frontend_tasks,
+            monitor_task,
+            dynamo: dynamo_address,
+            kv: kv_address,
             drain,
             is_stopping,
             _dir: dir,
@@ -231,7 +231,7 @@ impl Parts {
 
 /// Waits until a dev node is ready. A cluster node does not wait, and reports readiness once it has
 /// joined.
-async fn wait_until_known(control: &NodeControl, clustered: bool) {
+async fn wait_until_ready(control: &NodeControl, clustered: bool) {
     if clustered {
         return;
     }
@@ -245,7 +245,7 @@ async fn wait_until_known(control: &NodeControl, clustered: bool) {
 
 /// Periodically checks free space and the clock offset, copies the core's counters into the
 /// metrics, and exchanges hints with gossip.
-async fn watch(
+async fn monitor(
     control: Arc<NodeControl>,
     mailboxes: Arc<Mailboxes>,
     metrics: NodeMetrics,
@@ -259,33 +259,33 @@ async fn watch(
             mailboxes.disk_grew();
         }
         match control.space.check() {
-            Ok(mode) => heed(&mailboxes, mode),
-            Err(error) => tracing::warn!(%error, "free space can't be measured"),
+            Ok(mode) => apply_write_mode(&mailboxes, mode),
+            Err(error) => tracing::warn!(%error, "cannot measure free disk space"),
         }
-        let found = mailboxes.inspect(|shard| {
-            let clocks: Vec<(NodeId, i64)> = shard.clocks().collect();
-            ((shard.counts, shard.census(), shard.memory()), clocks)
+        let found = mailboxes.inspect(|reactor| {
+            let clocks: Vec<(NodeId, i64)> = reactor.clocks().collect();
+            ((reactor.counts, reactor.census(), reactor.memory()), clocks)
         });
         let (found, clocks): (Vec<_>, Vec<_>) = found.await.into_iter().unzip();
         // If a stalled reactor did not respond, keep the previous values. Otherwise counters would
         // decrease and clocks would be missing.
-        if found.len() == mailboxes.shards() as usize {
+        if found.len() == mailboxes.reactors() as usize {
             counts = found;
             // Several reactors may report the same peer.
             let clocks: BTreeMap<NodeId, i64> = clocks.into_iter().flatten().collect();
-            metrics.clock_offset(clock.compare(clocks.into_values()));
+            metrics.set_clock_offset(clock.compare(clocks.into_values()));
         }
         metrics.update(&counts, control.space.space().ok());
-        let shards = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
-        metrics.background.update(shards.await);
-        metrics.waiting(mailboxes.waiting());
+        let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
+        metrics.background.update(reactors.await);
+        metrics.set_queued_events(mailboxes.queued_events());
         if let Some(gossip) = control.gossip.get() {
-            let in_hand: usize = counts.iter().map(|(_, _, memory)| memory.2).sum();
-            gossip.publish(Hint::Load, &in_hand.to_string());
+            let in_flight: usize = counts.iter().map(|(_, _, memory)| memory.2).sum();
+            gossip.publish(Hint::Load, &in_flight.to_string());
             let suspects: BTreeSet<NodeId> = gossip.suspects().into_iter().collect();
-            metrics.suspects(suspects.len());
-            mailboxes.suspect(suspects);
+            metrics.set_suspects(suspects.len());
+            mailboxes.set_suspects(suspects);
         }
-        tokio::time::sleep(SPACE_POLL).await;
+        tokio::time::sleep(MONITOR_INTERVAL).await;
     }
 }

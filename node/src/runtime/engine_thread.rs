@@ -8,18 +8,18 @@ use kv_core::ids::GroupId;
 use kv_core::shard::Input;
 use kv_core::store::{Batch, Error, KeyRange, Result, Store};
 
-use super::full::{Patience, RETRY};
+use super::full::{RETRY_INTERVAL, SpaceWaiter};
 use super::mailbox::Mailboxes;
 use super::{FatalError, OnFatal};
 
 /// A slow operation on the engine.
 pub enum Job {
     Flush {
-        shard: u32,
+        reactor: u32,
         number: u64,
     },
     Install {
-        shard: u32,
+        reactor: u32,
         group: GroupId,
         stage: u64,
         clear: Vec<KeyRange>,
@@ -31,18 +31,18 @@ impl Job {
     /// Runs the job. Returns the reactor to notify and the input for it.
     fn run(&self, store: &dyn Store) -> Result<(u32, Input)> {
         match self {
-            Job::Flush { shard, number } => {
-                store.flush().map(|()| (*shard, Input::Flushed(*number)))
+            Job::Flush { reactor, number } => {
+                store.flush().map(|()| (*reactor, Input::Flushed(*number)))
             }
             Job::Install {
-                shard,
+                reactor,
                 group,
                 stage,
                 clear,
                 batch,
             } => store
                 .install(*stage, clear, batch)
-                .map(|()| (*shard, Input::Installed(*group))),
+                .map(|()| (*reactor, Input::Installed(*group))),
         }
     }
 }
@@ -52,23 +52,23 @@ pub fn run(
     store: &dyn Store,
     jobs: &Receiver<Job>,
     mailboxes: &Mailboxes,
-    patience: &Patience,
+    space_waiter: &SpaceWaiter,
     fatal: &OnFatal,
 ) {
     // Jobs that failed on a full disk go to the back of this queue, so that an installation without
     // space cannot block a flush. It is bounded, because a reactor has one flush in progress, and
     // one installation per group.
-    let mut refused: VecDeque<Job> = VecDeque::new();
+    let mut retries: VecDeque<Job> = VecDeque::new();
     loop {
-        let job = if refused.is_empty() {
+        let job = if retries.is_empty() {
             match jobs.recv() {
                 Ok(job) => job,
                 Err(_) => return,
             }
         } else {
-            match jobs.recv_timeout(RETRY) {
+            match jobs.recv_timeout(RETRY_INTERVAL) {
                 Ok(job) => job,
-                Err(RecvTimeoutError::Timeout) => match refused.pop_front() {
+                Err(RecvTimeoutError::Timeout) => match retries.pop_front() {
                     Some(job) => job,
                     None => continue,
                 },
@@ -78,13 +78,13 @@ pub fn run(
             }
         };
         match job.run(store) {
-            Ok((shard, input)) => mailboxes.tell(shard, input),
+            Ok((reactor, input)) => mailboxes.notify(reactor, input),
             Err(Error::Full(why)) => {
-                if refused.is_empty() {
+                if retries.is_empty() {
                     tracing::error!(%why, "the disk is full: a flush or an install waits for space");
                 }
-                patience.relieve();
-                refused.push_back(job);
+                space_waiter.report_full();
+                retries.push_back(job);
             }
             Err(error) => {
                 fatal(FatalError::from(error));

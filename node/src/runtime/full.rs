@@ -12,30 +12,30 @@ use kv_core::store::{Error, Result};
 pub type OnFull = Arc<dyn Fn() + Send + Sync>;
 
 /// The interval between retries.
-pub const RETRY: Duration = Duration::from_millis(100);
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets threads wait for disk space until the node shuts down.
 #[derive(Clone)]
-pub struct Patience {
+pub struct SpaceWaiter {
     on_full: OnFull,
     stopping: Arc<AtomicBool>,
 }
 
-impl Patience {
-    pub fn new(on_full: OnFull) -> Patience {
-        Patience {
+impl SpaceWaiter {
+    pub fn new(on_full: OnFull) -> SpaceWaiter {
+        SpaceWaiter {
             on_full,
             stopping: Arc::default(),
         }
     }
 
     /// Stops all waiting, so that the node can shut down even with a full disk.
-    pub fn end(&self) {
+    pub fn stop_waiting(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
     /// Reports that the disk is full. Returns `false` if the caller must stop retrying.
-    pub fn relieve(&self) -> bool {
+    pub fn report_full(&self) -> bool {
         (self.on_full)();
         !self.stopping.load(Ordering::Acquire)
     }
@@ -44,33 +44,33 @@ impl Patience {
     ///
     /// # Errors
     /// Returns the errors of `attempt`, but [`Error::Full`] only once the node is shutting down.
-    pub fn until_there_is_space<T>(
+    pub fn retry_until_space<T>(
         &self,
         what: &str,
         mut attempt: impl FnMut() -> Result<T>,
     ) -> Result<T> {
-        let mut is_told = false;
+        let mut is_logged = false;
         loop {
             match attempt() {
                 Err(Error::Full(why)) => {
                     // Release space before logging, because the log output may go to the same disk.
-                    let goes_on = self.relieve();
-                    if !is_told {
+                    let should_continue = self.report_full();
+                    if !is_logged {
                         tracing::error!(%why, "the disk is full: {what} waits for space");
-                        is_told = true;
+                        is_logged = true;
                     }
-                    if !goes_on {
+                    if !should_continue {
                         return Err(Error::Full(why));
                     }
                 }
                 other => {
-                    if is_told {
-                        tracing::warn!("there is space again: {what} goes on");
+                    if is_logged {
+                        tracing::warn!("disk space is available again: resuming {what}");
                     }
                     return other;
                 }
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 }
@@ -86,32 +86,32 @@ mod tests {
     }
 
     #[test]
-    fn what_a_full_disk_refused_is_tried_until_there_is_space() {
-        let told = Arc::new(AtomicU32::new(0));
-        let count = told.clone();
-        let patience = Patience::new(Arc::new(move || {
+    fn retries_until_there_is_space() {
+        let calls = Arc::new(AtomicU32::new(0));
+        let count = calls.clone();
+        let space_waiter = SpaceWaiter::new(Arc::new(move || {
             count.fetch_add(1, Ordering::Relaxed);
         }));
         // The second call of the callback frees space.
-        let done = patience.until_there_is_space("a test", || {
-            if told.load(Ordering::Relaxed) < 2 {
+        let done = space_waiter.retry_until_space("a test", || {
+            if calls.load(Ordering::Relaxed) < 2 {
                 Err(full())
             } else {
                 Ok(7)
             }
         });
         assert_eq!(done.unwrap(), 7);
-        assert_eq!(told.load(Ordering::Relaxed), 2);
+        assert_eq!(calls.load(Ordering::Relaxed), 2);
     }
 
     #[test]
-    fn other_errors_and_the_end_are_not_waited_for() {
-        let patience = Patience::new(Arc::new(|| {}));
+    fn does_not_retry_other_errors_or_after_shutdown() {
+        let space_waiter = SpaceWaiter::new(Arc::new(|| {}));
         let failed =
-            patience.until_there_is_space::<()>("a test", || Err(Error::Failed("broken".into())));
+            space_waiter.retry_until_space::<()>("a test", || Err(Error::Failed("broken".into())));
         assert!(matches!(failed, Err(Error::Failed(_))));
-        patience.end();
-        let full = patience.until_there_is_space::<()>("a test", || Err(full()));
+        space_waiter.stop_waiting();
+        let full = space_waiter.retry_until_space::<()>("a test", || Err(full()));
         assert!(matches!(full, Err(Error::Full(_))));
     }
 }

@@ -7,13 +7,13 @@ use flume::{Receiver, RecvTimeoutError, Sender};
 use kv_core::shard::Input;
 use kv_core::store::{Error, LogStore, LogWrite};
 
-use super::full::Patience;
+use super::full::SpaceWaiter;
 use super::mailbox::{Event, Mailboxes};
 use super::{FatalError, OnFatal};
 
 /// An append from one reactor.
 pub struct Job {
-    pub shard: u32,
+    pub reactor: u32,
     pub number: u64,
     pub writes: Vec<LogWrite>,
     pub sync: bool,
@@ -23,10 +23,10 @@ pub struct Job {
 const JOBS_MAX: usize = 256;
 /// A purge starts after this many appends or bytes. The byte limit is low because an idle group's
 /// entries in an old file are rewritten only in the tenth purge.
-const PURGE_EVERY: u64 = 4096;
+const PURGE_EVERY_APPENDS: u64 = 4096;
 const PURGE_EVERY_BYTES: usize = 16 << 20;
 /// The maximum time between purges. It applies when nothing is appended, as on a full disk.
-const PURGE_WITHIN: Duration = Duration::from_secs(30);
+const PURGE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Appends batches until all reactors have stopped.
 pub fn run(
@@ -34,10 +34,10 @@ pub fn run(
     jobs: &Receiver<Job>,
     purges: &Sender<()>,
     mailboxes: &Mailboxes,
-    patience: &Patience,
+    space_waiter: &SpaceWaiter,
     fatal: &OnFatal,
 ) {
-    let mut done = vec![0u64; mailboxes.shards() as usize];
+    let mut done = vec![0u64; mailboxes.reactors() as usize];
     let (mut since_purge, mut bytes) = (0, 0);
     let mut writes: Vec<LogWrite> = Vec::new();
     while let Ok(first) = jobs.recv() {
@@ -47,24 +47,24 @@ pub fn run(
         for job in std::iter::once(first).chain(jobs.try_iter().take(JOBS_MAX - 1)) {
             since_purge += 1;
             sync |= job.sync;
-            done[job.shard as usize] = job.number;
+            done[job.reactor as usize] = job.number;
             writes.extend(job.writes);
         }
         let entries = writes.iter().flat_map(|write| &write.entries);
         bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
         let began = Instant::now();
         let appended =
-            patience.until_there_is_space("an append to the log", || log.append(&writes, sync));
+            space_waiter.retry_until_space("an append to the log", || log.append(&writes, sync));
         mailboxes.log_append.observe(began.elapsed().as_secs_f64());
         if let Err(error) = appended {
             // The state on disk is now unknown, so nothing that depends on it may be acknowledged.
             fatal(FatalError::from(error));
             return;
         }
-        for (shard, number) in done.iter().enumerate().filter(|(_, number)| **number > 0) {
-            mailboxes.tell(shard as u32, Input::Appended(*number));
+        for (reactor, number) in done.iter().enumerate().filter(|(_, number)| **number > 0) {
+            mailboxes.notify(reactor as u32, Input::Appended(*number));
         }
-        if since_purge >= PURGE_EVERY || bytes >= PURGE_EVERY_BYTES {
+        if since_purge >= PURGE_EVERY_APPENDS || bytes >= PURGE_EVERY_BYTES {
             (since_purge, bytes) = (0, 0);
             // If the channel is full, a purge is already pending.
             let _ = purges.try_send(());
@@ -73,8 +73,8 @@ pub fn run(
 }
 
 /// Purges truncated files on request and periodically, until the log thread has stopped.
-pub fn purge(log: &dyn LogStore, wanted: &Receiver<()>, mailboxes: &Mailboxes, fatal: &OnFatal) {
-    while wanted.recv_timeout(PURGE_WITHIN) != Err(RecvTimeoutError::Disconnected) {
+pub fn purge(log: &dyn LogStore, requests: &Receiver<()>, mailboxes: &Mailboxes, fatal: &OnFatal) {
+    while requests.recv_timeout(PURGE_INTERVAL_MAX) != Err(RecvTimeoutError::Disconnected) {
         match log.purge() {
             Ok(replicas) if !replicas.is_empty() => {
                 for sender in &mailboxes.senders {
@@ -83,7 +83,7 @@ pub fn purge(log: &dyn LogStore, wanted: &Receiver<()>, mailboxes: &Mailboxes, f
             }
             Ok(_) => {}
             Err(Error::Full(why)) => {
-                tracing::warn!(%why, "old log files could not be given back; it is tried again")
+                tracing::warn!(%why, "cannot purge old log files; will retry")
             }
             // An unreadable record would pin its file and all later ones until the disk is full.
             Err(error) => {

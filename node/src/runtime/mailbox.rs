@@ -25,7 +25,7 @@ use super::reads::PageMemory;
 use crate::telemetry::DropLog;
 
 /// How long [`Mailboxes::inspect`] waits. A reactor that is blocked on the disk does not respond.
-const ANSWERS: Duration = Duration::from_secs(2);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message to a reactor.
 pub enum Event {
@@ -59,48 +59,48 @@ pub struct Mailboxes {
     pub(super) senders: Vec<Sender<Event>>,
     /// Each reactor's queue of inputs that must not be dropped. It is unbounded but stays short,
     /// because most inputs complete work that the reactor requested.
-    pub(super) told: Vec<Sender<Input>>,
+    pub(super) notifications: Vec<Sender<Input>>,
     pub view: ArcSwap<View>,
     /// The revision of `view`, for tasks that wait for a revision.
     pub revision: watch::Sender<u64>,
     pub clock: Clock,
     pub page_memory: PageMemory,
-    pub(super) refuse_writes: AtomicBool,
+    pub(super) reject_writes: AtomicBool,
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
     /// The duration of log appends, including the fsync.
     pub log_append: Histogram,
     /// Frames that were dropped because a reactor's mailbox was full.
     pub dropped_frames: Counter,
     pub(super) drop_log: DropLog,
-    pub(super) refuse_entries: AtomicBool,
+    pub(super) reject_entries: AtomicBool,
 }
 
 impl std::fmt::Debug for Mailboxes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mailboxes")
             .field("node", &self.node)
-            .field("shards", &self.senders.len())
+            .field("reactors", &self.senders.len())
             .finish_non_exhaustive()
     }
 }
 
 /// The error for a reactor's mailbox that is full.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("too much waits for this shard")]
+#[error("the reactor's mailbox is full")]
 pub struct Full;
 
 impl Mailboxes {
-    pub fn shards(&self) -> u32 {
+    pub fn reactors(&self) -> u32 {
         self.senders.len() as u32
     }
 
     /// Sends an event to the reactor that owns `group`. Never blocks.
     pub fn to_group(&self, group: GroupId, event: Event) -> Result<(), Full> {
-        self.to_shard(shard_of(group, self.shards()), event)
+        self.to_reactor(shard_of(group, self.reactors()), event)
     }
 
-    pub fn to_shard(&self, shard: u32, event: Event) -> Result<(), Full> {
-        self.senders[shard as usize % self.senders.len()]
+    pub fn to_reactor(&self, reactor: u32, event: Event) -> Result<(), Full> {
+        self.senders[reactor as usize % self.senders.len()]
             .try_send(event)
             .map_err(|_| Full)
     }
@@ -112,97 +112,97 @@ impl Mailboxes {
     /// Sends an input that must not be dropped: the completion of work that the reactor requested,
     /// or an input from another reactor. Never blocks, because a reactor with a full mailbox may
     /// itself be waiting for the caller.
-    pub(super) fn tell(&self, shard: u32, input: Input) {
+    pub(super) fn notify(&self, reactor: u32, input: Input) {
         // This fails only if the reactor has stopped.
-        let _ = self.told[shard as usize].send(input);
-        self.wake(shard);
+        let _ = self.notifications[reactor as usize].send(input);
+        self.wake(reactor);
     }
 
-    pub(super) fn wake(&self, shard: u32) {
+    pub(super) fn wake(&self, reactor: u32) {
         // A reactor with a full mailbox is already awake.
-        let _ = self.senders[shard as usize].try_send(Event::Wake);
+        let _ = self.senders[reactor as usize].try_send(Event::Wake);
     }
 
     /// Runs a closure on every reactor and returns the results. Reactors that have stopped or
     /// stalled are omitted.
     pub async fn inspect<T: Send + 'static>(
         &self,
-        ask: impl Fn(&Shard) -> T + Clone + Send + 'static,
+        query: impl Fn(&Shard) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        let asked = (0..self.shards()).map(|shard| {
+        let pending = (0..self.reactors()).map(|reactor| {
             let (sender, receiver) = oneshot::channel();
-            let ask = ask.clone();
-            let look = move |shard: &Shard| {
+            let query = query.clone();
+            let run_query = move |reactor: &Shard| {
                 // The caller may have timed out long ago.
                 if !sender.is_closed() {
-                    let _ = sender.send(ask(shard));
+                    let _ = sender.send(query(reactor));
                 }
             };
             // A reactor with a full mailbox is omitted.
-            let _ = self.to_shard(shard, Event::Inspect(Box::new(look)));
+            let _ = self.to_reactor(reactor, Event::Inspect(Box::new(run_query)));
             receiver
         });
-        let asked: Vec<_> = asked.collect();
-        let deadline = Instant::now() + ANSWERS;
-        let mut answers = Vec::new();
-        for answer in asked {
-            if let Ok(Ok(answer)) = timeout_at(deadline, answer).await {
-                answers.push(answer);
+        let pending: Vec<_> = pending.collect();
+        let deadline = Instant::now() + INSPECT_TIMEOUT;
+        let mut results = Vec::new();
+        for receiver in pending {
+            if let Ok(Ok(result)) = timeout_at(deadline, receiver).await {
+                results.push(result);
             }
         }
-        answers
+        results
     }
 
     /// Tells all reactors whether to reject writes because the disk is nearly full. Never blocks.
     /// If a mailbox is full, as when its reactor waits for space, the next call tries again.
-    pub fn refuse_writes(&self, refuse: bool) {
-        self.tell_all(&self.refuse_writes, refuse, Input::RefuseWrites);
+    pub fn reject_writes(&self, reject: bool) {
+        self.broadcast_flag(&self.reject_writes, reject, Input::RefuseWrites);
     }
 
     /// Tells all reactors whether to reject log entries because the disk has only the space that
     /// recovery needs. Never blocks.
-    pub fn refuse_entries(&self, refuse: bool) {
-        self.tell_all(&self.refuse_entries, refuse, Input::RefuseEntries);
+    pub fn reject_entries(&self, reject: bool) {
+        self.broadcast_flag(&self.reject_entries, reject, Input::RefuseEntries);
     }
 
     /// Tells all reactors that the volume was expanded.
     pub fn disk_grew(&self) {
-        (0..self.shards()).for_each(|shard| self.tell(shard, Input::DiskGrew));
+        (0..self.reactors()).for_each(|reactor| self.notify(reactor, Input::DiskGrew));
     }
 
-    fn tell_all(&self, told: &AtomicBool, refuse: bool, input: fn(bool) -> Input) {
-        if told.swap(refuse, Ordering::Relaxed) == refuse {
+    fn broadcast_flag(&self, flag: &AtomicBool, reject: bool, input: fn(bool) -> Input) {
+        if flag.swap(reject, Ordering::Relaxed) == reject {
             return;
         }
         for sender in &self.senders {
-            if let Err(TrySendError::Full(_)) = sender.try_send(Event::Input(input(refuse))) {
-                told.store(!refuse, Ordering::Relaxed);
+            if let Err(TrySendError::Full(_)) = sender.try_send(Event::Input(input(reject))) {
+                flag.store(!reject, Ordering::Relaxed);
             }
         }
     }
 
     /// Tells all reactors which nodes gossip suspects to be down, if the set has changed.
-    pub fn suspect(&self, suspects: BTreeSet<NodeId>) {
+    pub fn set_suspects(&self, suspects: BTreeSet<NodeId>) {
         let mut known = self.suspects.lock();
         if *known == suspects {
             return;
         }
-        tracing::info!(nodes = ?suspects.iter().map(|node| node.0).collect::<Vec<_>>(), "suspected to be away");
-        for shard in 0..self.shards() {
+        tracing::info!(nodes = ?suspects.iter().map(|node| node.0).collect::<Vec<_>>(), "the set of nodes suspected to be down changed");
+        for reactor in 0..self.reactors() {
             // This is only a hint, so a reactor with a full mailbox can miss it.
-            let _ = self.to_shard(shard, Event::Input(Input::Suspects(suspects.clone())));
+            let _ = self.to_reactor(reactor, Event::Input(Input::Suspects(suspects.clone())));
         }
         *known = suspects;
     }
 
     /// Returns the number of events in all mailboxes.
-    pub fn waiting(&self) -> usize {
+    pub fn queued_events(&self) -> usize {
         self.senders.iter().map(Sender::len).sum()
     }
 
     /// Returns whether the node rejects user writes.
-    pub fn refuses_writes(&self) -> bool {
-        self.refuse_writes.load(Ordering::Relaxed)
+    pub fn rejects_writes(&self) -> bool {
+        self.reject_writes.load(Ordering::Relaxed)
     }
 
     /// Waits until the view reaches `revision`. Returns `false` at the deadline.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  HTTP, gRPC ─► Client ────────┐                             ┌─► log thread: append, fsync ─────┐
-//!  peers ─► Transport ─► deliver┼─► mailbox ─► reactor task ──┼─► engine thread: flush, install ─┤
+//!  peers ─► Transport ──────────┼─► mailbox ─► reactor task ──┼─► engine thread: flush, install ─┤
 //!  other reactors ──────────────┘      ▲       (step, then    ├─► transport, mailboxes, clients  │
 //!                                      │       the outputs)   └─► engine: writes, fast reads     │
 //!                                      └───────────────── Appended, Flushed, Installed ──────────┘
@@ -46,7 +46,7 @@ use tokio::sync::watch;
 
 use self::clock::Clock;
 pub use self::full::OnFull;
-use self::full::Patience;
+use self::full::SpaceWaiter;
 use self::mailbox::{Event, Mailboxes};
 use crate::machine::Memory;
 use crate::telemetry::{latency_seconds, trace};
@@ -57,16 +57,16 @@ const MAILBOX_EVENTS: usize = 64 << 10;
 const LOG_JOBS: usize = 1024;
 
 /// The in-memory Raft logs may use the process's memory divided by this.
-const PARTS_OF_MEMORY: u64 = 8;
+const LOG_MEMORY_DIVISOR: u64 = 8;
 /// The bounds on the log bytes that a reactor accumulates before it flushes the engine. Each
 /// reactor flushes the whole engine, so a lower minimum would flush too often.
-const FLUSH_LOG_LEAST: usize = 4 << 20;
-const FLUSH_LOG_MOST: usize = 32 << 20;
+const FLUSH_LOG_BYTES_MIN: usize = 4 << 20;
+const FLUSH_LOG_BYTES_MAX: usize = 32 << 20;
 
-fn flush_log_bytes(memory: u64, shards: u32) -> usize {
-    let logs = usize::try_from(memory / PARTS_OF_MEMORY / u64::from(shards));
+fn flush_log_bytes(memory: u64, reactors: u32) -> usize {
+    let logs = usize::try_from(memory / LOG_MEMORY_DIVISOR / u64::from(reactors));
     let bytes = logs.unwrap_or(usize::MAX) / shard::LOGS_MAX;
-    bytes.clamp(FLUSH_LOG_LEAST, FLUSH_LOG_MOST)
+    bytes.clamp(FLUSH_LOG_BYTES_MIN, FLUSH_LOG_BYTES_MAX)
 }
 
 /// Sends frames to other nodes.
@@ -135,7 +135,7 @@ impl From<kv_core::store::Error> for FatalError {
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
-    pub shards: u32,
+    pub reactors: u32,
     pub seed: u64,
     pub incarnation: u64,
     pub nonce: u64,
@@ -147,23 +147,23 @@ pub struct Config {
     /// See [`shard::Config::buffer_scale`].
     pub buffer_scale: usize,
     /// The interval between scans for expired items. Zero selects the default.
-    pub expire: std::time::Duration,
+    pub ttl_interval: std::time::Duration,
     /// The minimum duration of each phase of an index that is added to an existing table.
     pub index_phases: shard::IndexPhases,
 }
 
 impl Config {
-    fn of_shard(
+    fn for_reactor(
         &self,
-        shard: u32,
+        reactor: u32,
         flush_log_bytes: usize,
         territory: Arc<shard::Territory>,
         allowance: Arc<shard::Allowance>,
     ) -> shard::Config {
         shard::Config {
             node: self.node,
-            shard,
-            shards: self.shards,
+            shard: reactor,
+            shards: self.reactors,
             seed: self.seed,
             incarnation: self.incarnation,
             nonce: self.nonce,
@@ -173,7 +173,7 @@ impl Config {
             meta_page_bytes: kv_core::meta::watch::PAGE_BYTES,
             flush_log_bytes,
             buffer_scale: self.buffer_scale,
-            expire_us: self.expire.as_micros() as u64,
+            expire_us: self.ttl_interval.as_micros() as u64,
             tombstone_ms: 0,
             stream_ms: 0,
             fill_bytes: 0,
@@ -192,9 +192,9 @@ impl Config {
 pub struct Runtime {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
-    shards: Vec<tokio::task::JoinHandle<()>>,
+    reactors: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
-    patience: Patience,
+    space_waiter: SpaceWaiter,
 }
 
 impl std::fmt::Debug for Runtime {
@@ -216,29 +216,31 @@ pub struct Prepared {
 
 impl Prepared {
     pub fn new(config: &Config) -> Prepared {
-        let (senders, receivers): (Vec<_>, Vec<_>) =
-            (0..config.shards).map(|_| bounded(MAILBOX_EVENTS)).unzip();
-        let (told, hears): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| unbounded()).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..config.reactors)
+            .map(|_| bounded(MAILBOX_EVENTS))
+            .unzip();
+        let (notifications, notification_receivers): (Vec<_>, Vec<_>) =
+            (0..config.reactors).map(|_| unbounded()).unzip();
         let (log_sender, log_receiver) = bounded(LOG_JOBS);
         let (revision, _) = watch::channel(0);
         let mailboxes = Arc::new(Mailboxes {
             node: config.node,
             senders,
-            told,
+            notifications,
             view: ArcSwap::from_pointee(View::default()),
             revision,
             clock: Clock,
             page_memory: reads::PageMemory::new(Memory::here().ours()),
-            refuse_writes: AtomicBool::new(false),
+            reject_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
             dropped_frames: Default::default(),
             drop_log: Default::default(),
-            refuse_entries: AtomicBool::new(false),
+            reject_entries: AtomicBool::new(false),
         });
         Prepared {
             mailboxes,
-            receivers: receivers.into_iter().zip(hears).collect(),
+            receivers: receivers.into_iter().zip(notification_receivers).collect(),
             log_sender,
             log_receiver,
         }
@@ -269,28 +271,28 @@ impl Prepared {
             full,
             version,
         } = hooks;
-        let patience = Patience::new(full);
+        let space_waiter = SpaceWaiter::new(full);
         let logs = log.recover().map_err(StartError::Log)?;
         let territory = shard::Territory::recovered(&*store, &logs).map_err(StartError::Recover)?;
         let territory = Arc::new(territory);
         let allowance = Arc::new(shard::Allowance::default());
-        let log_bytes = flush_log_bytes(Memory::here().ours(), config.shards);
+        let log_bytes = flush_log_bytes(Memory::here().ours(), config.reactors);
         let now = mailboxes.clock.now();
-        let (mut shards, mut threads) = (Vec::new(), Vec::new());
+        let (mut reactors, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
         // Load the view once, because the first reactor may publish a new one while the last is
         // still recovering.
         let seen = mailboxes.view();
-        for (number, (receiver, told)) in receivers.into_iter().enumerate() {
+        for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
             let (territory, allowance) = (territory.clone(), allowance.clone());
-            let shard_config = config.of_shard(number as u32, log_bytes, territory, allowance);
-            let shard =
-                Shard::start(shard_config, &*store, &logs, now).map_err(StartError::Recover)?;
-            let task = shard_task::ShardTask {
-                shard,
+            let reactor_config = config.for_reactor(number as u32, log_bytes, territory, allowance);
+            let reactor =
+                Shard::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;
+            let task = shard_task::ReactorTask {
+                reactor,
                 number: number as u32,
                 receiver,
-                told,
+                notifications,
                 seen: seen.clone(),
                 mailboxes: mailboxes.clone(),
                 store: store.clone(),
@@ -299,33 +301,48 @@ impl Prepared {
                 network: network.clone(),
                 fatal: fatal.clone(),
                 version: version.clone(),
-                patience: patience.clone(),
-                waiting: HashMap::new(),
+                space_waiter: space_waiter.clone(),
+                responders: HashMap::new(),
                 snapshots: HashMap::new(),
                 next_token: 0,
                 reads: Default::default(),
             };
-            shards.push(tokio::spawn(task.run()));
+            reactors.push(tokio::spawn(task.run()));
         }
         let (purge, purges) = bounded(1);
-        let (boxes, purged, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
+        let (thread_mailboxes, purge_log, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
         threads.push(spawn("log purge".into(), move || {
-            log_thread::purge(&*purged, &purges, &boxes, &stop)
+            log_thread::purge(&*purge_log, &purges, &thread_mailboxes, &stop)
         })?);
-        let (boxes, stop, waits) = (mailboxes.clone(), fatal.clone(), patience.clone());
+        let (thread_mailboxes, stop, waiter) =
+            (mailboxes.clone(), fatal.clone(), space_waiter.clone());
         threads.push(spawn("log".into(), move || {
-            log_thread::run(&*log, &log_receiver, &purge, &boxes, &waits, &stop)
+            log_thread::run(
+                &*log,
+                &log_receiver,
+                &purge,
+                &thread_mailboxes,
+                &waiter,
+                &stop,
+            )
         })?);
-        let (boxes, engine, waits) = (mailboxes.clone(), store.clone(), patience.clone());
+        let (thread_mailboxes, engine, waiter) =
+            (mailboxes.clone(), store.clone(), space_waiter.clone());
         threads.push(spawn("engine".into(), move || {
-            engine_thread::run(&*engine, &engine_receiver, &boxes, &waits, &fatal)
+            engine_thread::run(
+                &*engine,
+                &engine_receiver,
+                &thread_mailboxes,
+                &waiter,
+                &fatal,
+            )
         })?);
         Ok(Runtime {
             mailboxes,
             store,
-            shards,
+            reactors,
             threads,
-            patience,
+            space_waiter,
         })
     }
 }
@@ -340,11 +357,11 @@ fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle
 /// An error from starting a runtime.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the log can't be read: {0}")]
+    #[error("cannot read the Raft log: {0}")]
     Log(#[source] kv_core::store::Error),
-    #[error("the node's state can't be recovered: {0}")]
+    #[error("cannot recover the node's state: {0}")]
     Recover(#[source] shard::RecoverError),
-    #[error("the system gives no thread: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
 }
 
@@ -352,13 +369,13 @@ impl Runtime {
     /// Stops all reactors and threads after their queued work, and flushes the engine so that the
     /// next start is fast.
     pub async fn stop(self) {
-        self.patience.end();
+        self.space_waiter.stop_waiting();
         for sender in &self.mailboxes.senders {
             // This fails only if the reactor has already stopped.
             let _ = sender.send_async(Event::Stop).await;
         }
-        for shard in self.shards {
-            let _ = shard.await;
+        for reactor in self.reactors {
+            let _ = reactor.await;
         }
         let (threads, store) = (self.threads, self.store);
         let flushed = tokio::task::spawn_blocking(move || {
@@ -368,7 +385,7 @@ impl Runtime {
             store.flush()
         });
         if let Ok(Err(error)) = flushed.await {
-            tracing::warn!(%error, "the engine could not be flushed at the end; the next start replays more of the log");
+            tracing::warn!(%error, "cannot flush the engine at shutdown; the next start will replay more of the log");
         }
     }
 }
@@ -376,19 +393,19 @@ impl Runtime {
 /// Delivers a frame to the reactors that it addresses. If a mailbox is full, the frame is dropped,
 /// as on a lossy network.
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
-    let shards = mailboxes.senders.len() as u32;
+    let reactors = mailboxes.senders.len() as u32;
     if from != mailboxes.node {
         trace::hop(from, &frame);
     }
-    let receivers = match wire::receivers(&frame, shards) {
+    let receivers = match wire::receivers(&frame, reactors) {
         Ok(receivers) => receivers,
         Err(error) => {
-            tracing::warn!(%error, node = from.0, "a frame can't be read");
+            tracing::warn!(%error, node = from.0, "cannot decode a frame");
             return;
         }
     };
-    for shard in receivers {
-        let sender = &mailboxes.senders[shard as usize];
+    for reactor in receivers {
+        let sender = &mailboxes.senders[reactor as usize];
         let event = Event::Input(Input::Frame(from, frame.clone()));
         if let Err(flume::TrySendError::Full(_)) = sender.try_send(event) {
             mailboxes.dropped_frames.inc();

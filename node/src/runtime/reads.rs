@@ -23,40 +23,42 @@ use tokio::time::timeout_at;
 
 /// In each window, a thread spends at most the budget plus one read on inline reads. That is far
 /// below the election timeout.
-const SPAN: Duration = Duration::from_millis(100);
-const READING_MAX: Duration = Duration::from_millis(50);
+const BUDGET_WINDOW: Duration = Duration::from_millis(100);
+const READ_BUDGET: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// The start of this thread's current window, and the time that it has spent reading since.
-    static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    static READ_TIME: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
 }
 
 /// A reader for threads that must not block on the disk for long. It returns
 /// [`NotCached`](kv_core::store::Error::NotCached) once the thread has used its time budget.
-pub struct Prompt<'s> {
+pub struct InlineReader<'s> {
     all: &'s dyn Reader,
     cached: &'s dyn Reader,
 }
 
-impl<'s> Prompt<'s> {
-    pub fn of(store: &'s dyn Store) -> Prompt<'s> {
-        Prompt {
+impl<'s> InlineReader<'s> {
+    pub fn new(store: &'s dyn Store) -> InlineReader<'s> {
+        InlineReader {
             all: store,
             cached: store.cached(),
         }
     }
 }
 
-impl Reader for Prompt<'_> {
+impl Reader for InlineReader<'_> {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
         let now = Instant::now();
-        let counted = READING.get().filter(|(since, _)| now < *since + SPAN);
-        let (since, reading) = counted.unwrap_or((now, Duration::ZERO));
-        if reading >= READING_MAX {
+        let window = READ_TIME
+            .get()
+            .filter(|(since, _)| now < *since + BUDGET_WINDOW);
+        let (since, spent) = window.unwrap_or((now, Duration::ZERO));
+        if spent >= READ_BUDGET {
             return self.cached.get(keyspace, key);
         }
         let found = self.all.get(keyspace, key);
-        READING.set(Some((since, reading + now.elapsed())));
+        READ_TIME.set(Some((since, spent + now.elapsed())));
         found
     }
 
@@ -147,9 +149,9 @@ impl Reader for PageReader<'_> {
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.store.scan(range, reverse, &mut |key, row| {
             self.before_decoding(row);
-            let goes_on = visit(key, row);
+            let should_continue = visit(key, row);
             self.decoding.set(None);
-            goes_on
+            should_continue
         })
     }
 }
@@ -167,7 +169,7 @@ pub fn bytes_of(result: &ReadResult) -> usize {
 
 /// Executes a read for a reactor. If `raw` is set, a `Get` returns the stored record without
 /// decoding it.
-pub fn answer(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
+pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
     Ok(match operation {
         Operation::Get(get) if raw => ReadResult::Record(reader.get(Keyspace::Data, &get.row)?),
         Operation::Get(get) => ReadResult::Answer(Answer::Got(read::get(reader, get)?)),
@@ -183,7 +185,7 @@ pub fn answer(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<R
         }
         Operation::Rows(rows) => ReadResult::Answer(Answer::Rows(read::rows(reader, rows)?)),
         Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
-            ReadResult::Failed("a write is not read".into())
+            ReadResult::Failed("the operation is a write, not a read".into())
         }
     })
 }
@@ -195,22 +197,22 @@ mod tests {
     use super::*;
 
     /// A reader whose point reads each take the given time.
-    struct Disk(Duration);
+    struct SlowDisk(Duration);
 
-    impl Reader for Disk {
+    impl Reader for SlowDisk {
         fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
             std::thread::sleep(self.0);
             Ok(None)
         }
 
         fn scan(&self, _: &KeyRange, _: bool, _: &mut Visitor<'_>) -> Result<()> {
-            panic!("nobody knows how long that takes")
+            panic!("scans must not reach the disk")
         }
     }
 
-    struct Nothing;
+    struct EmptyCache;
 
-    impl Reader for Nothing {
+    impl Reader for EmptyCache {
         fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
             Err(Error::NotCached)
         }
@@ -221,27 +223,27 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_others_wait_for_waits_little_for_disks() {
-        let disk = Disk(READING_MAX);
-        let prompt = Prompt {
+    fn inline_reads_stop_when_the_budget_is_used() {
+        let disk = SlowDisk(READ_BUDGET);
+        let inline = InlineReader {
             all: &disk,
-            cached: &Nothing,
+            cached: &EmptyCache,
         };
-        let read = || prompt.get(Keyspace::Data, b"k");
+        let read = || inline.get(Keyspace::Data, b"k");
         assert!(read().is_ok());
-        let (since, reading) = READING.get().unwrap();
-        assert!(reading >= READING_MAX);
+        let (since, spent) = READ_TIME.get().unwrap();
+        assert!(spent >= READ_BUDGET);
         // Move the window far into the future, so that it cannot expire during the test.
-        READING.set(Some((since + SPAN * 1000, reading)));
+        READ_TIME.set(Some((since + BUDGET_WINDOW * 1000, spent)));
         assert!(matches!(read(), Err(Error::NotCached)));
-        READING.set(Some((since - SPAN, reading)));
-        assert!(read().is_ok(), "it has time again");
+        READ_TIME.set(Some((since - BUDGET_WINDOW, spent)));
+        assert!(read().is_ok(), "a new window resets the budget");
         let range = KeyRange {
             keyspace: Keyspace::Data,
             start: Bytes::new(),
             end: Bytes::new(),
         };
-        let scanned = prompt.scan(&range, false, &mut |_, _| true);
+        let scanned = inline.scan(&range, false, &mut |_, _| true);
         assert!(matches!(scanned, Err(Error::NotCached)));
     }
 }

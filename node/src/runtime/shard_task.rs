@@ -27,32 +27,32 @@ use tokio::sync::oneshot;
 use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::full::Patience;
+use super::full::SpaceWaiter;
 use super::mailbox::{Event, Mailboxes, TransactResult};
-use super::reads::{self, Prompt};
+use super::reads::{self, InlineReader};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
 
 /// The maximum number of events in one step.
-const EVENTS_A_STEP: usize = 1024;
+const EVENTS_PER_STEP: usize = 1024;
 /// The maximum number of steps before the task yields. A write takes two, because its row is read
 /// in between.
-const STEPS_A_TURN: usize = 3;
-/// After reads have returned this many bytes, further reads wait for the next step. A step evaluates
-/// what was read, so this limits both its memory and its duration.
-const READ_BYTES_A_STEP: usize = 1 << 20;
+const STEPS_PER_YIELD: usize = 3;
+/// After reads have returned this many bytes, further reads wait for the next step. A step
+/// evaluates what was read, so this limits both its memory and its duration.
+const READ_BYTES_PER_STEP: usize = 1 << 20;
 /// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
-const PAGE_WAIT: Duration = Duration::from_secs(1);
+const PAGE_MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval over which CPU usage is measured.
-const MEASURE_US: u64 = 1_000_000;
+const CPU_INTERVAL_US: u64 = 1_000_000;
 /// The number of rows to sample from a partition that is too large.
-const CUTS: usize = 15;
+const SPLIT_SAMPLES: usize = 15;
 /// The resolution of tokio's timers.
-const ALARM_GRAIN: Duration = Duration::from_millis(1);
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 /// The maximum time for which the task sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The channel on which a caller waits for the core's response.
-pub enum Waiting {
+pub enum Responder {
     Request(oneshot::Sender<Result<Answer, Error>>),
     Meta(oneshot::Sender<Result<Outcome, MetaError>>),
     Transaction(oneshot::Sender<TransactResult>),
@@ -66,12 +66,12 @@ pub struct OpenSnapshot {
     from: Bytes,
 }
 
-pub struct ShardTask {
-    pub shard: Shard,
+pub struct ReactorTask {
+    pub reactor: Shard,
     pub number: u32,
     pub receiver: Receiver<Event>,
     /// Inputs that must be delivered even if the mailbox is full.
-    pub told: Receiver<Input>,
+    pub notifications: Receiver<Input>,
     /// The last metadata view that the reactor has seen.
     pub seen: Arc<View>,
     pub mailboxes: Arc<Mailboxes>,
@@ -81,8 +81,8 @@ pub struct ShardTask {
     pub network: Arc<dyn Network>,
     pub fatal: OnFatal,
     pub version: OnVersion,
-    pub patience: Patience,
-    pub waiting: HashMap<u64, Waiting>,
+    pub space_waiter: SpaceWaiter,
+    pub responders: HashMap<u64, Responder>,
     pub snapshots: HashMap<u64, OpenSnapshot>,
     pub next_token: u64,
     /// Reads that the core has asked for and that have not begun.
@@ -98,21 +98,21 @@ pub struct Read {
 }
 
 /// Returns the CPU time that this process has used, in microseconds.
-fn processor_us() -> u64 {
+fn cpu_time_us() -> u64 {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
 }
 
-impl ShardTask {
+impl ReactorTask {
     pub async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut last_tick = self.mailboxes.clock.now().mono_us;
-        let (mut measured_at, mut measured) = (last_tick, processor_us());
+        let (mut measured_at, mut measured) = (last_tick, cpu_time_us());
         // The first step replays the log and produces the outputs of the startup.
         let mut more = block_in_place(|| self.step(&mut inputs));
-        let mut alarm = pin!(sleep(Duration::ZERO));
+        let mut timer = pin!(sleep(Duration::ZERO));
         loop {
-            if !more && !self.wait(alarm.as_mut(), &mut inputs).await {
+            if !more && !self.wait(timer.as_mut(), &mut inputs).await {
                 return;
             }
             // Let other ready tasks submit their events first, so that all of them share one step,
@@ -126,45 +126,45 @@ impl ShardTask {
                 last_tick = now;
                 inputs.push(Input::Tick);
                 self.cancel_abandoned(&mut inputs);
-                if now >= measured_at + MEASURE_US {
-                    let (past, spent) = (now - measured_at, processor_us());
-                    let rate = spent.saturating_sub(measured) * 1_000_000 / past;
+                if now >= measured_at + CPU_INTERVAL_US {
+                    let (elapsed, spent) = (now - measured_at, cpu_time_us());
+                    let rate = spent.saturating_sub(measured) * 1_000_000 / elapsed;
                     inputs.push(Input::Processor(rate));
                     (measured_at, measured) = (now, spent);
                 }
             }
-            more = (0..STEPS_A_TURN).all(|_| self.step(&mut inputs));
+            more = (0..STEPS_PER_YIELD).all(|_| self.step(&mut inputs));
         }
     }
 
     /// Sleeps until an event arrives or the timer fires. Returns `false` if the reactor must stop.
-    async fn wait(&mut self, mut alarm: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
-        if !self.told.is_empty() {
+    async fn wait(&mut self, mut timer: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
+        if !self.notifications.is_empty() {
             return true;
         }
         let now = self.mailboxes.clock.now().mono_us;
         let sleep =
-            Duration::from_micros(self.shard.next_time().saturating_sub(now)).min(SLEEP_MAX);
+            Duration::from_micros(self.reactor.next_time().saturating_sub(now)).min(SLEEP_MAX);
         // A timer that fires early costs one step, which is cheaper than resetting it after every
         // step.
         let at = Instant::now() + sleep;
-        if alarm.is_elapsed() || at + ALARM_GRAIN < alarm.deadline() {
-            alarm.as_mut().reset(at);
+        if timer.is_elapsed() || at + TIMER_RESOLUTION < timer.deadline() {
+            timer.as_mut().reset(at);
         }
         let event = tokio::select! {
             biased;
             event = self.receiver.recv_async() => event,
-            () = alarm => return true,
+            () = timer => return true,
         };
-        event.is_ok_and(|event| self.take(event, inputs))
+        event.is_ok_and(|event| self.handle_event(event, inputs))
     }
 
     fn collect(&mut self, inputs: &mut Vec<Input>) -> bool {
-        inputs.extend(self.told.try_iter().take(EVENTS_A_STEP));
-        let mut goes_on = true;
-        while goes_on && inputs.len() < EVENTS_A_STEP {
+        inputs.extend(self.notifications.try_iter().take(EVENTS_PER_STEP));
+        let mut should_continue = true;
+        while should_continue && inputs.len() < EVENTS_PER_STEP {
             match self.receiver.try_recv() {
-                Ok(event) => goes_on = self.take(event, inputs),
+                Ok(event) => should_continue = self.handle_event(event, inputs),
                 Err(_) => break,
             }
         }
@@ -175,10 +175,10 @@ impl ShardTask {
             self.seen = Arc::clone(&view);
             inputs.insert(0, Input::View(self.seen.clone()));
         }
-        goes_on
+        should_continue
     }
 
-    fn take(&mut self, event: Event, inputs: &mut Vec<Input>) -> bool {
+    fn handle_event(&mut self, event: Event, inputs: &mut Vec<Input>) -> bool {
         match event {
             Event::Input(input) => inputs.push(input),
             Event::Request {
@@ -187,7 +187,7 @@ impl ShardTask {
                 deadline_us,
                 reply,
             } => {
-                let token = self.token(Waiting::Request(reply));
+                let token = self.register(Responder::Request(reply));
                 inputs.push(Input::Request(Request {
                     token,
                     caller,
@@ -200,7 +200,7 @@ impl ShardTask {
                 deadline_us,
                 reply,
             } => {
-                let token = self.token(Waiting::Meta(reply));
+                let token = self.register(Responder::Meta(reply));
                 inputs.push(Input::Meta {
                     token,
                     change,
@@ -208,14 +208,14 @@ impl ShardTask {
                 });
             }
             Event::Transact(transact, reply) => {
-                let token = self.token(Waiting::Transaction(reply));
+                let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::Transact(Transact { token, ..transact }));
             }
             Event::TransactRead(read, reply) => {
-                let token = self.token(Waiting::Transaction(reply));
+                let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::TransactRead(TransactRead { token, ..read }));
             }
-            Event::Inspect(look) => look(&self.shard),
+            Event::Inspect(inspect) => inspect(&self.reactor),
             Event::Wake => {}
             Event::Stop => return false,
         }
@@ -224,8 +224,8 @@ impl ShardTask {
 
     /// Tells the core to stop retrying the requests whose clients have left.
     fn cancel_abandoned(&mut self, inputs: &mut Vec<Input>) {
-        let abandoned = self.waiting.extract_if(
-            |_, waiting| matches!(waiting, Waiting::Request(reply) if reply.is_closed()),
+        let abandoned = self.responders.extract_if(
+            |_, responder| matches!(responder, Responder::Request(reply) if reply.is_closed()),
         );
         let tokens: BTreeSet<u64> = abandoned.map(|(token, _)| token).collect();
         if !tokens.is_empty() {
@@ -233,9 +233,9 @@ impl ShardTask {
         }
     }
 
-    fn token(&mut self, waiting: Waiting) -> u64 {
+    fn register(&mut self, responder: Responder) -> u64 {
         self.next_token += 1;
-        self.waiting.insert(self.next_token, waiting);
+        self.responders.insert(self.next_token, responder);
         self.next_token
     }
 
@@ -243,7 +243,7 @@ impl ShardTask {
     /// inputs.
     fn step(&mut self, inputs: &mut Vec<Input>) -> bool {
         let outputs = self
-            .shard
+            .reactor
             .step(inputs.drain(..), self.mailboxes.clock.now());
         self.execute_all(outputs, inputs);
         !inputs.is_empty()
@@ -259,7 +259,7 @@ impl ShardTask {
                     frames.push((to, lane, frame));
                 }
                 output => {
-                    if may_wait(&output) && !frames.is_empty() {
+                    if may_block(&output) && !frames.is_empty() {
                         self.network.send_all(std::mem::take(&mut frames));
                     }
                     self.execute(output, inputs);
@@ -275,7 +275,7 @@ impl ShardTask {
     /// Begins waiting reads. If some are left, `inputs` is not empty, so another step follows.
     fn begin_reads(&mut self, inputs: &mut Vec<Input>) {
         let mut bytes = 0;
-        while bytes < READ_BYTES_A_STEP
+        while bytes < READ_BYTES_PER_STEP
             && let Some(read) = self.reads.pop_front()
         {
             bytes += self.read(read.id, read.group, read.operation, read.raw, inputs);
@@ -291,10 +291,10 @@ impl ShardTask {
                 writes,
                 sync,
             } => {
-                hand(
+                submit(
                     &self.log,
                     log_thread::Job {
-                        shard: self.number,
+                        reactor: self.number,
                         number,
                         writes,
                         sync,
@@ -307,7 +307,7 @@ impl ShardTask {
                 match self.store.write_at_once(&batch) {
                     Ok(true) => {}
                     Ok(false) | Err(store::Error::Full(_)) => {
-                        self.check("an apply", || self.store.write(&batch));
+                        self.write_blocking("an apply", || self.store.write(&batch));
                     }
                     Err(error) => (self.fatal)(error.into()),
                 }
@@ -324,24 +324,24 @@ impl ShardTask {
                 raw,
             }),
             Output::Reply { token, result } => {
-                if let Some(Waiting::Request(reply)) = self.waiting.remove(&token) {
+                if let Some(Responder::Request(reply)) = self.responders.remove(&token) {
                     // The client may have disconnected.
                     let _ = reply.send(result);
                 }
             }
             Output::MetaReply { token, result } => {
-                if let Some(Waiting::Meta(reply)) = self.waiting.remove(&token) {
+                if let Some(Responder::Meta(reply)) = self.responders.remove(&token) {
                     let _ = reply.send(result);
                 }
             }
             Output::Transacted { token, result } => {
-                if let Some(Waiting::Transaction(reply)) = self.waiting.remove(&token) {
+                if let Some(Responder::Transaction(reply)) = self.responders.remove(&token) {
                     let _ = reply.send(result);
                 }
             }
             Output::Flush(number) => {
-                let shard = self.number;
-                hand(&self.engine, engine_thread::Job::Flush { shard, number });
+                let reactor = self.number;
+                submit(&self.engine, engine_thread::Job::Flush { reactor, number });
             }
             Output::Install {
                 group,
@@ -349,10 +349,10 @@ impl ShardTask {
                 clear,
                 batch,
             } => {
-                hand(
+                submit(
                     &self.engine,
                     engine_thread::Job::Install {
-                        shard: self.number,
+                        reactor: self.number,
                         group,
                         stage,
                         clear,
@@ -361,9 +361,12 @@ impl ShardTask {
                 );
             }
             Output::Stage { stage, pairs } => {
-                self.check("a snapshot's piece", || self.store.stage(stage, &pairs));
+                self.write_blocking("a snapshot chunk", || self.store.stage(stage, &pairs));
             }
-            Output::Unstage(stage) => self.check("an unstage", || self.store.unstage(stage)),
+            Output::Unstage(stage) => self
+                .write_blocking("the removal of a staged snapshot", || {
+                    self.store.unstage(stage)
+                }),
             Output::OpenSnapshot { transfer, ranges } => match self.store.snapshot() {
                 Ok(snapshot) => {
                     let from = ranges.first().map(|r| r.start.clone()).unwrap_or_default();
@@ -399,9 +402,9 @@ impl ShardTask {
                 cut_above,
             } => self.measure(group, range, log, cut_above),
             Output::Birth(birth) => {
-                let shards = self.mailboxes.senders.len() as u32;
-                let shard = kv_core::wire::shard_of(birth.state.group(), shards);
-                self.mailboxes.tell(shard, Input::Birth(birth));
+                let reactors = self.mailboxes.senders.len() as u32;
+                let reactor = kv_core::wire::shard_of(birth.state.group(), reactors);
+                self.mailboxes.notify(reactor, Input::Birth(birth));
             }
             Output::Fatal(fatal) => (self.fatal)(match fatal {
                 Fatal::Inconsistent(why) => FatalError::Corrupt(why),
@@ -410,8 +413,8 @@ impl ShardTask {
         }
     }
 
-    fn check(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
-        if let Err(error) = block_in_place(|| self.patience.until_there_is_space(what, attempt)) {
+    fn write_blocking(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
+        if let Err(error) = block_in_place(|| self.space_waiter.retry_until_space(what, attempt)) {
             (self.fatal)(error.into());
         }
     }
@@ -430,48 +433,50 @@ impl ShardTask {
         let is_long = matches!(operation, Operation::Page(_));
         let found = match is_long {
             true => Err(store::Error::NotCached),
-            false => reads::answer(&Prompt::of(&*self.store), &operation, raw),
+            false => reads::execute(&InlineReader::new(&*self.store), &operation, raw),
         };
         let fatal = self.fatal.clone();
         if !matches!(found, Err(store::Error::NotCached)) {
-            let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
             let bytes = reads::bytes_of(&result);
             inputs.push(Input::Read { id, group, result });
             return bytes;
         }
-        let (store, mailboxes, shard) = (self.store.clone(), self.mailboxes.clone(), self.number);
+        let (store, mailboxes, reactor) = (self.store.clone(), self.mailboxes.clone(), self.number);
         // The changefeed worker reads a whole partition once. Reading through a snapshot keeps that
         // from evicting the cached data of requests.
-        let is_once = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
+        let is_full_scan = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
         let page = match &operation {
             Operation::Page(page) => Some(page.clone()),
             _ => None,
         };
         let run = move || {
-            let answer = |reader: &dyn Reader| reads::answer(reader, &operation, raw);
+            let execute_read = |reader: &dyn Reader| reads::execute(reader, &operation, raw);
             let found = match &operation {
-                Operation::Page(page) => answer(&mailboxes.page_memory.reader(&*store, page)),
-                _ if is_once => store.snapshot().and_then(|snapshot| answer(&*snapshot)),
-                _ => answer(&*store),
+                Operation::Page(page) => execute_read(&mailboxes.page_memory.reader(&*store, page)),
+                _ if is_full_scan => store
+                    .snapshot()
+                    .and_then(|snapshot| execute_read(&*snapshot)),
+                _ => execute_read(&*store),
             };
-            let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
-            mailboxes.tell(shard, Input::Read { id, group, result });
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
+            mailboxes.notify(reactor, Input::Read { id, group, result });
         };
         let Some(page) = page else {
-            aside(run);
+            run_blocking(run);
             return 0;
         };
         let mailboxes = self.mailboxes.clone();
         tokio::spawn(async move {
-            let deadline = std::time::Instant::now() + PAGE_WAIT;
+            let deadline = std::time::Instant::now() + PAGE_MEMORY_TIMEOUT;
             match mailboxes.page_memory.reserve(&page, deadline).await {
-                Some(permit) => aside(move || {
+                Some(permit) => run_blocking(move || {
                     run();
                     drop(permit);
                 }),
                 None => {
                     let result = ReadResult::Failed("too many pages are being read".into());
-                    mailboxes.tell(shard, Input::Read { id, group, result });
+                    mailboxes.notify(reactor, Input::Read { id, group, result });
                 }
             }
         });
@@ -485,7 +490,7 @@ impl ShardTask {
         let run = move || {
             let measured = store.approximate_bytes(&range).and_then(|bytes| {
                 let cuts = match bytes > cut_above {
-                    true => store.split_sample(&range, CUTS)?,
+                    true => store.split_sample(&range, SPLIT_SAMPLES)?,
                     false => Vec::new(),
                 };
                 let log_bytes = log.map_or(Ok(0), |log| store.approximate_bytes(&log))?;
@@ -502,7 +507,7 @@ impl ShardTask {
                 Err(error) => (fatal)(error.into()),
             }
         };
-        aside(run);
+        run_blocking(run);
     }
 
     fn read_snapshot(&mut self, transfer: u64, max_bytes: usize, inputs: &mut Vec<Input>) {
@@ -568,14 +573,14 @@ impl ShardTask {
         self.seen = view.clone();
         self.mailboxes.view.store(view.clone());
         // The other reactors load the new view when they wake.
-        (0..self.mailboxes.shards()).for_each(|shard| self.mailboxes.wake(shard));
+        (0..self.mailboxes.reactors()).for_each(|reactor| self.mailboxes.wake(reactor));
         self.mailboxes.revision.send_replace(view.revision());
     }
 }
 
 /// Submits a job to the log thread or the engine thread, and blocks if its queue is full. These
 /// threads outlive the reactors unless they fail, which terminates the process.
-fn hand<Job>(thread: &Sender<Job>, job: Job) {
+fn submit<Job>(thread: &Sender<Job>, job: Job) {
     if let Err(TrySendError::Full(job)) = thread.try_send(job) {
         let _ = block_in_place(|| thread.send(job));
     }
@@ -583,7 +588,7 @@ fn hand<Job>(thread: &Sender<Job>, job: Job) {
 
 /// Returns whether the output may block on the disk, directly or through another thread. Writes are
 /// excluded, because they are frequent and usually go to memory.
-fn may_wait(output: &Output) -> bool {
+fn may_block(output: &Output) -> bool {
     matches!(
         output,
         Output::Append { .. }
@@ -595,7 +600,7 @@ fn may_wait(output: &Output) -> bool {
 }
 
 /// Runs `run` on tokio's blocking pool, or inline if there is no tokio runtime.
-fn aside(run: impl FnOnce() + Send + 'static) {
+fn run_blocking(run: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(run)),
         Err(_) => run(),
@@ -604,7 +609,7 @@ fn aside(run: impl FnOnce() + Send + 'static) {
 
 /// Handles a failed or corrupt read. Nothing on the disk can be trusted after that, so the node
 /// terminates.
-fn unreadable(error: store::Error, fatal: &OnFatal) -> ReadResult {
+fn fail_read(error: store::Error, fatal: &OnFatal) -> ReadResult {
     let message = error.to_string();
     fatal(error.into());
     ReadResult::Failed(message)

@@ -16,12 +16,12 @@ use super::*;
 use crate::storage::{RocksConfig, RocksStore};
 
 /// A timeout far above the duration of any step in these tests.
-const LONG: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config() -> Config {
     Config {
         node: NodeId(1),
-        shards: 1,
+        reactors: 1,
         seed: 1,
         incarnation: 1,
         nonce: 1,
@@ -29,20 +29,20 @@ fn config() -> Config {
         seeds: Vec::new(),
         replicas_max: 0,
         buffer_scale: 1,
-        expire: Duration::ZERO,
+        ttl_interval: Duration::ZERO,
         index_phases: shard::IndexPhases::default(),
     }
 }
 
 /// Returns a runtime whose only reactor has a full mailbox.
-fn stuck() -> Prepared {
+fn with_full_mailbox() -> Prepared {
     let prepared = Prepared::new(&config());
-    while prepared.mailboxes.to_shard(0, Event::Wake).is_ok() {}
+    while prepared.mailboxes.to_reactor(0, Event::Wake).is_ok() {}
     prepared
 }
 
-fn patience() -> Patience {
-    Patience::new(Arc::new(|| {}))
+fn space_waiter() -> SpaceWaiter {
+    SpaceWaiter::new(Arc::new(|| {}))
 }
 
 fn fatal() -> OnFatal {
@@ -50,9 +50,9 @@ fn fatal() -> OnFatal {
 }
 
 #[test]
-fn logs_take_a_part_of_the_memory_that_there_is() {
+fn flush_threshold_scales_with_memory() {
     const MIB: usize = 1 << 20;
-    let flushes_at = |gib: u64, shards| flush_log_bytes(gib << 30, shards);
+    let flushes_at = |gib: u64, reactors| flush_log_bytes(gib << 30, reactors);
     assert_eq!(flushes_at(4, 2), 32 * MIB);
     assert_eq!(flushes_at(64, 4), 32 * MIB);
     assert_eq!(flushes_at(1, 4), 8 * MIB);
@@ -60,13 +60,13 @@ fn logs_take_a_part_of_the_memory_that_there_is() {
 }
 
 #[test]
-fn the_log_goes_on_while_a_shard_takes_nothing() {
+fn full_mailbox_does_not_block_the_log_thread() {
     let Prepared {
         mailboxes,
         receivers,
         log_sender,
         log_receiver,
-    } = stuck();
+    } = with_full_mailbox();
     let log = thread::spawn(move || {
         let log = MemoryLog::default();
         let (purge, _purges) = bounded(1);
@@ -75,20 +75,20 @@ fn the_log_goes_on_while_a_shard_takes_nothing() {
             &log_receiver,
             &purge,
             &mailboxes,
-            &patience(),
+            &space_waiter(),
             &fatal(),
         );
     });
     for number in 1..=2 {
         let job = log_thread::Job {
-            shard: 0,
+            reactor: 0,
             number,
             writes: Vec::new(),
             sync: true,
         };
         log_sender.send(job).unwrap();
-        let told = receivers[0].1.recv_timeout(LONG);
-        assert!(matches!(told, Ok(Input::Appended(n)) if n == number));
+        let input = receivers[0].1.recv_timeout(TIMEOUT);
+        assert!(matches!(input, Ok(Input::Appended(n)) if n == number));
     }
     drop(log_sender);
     log.join().unwrap();
@@ -113,7 +113,7 @@ impl LogStore for SlowPurge {
 
     fn purge(&self) -> Result<Vec<ReplicaId>> {
         self.begun.send(()).unwrap();
-        self.ends.recv_timeout(LONG).unwrap();
+        self.ends.recv_timeout(TIMEOUT).unwrap();
         Ok(vec![ReplicaId(1)])
     }
 
@@ -123,7 +123,7 @@ impl LogStore for SlowPurge {
 }
 
 #[test]
-fn appends_go_on_while_old_files_are_given_back() {
+fn purge_does_not_block_appends() {
     let Prepared {
         mailboxes,
         receivers,
@@ -136,27 +136,27 @@ fn appends_go_on_while_old_files_are_given_back() {
         begun,
         ends,
     };
-    let (mailbox, told) = &receivers[0];
+    let (mailbox, notifications) = &receivers[0];
     thread::scope(|scope| {
         let (purge, purges) = bounded(1);
         let (log, mailboxes) = (&log, &mailboxes);
         scope.spawn(move || log_thread::purge(log, &purges, mailboxes, &fatal()));
         scope.spawn(move || {
-            let (patience, fatal) = (patience(), fatal());
-            log_thread::run(log, &log_receiver, &purge, mailboxes, &patience, &fatal);
+            let (space_waiter, fatal) = (space_waiter(), fatal());
+            log_thread::run(log, &log_receiver, &purge, mailboxes, &space_waiter, &fatal);
         });
         let mut number = 0;
         let mut append = || {
             number += 1;
             let job = log_thread::Job {
-                shard: 0,
+                reactor: 0,
                 number,
                 writes: Vec::new(),
                 sync: true,
             };
             log_sender.send(job).unwrap();
-            let told = told.recv_timeout(LONG);
-            assert!(matches!(told, Ok(Input::Appended(n)) if n == number));
+            let input = notifications.recv_timeout(TIMEOUT);
+            assert!(matches!(input, Ok(Input::Appended(n)) if n == number));
         };
         while has_begun.is_empty() {
             append();
@@ -165,13 +165,13 @@ fn appends_go_on_while_old_files_are_given_back() {
         end.send(()).unwrap();
         // The purge reported replicas that pin old files, so the reactor is asked to flush.
         let is_wanted = |event| matches!(event, Event::Input(Input::WantFlush));
-        while !is_wanted(mailbox.recv_timeout(LONG).unwrap()) {}
+        while !is_wanted(mailbox.recv_timeout(TIMEOUT).unwrap()) {}
         drop(log_sender);
     });
 }
 
 #[test]
-fn a_damaged_record_in_an_old_log_file_ends_the_node() {
+fn corrupt_record_during_purge_is_fatal() {
     let log = MemoryLog::default();
     let large = LogWrite {
         entries: vec![entry(1, 1, 1 << 20)],
@@ -190,55 +190,55 @@ fn a_damaged_record_in_an_old_log_file_ends_the_node() {
 }
 
 #[test]
-fn the_engine_goes_on_while_a_shard_takes_nothing() {
+fn full_mailbox_does_not_block_the_engine_thread() {
     let Prepared {
         mailboxes,
         receivers,
         ..
-    } = stuck();
+    } = with_full_mailbox();
     let (jobs, receiver) = bounded(2);
     let engine = thread::spawn(move || {
         let store = MemoryStore::default();
-        engine_thread::run(&store, &receiver, &mailboxes, &patience(), &fatal());
+        engine_thread::run(&store, &receiver, &mailboxes, &space_waiter(), &fatal());
     });
     for number in 1..=2 {
-        let job = engine_thread::Job::Flush { shard: 0, number };
+        let job = engine_thread::Job::Flush { reactor: 0, number };
         jobs.send(job).unwrap();
-        let told = receivers[0].1.recv_timeout(LONG);
-        assert!(matches!(told, Ok(Input::Flushed(n)) if n == number));
+        let input = receivers[0].1.recv_timeout(TIMEOUT);
+        assert!(matches!(input, Ok(Input::Flushed(n)) if n == number));
     }
     drop(jobs);
     engine.join().unwrap();
 }
 
 #[tokio::test]
-async fn a_shard_that_stands_still_is_not_waited_for() {
+async fn inspect_skips_stalled_reactors() {
     let prepared = Prepared::new(&config());
-    let answers = prepared.mailboxes.inspect(|shard| shard.is_ready());
-    let answers = tokio::time::timeout(LONG, answers).await;
-    assert_eq!(answers.unwrap(), [false; 0]);
+    let results = prepared.mailboxes.inspect(|reactor| reactor.is_ready());
+    let results = tokio::time::timeout(TIMEOUT, results).await;
+    assert_eq!(results.unwrap(), [false; 0]);
 }
 
 /// Returns the task of the only reactor without running it, so that the test can call its methods.
-fn of_shard(
+fn reactor_task(
     prepared: Prepared,
     store: Arc<dyn Store>,
     network: Arc<dyn Network>,
-) -> shard_task::ShardTask {
+) -> shard_task::ReactorTask {
     let Prepared {
         mailboxes,
         mut receivers,
         log_sender,
         ..
     } = prepared;
-    let (receiver, told) = receivers.remove(0);
-    let shard_config = config().of_shard(0, 0, Arc::default(), Arc::default());
+    let (receiver, notifications) = receivers.remove(0);
+    let reactor_config = config().for_reactor(0, 0, Arc::default(), Arc::default());
     let now = mailboxes.clock.now();
-    shard_task::ShardTask {
-        shard: Shard::start(shard_config, &*store, &[], now).unwrap(),
+    shard_task::ReactorTask {
+        reactor: Shard::start(reactor_config, &*store, &[], now).unwrap(),
         number: 0,
         receiver,
-        told,
+        notifications,
         seen: mailboxes.view(),
         mailboxes,
         store,
@@ -247,8 +247,8 @@ fn of_shard(
         network,
         fatal: fatal(),
         version: Arc::new(|_| Ok(())),
-        patience: patience(),
-        waiting: HashMap::new(),
+        space_waiter: space_waiter(),
+        responders: HashMap::new(),
         snapshots: HashMap::new(),
         next_token: 0,
         reads: Default::default(),
@@ -256,12 +256,12 @@ fn of_shard(
 }
 
 /// Records the size of each batch of frames, and the number of appends that were queued before it.
-struct Counting {
+struct RecordingNetwork {
     log: flume::Receiver<log_thread::Job>,
     calls: Mutex<Vec<(usize, usize)>>,
 }
 
-impl Network for Counting {
+impl Network for RecordingNetwork {
     fn send_all(&self, frames: Vec<(NodeId, Lane, Bytes)>) {
         self.calls.lock().push((frames.len(), self.log.len()));
     }
@@ -270,14 +270,14 @@ impl Network for Counting {
 }
 
 #[test]
-fn frames_leave_together_and_before_the_thread_may_wait() {
+fn batches_frames_and_sends_them_before_blocking() {
     let prepared = Prepared::new(&config());
-    let network = Arc::new(Counting {
+    let network = Arc::new(RecordingNetwork {
         log: prepared.log_receiver.clone(),
         calls: Mutex::default(),
     });
     let store = Arc::new(MemoryStore::default());
-    let mut thread = of_shard(prepared, store, network.clone());
+    let mut task = reactor_task(prepared, store, network.clone());
     let send = |to| shard::Output::Send {
         to: NodeId(to),
         lane: Lane::Small,
@@ -290,54 +290,54 @@ fn frames_leave_together_and_before_the_thread_may_wait() {
     };
     let write = shard::Output::Write(Batch::default());
     let outputs = vec![send(2), write, send(3), send(2), append, send(2)];
-    thread.execute_all(outputs, &mut Vec::new());
+    task.execute_all(outputs, &mut Vec::new());
     assert_eq!(*network.calls.lock(), [(3, 0), (1, 1)]);
 }
 
 /// Returns whether the only tokio worker runs another task while a reactor is blocked on `output`.
 /// `unblock` releases the reactor.
-fn others_go_on(
-    mut task: shard_task::ShardTask,
+fn other_tasks_run(
+    mut task: shard_task::ReactorTask,
     output: shard::Output,
-    relieve: impl FnOnce(),
+    unblock: impl FnOnce(),
 ) -> bool {
     let mut workers = tokio::runtime::Builder::new_multi_thread();
     let workers = workers.worker_threads(1).build().unwrap();
-    let (says, hears) = unbounded();
-    let waits = workers.spawn(async move {
-        tokio::spawn(async move { says.send(()) });
+    let (sender, ran) = unbounded();
+    let blocked = workers.spawn(async move {
+        tokio::spawn(async move { sender.send(()) });
         task.execute_all(vec![output], &mut Vec::new());
     });
-    let went_on = hears.recv_timeout(LONG).is_ok() && !waits.is_finished();
-    relieve();
-    workers.block_on(waits).unwrap();
-    went_on
+    let other_ran = ran.recv_timeout(TIMEOUT).is_ok() && !blocked.is_finished();
+    unblock();
+    workers.block_on(blocked).unwrap();
+    other_ran
 }
 
 #[test]
-fn a_shard_that_waits_for_space_holds_up_no_other_task() {
+fn waiting_for_space_does_not_block_other_tasks() {
     let store = Arc::new(MemoryStore::default());
     store.set_fault(Fault::Full);
-    let task = of_shard(Prepared::new(&config()), store.clone(), Arc::new(NoNetwork));
+    let task = reactor_task(Prepared::new(&config()), store.clone(), Arc::new(NoNetwork));
     let mut batch = Batch::default();
     batch.put(Keyspace::Data, "k", "v");
     let write = shard::Output::Write(batch);
-    assert!(others_go_on(task, write, || store.set_fault(Fault::None)));
+    assert!(other_tasks_run(task, write, || store.set_fault(Fault::None)));
     assert!(store.get(Keyspace::Data, b"k").unwrap().is_some());
 }
 
 #[test]
-fn a_shard_that_waits_for_a_thread_holds_up_no_other_task() {
+fn waiting_for_a_thread_does_not_block_other_tasks() {
     let store = Arc::new(MemoryStore::default());
-    let mut task = of_shard(Prepared::new(&config()), store, Arc::new(NoNetwork));
+    let mut task = reactor_task(Prepared::new(&config()), store, Arc::new(NoNetwork));
     let (engine, jobs) = bounded(0);
     task.engine = engine;
-    let takes = || assert!(jobs.recv_timeout(LONG).is_ok());
-    assert!(others_go_on(task, shard::Output::Flush(1), takes));
+    let receive_job = || assert!(jobs.recv_timeout(TIMEOUT).is_ok());
+    assert!(other_tasks_run(task, shard::Output::Flush(1), receive_job));
 }
 
 #[test]
-fn what_a_shard_has_to_read_from_the_disk_comes_later_and_is_not_lost() {
+fn uncached_read_completes_despite_a_full_mailbox() {
     let dir = tempfile::tempdir().unwrap();
     let open = || {
         let (engine, staging) = (dir.path().join("engine"), dir.path().join("staging"));
@@ -350,7 +350,7 @@ fn what_a_shard_has_to_read_from_the_disk_comes_later_and_is_not_lost() {
     store.flush().unwrap();
     drop(store);
     let store = Arc::new(open());
-    let thread = of_shard(stuck(), store, Arc::new(NoNetwork));
+    let task = reactor_task(with_full_mailbox(), store, Arc::new(NoNetwork));
     let rows = Rows {
         of: RowsOf::ChangeLog as i32,
         start: "a".into(),
@@ -360,7 +360,7 @@ fn what_a_shard_has_to_read_from_the_disk_comes_later_and_is_not_lost() {
     };
     let read = |id, inputs: &mut Vec<Input>| {
         let operation = Operation::Rows(rows.clone());
-        thread.read(id, GroupId(1), operation, false, inputs);
+        task.read(id, GroupId(1), operation, false, inputs);
     };
     let is_found = |input: Input, id| match input {
         Input::Read {
@@ -373,7 +373,10 @@ fn what_a_shard_has_to_read_from_the_disk_comes_later_and_is_not_lost() {
     let mut inputs = Vec::new();
     read(1, &mut inputs);
     assert!(inputs.is_empty());
-    assert!(is_found(thread.told.recv_timeout(LONG).unwrap(), 1));
+    assert!(is_found(
+        task.notifications.recv_timeout(TIMEOUT).unwrap(),
+        1
+    ));
     // The data is now cached.
     read(2, &mut inputs);
     assert!(is_found(inputs.remove(0), 2));

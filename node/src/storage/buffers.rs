@@ -19,15 +19,15 @@ use crate::machine::Memory;
 /// ([`LogConfig::purge_bytes`](super::LogConfig::purge_bytes)).
 const SCALE_MAX: u64 = 3;
 /// The buffers are at most the size of the block cache divided by this.
-const PARTS_OF_CACHE: usize = 8;
+const CACHE_DIVISOR: usize = 8;
 
 /// Returns the multiple of the smallest buffer size that this memory and volume allow.
 pub fn scale(memory: Memory, space: Space) -> usize {
-    let (engine, least) = (RocksConfig::for_memory(memory), SpaceConfig::default());
-    let by_memory = (engine.cache_bytes / PARTS_OF_CACHE / engine.write_buffer_bytes) as u64;
-    let by_volume = least.reserve(space.total) / least.reserve_bytes;
+    let (engine, defaults) = (RocksConfig::for_memory(memory), SpaceConfig::default());
+    let by_memory = (engine.cache_bytes / CACHE_DIVISOR / engine.write_buffer_bytes) as u64;
+    let by_volume = defaults.reserve(space.total) / defaults.reserve_bytes;
     // A node that starts on a full disk should need as little space as possible for its flushes.
-    let by_free = space.free / (least.reserve_bytes + least.ballast_bytes);
+    let by_free = space.free / (defaults.reserve_bytes + defaults.ballast_bytes);
     by_memory.min(by_volume).min(by_free).clamp(1, SCALE_MAX) as usize
 }
 

@@ -27,7 +27,7 @@ impl BackgroundMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register_with_unit(
             "background_share",
-            "Share of time that each kind of background work may use, in the most contended shard",
+            "Share of time that each kind of background work may use, in the most contended reactor",
             Unit::Other("ratio".to_owned()),
             self.share.clone(),
         );
@@ -47,13 +47,13 @@ impl BackgroundMetrics {
 
     /// Takes each reactor's share in percent and its index builds. Builds that have ended
     /// disappear.
-    pub fn update(&self, shards: Vec<(u32, Vec<IndexBuild>)>) {
-        if let Some(percent) = shards.iter().map(|(percent, _)| *percent).min() {
+    pub fn update(&self, reactors: Vec<(u32, Vec<IndexBuild>)>) {
+        if let Some(percent) = reactors.iter().map(|(percent, _)| *percent).min() {
             self.share.set(f64::from(percent) / 100.0);
         }
         self.done.clear();
         self.left.clear();
-        for build in shards.into_iter().flat_map(|(_, builds)| builds) {
+        for build in reactors.into_iter().flat_map(|(_, builds)| builds) {
             let labels = IndexLabels {
                 account: build.account,
                 table: build.table,

@@ -22,15 +22,15 @@ pub enum Format {
 /// An error from initializing logging.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
-    #[error("RUST_LOG is malformed; write for example RUST_LOG=info,kv_node::transport=debug")]
+    #[error("RUST_LOG is malformed; a valid example is RUST_LOG=info,kv_node::transport=debug")]
     Filter(#[from] ParseError),
-    #[error("logging was set up before")]
-    Twice(#[from] TryInitError),
+    #[error("logging is already initialized")]
+    AlreadyInitialized(#[from] TryInitError),
 }
 
 impl Format {
     /// Returns `Human` if standard error is a terminal, and `Json` otherwise.
-    pub fn of_stderr() -> Self {
+    pub fn for_stderr() -> Self {
         if io::stderr().is_terminal() {
             Format::Human
         } else {

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_the_practice_of_prometheus() {
+    fn names_follow_prometheus_conventions() {
         let metrics = Metrics::default();
         let received: Counter = Counter::default();
         let latency = latency_seconds();

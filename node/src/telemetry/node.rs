@@ -10,44 +10,44 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::background::BackgroundMetrics;
 
-type Level = Gauge<u64, AtomicU64>;
+type IntGauge = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
 /// A counter whose value is copied from the core, which counts from 0 at each start.
-type Total = Counter<u64, AtomicU64>;
+type CopiedCounter = Counter<u64, AtomicU64>;
 
 /// The core's metrics, updated about once per second.
 #[derive(Clone, Debug, Default)]
 pub struct NodeMetrics {
-    elections: Total,
-    applied: Total,
-    flushes: Total,
-    snapshots_sent: Total,
-    snapshots_installed: Total,
-    truncations: Total,
-    read_indexes: Total,
-    expired_leases: Total,
-    loans: Total,
-    stale_routes: Total,
-    bad_frames: Total,
-    replays: Total,
-    index_entries: Total,
-    expired_items: Total,
-    transactions_committed: Total,
-    transactions_aborted: Total,
-    intents_resolved: Total,
+    elections: CopiedCounter,
+    applied: CopiedCounter,
+    flushes: CopiedCounter,
+    snapshots_sent: CopiedCounter,
+    snapshots_installed: CopiedCounter,
+    truncations: CopiedCounter,
+    read_indexes: CopiedCounter,
+    expired_leases: CopiedCounter,
+    follower_leases: CopiedCounter,
+    stale_routes: CopiedCounter,
+    bad_frames: CopiedCounter,
+    replays: CopiedCounter,
+    index_entries: CopiedCounter,
+    expired_items: CopiedCounter,
+    transactions_committed: CopiedCounter,
+    transactions_aborted: CopiedCounter,
+    intents_resolved: CopiedCounter,
     index_lag: Seconds,
     clock_offset: Seconds,
-    replicas: Level,
-    leaders: Level,
-    leaderless: Level,
-    log_memory: Level,
-    remembered_requests: Level,
-    requests_in_flight: Level,
-    disk_free: Level,
-    disk_size: Level,
-    waiting: Level,
-    suspects: Level,
-    starts: Level,
+    replicas: IntGauge,
+    leaders: IntGauge,
+    leaderless: IntGauge,
+    log_memory: IntGauge,
+    dedup_entries: IntGauge,
+    requests_in_flight: IntGauge,
+    disk_free: IntGauge,
+    disk_size: IntGauge,
+    queued_events: IntGauge,
+    suspects: IntGauge,
+    starts: IntGauge,
     pub background: BackgroundMetrics,
     #[cfg(feature = "next")]
     next: Next,
@@ -57,32 +57,32 @@ pub struct NodeMetrics {
 #[cfg(feature = "next")]
 #[derive(Clone, Debug, Default)]
 struct Next {
-    commands: Total,
-    records: Total,
-    reports: Total,
+    commands: CopiedCounter,
+    records: CopiedCounter,
+    reports: CopiedCounter,
 }
 
 #[cfg(feature = "next")]
 impl Next {
     fn register(&self, registry: &mut Registry) {
-        for (name, help, total) in [
+        for (name, help, counter) in [
             (
                 "next_commands",
-                "Commands of the metadata applied that name their proposer",
+                "Applied metadata commands that name their proposer",
                 &self.commands,
             ),
             (
                 "next_records",
-                "Pictures of the metadata whose record of the cluster names who changed it",
+                "Metadata views whose cluster record names the node that changed it",
                 &self.records,
             ),
             (
                 "next_reports",
-                "Reports to the metadata leader that say in which version their node writes",
+                "Reports to the metadata leader that state the version in which their node writes",
                 &self.reports,
             ),
         ] {
-            registry.register(name, help, total.clone());
+            registry.register(name, help, counter.clone());
         }
     }
 }
@@ -93,16 +93,17 @@ pub type Report = (Counts, (u64, u64, u64), (usize, usize, usize));
 
 impl NodeMetrics {
     pub fn register(&self, registry: &mut Registry) {
-        self.register_totals(registry);
-        self.register_levels(registry);
+        self.register_counters(registry);
+        self.register_gauges(registry);
         self.background.register(registry);
         #[cfg(feature = "next")]
         self.next.register(registry);
     }
 
-    fn register_totals(&self, registry: &mut Registry) {
-        let mut count =
-            |name: &str, help: &str, total: &Total| registry.register(name, help, total.clone());
+    fn register_counters(&self, registry: &mut Registry) {
+        let mut count = |name: &str, help: &str, counter: &CopiedCounter| {
+            registry.register(name, help, counter.clone())
+        };
         count(
             "raft_elections",
             "Elections won by replicas of this node",
@@ -111,7 +112,7 @@ impl NodeMetrics {
         count("raft_entries_applied", "Log entries applied", &self.applied);
         count(
             "raft_snapshots_sent",
-            "Snapshots begun to be sent",
+            "Snapshot transfers started",
             &self.snapshots_sent,
         );
         count(
@@ -121,47 +122,47 @@ impl NodeMetrics {
         );
         count(
             "raft_log_truncations",
-            "Truncations of logs",
+            "Raft log truncations",
             &self.truncations,
         );
         count(
             "raft_read_indexes",
-            "Reads confirmed by a majority instead of a lease",
+            "Reads that used ReadIndex instead of a lease",
             &self.read_indexes,
         );
         count(
             "raft_loans",
-            "Leases lent to followers, ten times a second to each that serves strong reads by itself",
-            &self.loans,
+            "Follower leases granted, ten per second to each follower that serves strong reads",
+            &self.follower_leases,
         );
         count(
             "raft_expired_leases",
-            "Leases that ran out",
+            "Leases that expired",
             &self.expired_leases,
         );
         count(
             "stale_routes",
-            "Requests refused for a stale route",
+            "Requests rejected because of a stale route",
             &self.stale_routes,
         );
         count(
             "bad_frames",
-            "Frames of peers that could not be read",
+            "Frames from peers that could not be decoded",
             &self.bad_frames,
         );
         count(
             "replays",
-            "Forwarded requests that came a second time",
+            "Forwarded requests that were received more than once",
             &self.replays,
         );
         count(
             "storage_flushes",
-            "Flushes of the engine that were asked for",
+            "Requested flushes of the storage engine",
             &self.flushes,
         );
         count(
             "index_requests",
-            "Requests with entries of global indexes that were acknowledged",
+            "Acknowledged requests that write global index entries",
             &self.index_entries,
         );
         count(
@@ -171,25 +172,25 @@ impl NodeMetrics {
         );
         count(
             "transactions_committed",
-            "Transactions that were committed by coordinators here",
+            "Transactions committed by coordinators on this node",
             &self.transactions_committed,
         );
         count(
             "transactions_aborted",
-            "Transactions that were given up by coordinators here: conditions, conflicts, time",
+            "Transactions aborted by coordinators on this node because of conditions, conflicts or timeouts",
             &self.transactions_aborted,
         );
         count(
             "intents_resolved",
-            "Prepared items whose coordinators were late or gone that were ended by leaders here",
+            "Intents resolved by leaders on this node because their coordinator was late or had failed",
             &self.intents_resolved,
         );
     }
 
-    fn register_levels(&self, registry: &mut Registry) {
+    fn register_gauges(&self, registry: &mut Registry) {
         registry.register_with_unit(
             "index_lag",
-            "Age of the oldest change that a global index may lack, of partitions led here",
+            "Age of the oldest change that a global index may lack, over the partitions that this node leads",
             Unit::Seconds,
             self.index_lag.clone(),
         );
@@ -199,54 +200,54 @@ impl NodeMetrics {
             Unit::Seconds,
             self.clock_offset.clone(),
         );
-        let mut level =
-            |name: &str, help: &str, gauge: &Level| registry.register(name, help, gauge.clone());
-        level(
+        let mut register_gauge =
+            |name: &str, help: &str, gauge: &IntGauge| registry.register(name, help, gauge.clone());
+        register_gauge(
             "partition_replicas",
             "Partitions with a replica on this node",
             &self.replicas,
         );
-        level(
+        register_gauge(
             "partition_leaders",
             "Partitions that this node leads",
             &self.leaders,
         );
-        level(
+        register_gauge(
             "partitions_leaderless",
-            "Partitions here whose leader is not known",
+            "Partitions on this node whose leader is unknown",
             &self.leaderless,
         );
-        level(
+        register_gauge(
             "requests_remembered",
-            "Ids of applied requests that are remembered",
-            &self.remembered_requests,
+            "Ids of applied requests that are kept for deduplication",
+            &self.dedup_entries,
         );
-        level(
+        register_gauge(
             "core_requests_in_flight",
-            "Requests under way in the core",
+            "Requests in flight in the core",
             &self.requests_in_flight,
         );
-        level(
+        register_gauge(
             "shard_queue_events",
-            "Events that wait for the shards",
-            &self.waiting,
+            "Events queued in the mailboxes of the reactors",
+            &self.queued_events,
         );
-        level(
+        register_gauge(
             "gossip_suspects",
-            "Nodes that have fallen silent in gossip",
+            "Nodes that gossip suspects to be down",
             &self.suspects,
         );
-        level(
+        register_gauge(
             "starts",
-            "How often this node has started on its data",
+            "Number of times that this node has started with its data directory",
             &self.starts,
         );
-        let mut bytes = |name: &str, help: &str, gauge: &Level| {
+        let mut bytes = |name: &str, help: &str, gauge: &IntGauge| {
             registry.register_with_unit(name, help, Unit::Bytes, gauge.clone())
         };
         bytes(
             "raft_log_memory",
-            "Memory that log entries take",
+            "Memory used by Raft log entries",
             &self.log_memory,
         );
         bytes(
@@ -261,60 +262,60 @@ impl NodeMetrics {
         );
     }
 
-    pub fn waiting(&self, events: usize) {
-        self.waiting.set(events as u64);
+    pub fn set_queued_events(&self, events: usize) {
+        self.queued_events.set(events as u64);
     }
 
-    pub fn suspects(&self, nodes: usize) {
+    pub fn set_suspects(&self, nodes: usize) {
         self.suspects.set(nodes as u64);
     }
 
-    pub fn clock_offset(&self, ms: i64) {
+    pub fn set_clock_offset(&self, ms: i64) {
         self.clock_offset.set(ms as f64 / 1000.0);
     }
 
-    pub fn started(&self, times: u64) {
+    pub fn set_starts(&self, times: u64) {
         self.starts.set(times);
     }
 
     pub fn update(&self, reports: &[Report], space: Option<Space>) {
         let sum = |pick: &dyn Fn(&Report) -> u64| reports.iter().map(pick).sum::<u64>();
-        take(&self.elections, sum(&|r| r.0.elections));
-        take(&self.index_entries, sum(&|r| r.0.index_entries));
-        take(&self.expired_items, sum(&|r| r.0.expired_items));
-        take(
+        set_counter(&self.elections, sum(&|r| r.0.elections));
+        set_counter(&self.index_entries, sum(&|r| r.0.index_entries));
+        set_counter(&self.expired_items, sum(&|r| r.0.expired_items));
+        set_counter(
             &self.transactions_committed,
             sum(&|r| r.0.transactions_committed),
         );
-        take(
+        set_counter(
             &self.transactions_aborted,
             sum(&|r| r.0.transactions_aborted),
         );
-        take(&self.intents_resolved, sum(&|r| r.0.intents_resolved));
+        set_counter(&self.intents_resolved, sum(&|r| r.0.intents_resolved));
         let lag = reports.iter().map(|r| r.0.index_lag_ms).max();
         self.index_lag.set(lag.unwrap_or(0) as f64 / 1000.0);
-        take(&self.applied, sum(&|r| r.0.applied));
-        take(&self.flushes, sum(&|r| r.0.flushes));
-        take(&self.snapshots_sent, sum(&|r| r.0.snapshots_sent));
-        take(&self.snapshots_installed, sum(&|r| r.0.snapshots_installed));
-        take(&self.truncations, sum(&|r| r.0.truncations));
-        take(&self.read_indexes, sum(&|r| r.0.read_indexes));
-        take(&self.loans, sum(&|r| r.0.loans));
-        take(&self.expired_leases, sum(&|r| r.0.expired_leases));
-        take(&self.stale_routes, sum(&|r| r.0.stale_routes));
-        take(&self.bad_frames, sum(&|r| r.0.bad_frames));
-        take(&self.replays, sum(&|r| r.0.replays));
+        set_counter(&self.applied, sum(&|r| r.0.applied));
+        set_counter(&self.flushes, sum(&|r| r.0.flushes));
+        set_counter(&self.snapshots_sent, sum(&|r| r.0.snapshots_sent));
+        set_counter(&self.snapshots_installed, sum(&|r| r.0.snapshots_installed));
+        set_counter(&self.truncations, sum(&|r| r.0.truncations));
+        set_counter(&self.read_indexes, sum(&|r| r.0.read_indexes));
+        set_counter(&self.follower_leases, sum(&|r| r.0.loans));
+        set_counter(&self.expired_leases, sum(&|r| r.0.expired_leases));
+        set_counter(&self.stale_routes, sum(&|r| r.0.stale_routes));
+        set_counter(&self.bad_frames, sum(&|r| r.0.bad_frames));
+        set_counter(&self.replays, sum(&|r| r.0.replays));
         #[cfg(feature = "next")]
         {
-            take(&self.next.commands, sum(&|r| r.0.next_commands));
-            take(&self.next.records, sum(&|r| r.0.next_records));
-            take(&self.next.reports, sum(&|r| r.0.next_reports));
+            set_counter(&self.next.commands, sum(&|r| r.0.next_commands));
+            set_counter(&self.next.records, sum(&|r| r.0.next_records));
+            set_counter(&self.next.reports, sum(&|r| r.0.next_reports));
         }
         self.replicas.set(sum(&|r| r.1.0));
         self.leaders.set(sum(&|r| r.1.1));
         self.leaderless.set(sum(&|r| r.1.2));
         self.log_memory.set(sum(&|r| r.2.0 as u64));
-        self.remembered_requests.set(sum(&|r| r.2.1 as u64));
+        self.dedup_entries.set(sum(&|r| r.2.1 as u64));
         self.requests_in_flight.set(sum(&|r| r.2.2 as u64));
         if let Some(space) = space {
             self.disk_free.set(space.free);
@@ -323,6 +324,6 @@ impl NodeMetrics {
     }
 }
 
-fn take(total: &Total, value: u64) {
-    total.inner().store(value, Ordering::Relaxed);
+fn set_counter(counter: &CopiedCounter, value: u64) {
+    counter.inner().store(value, Ordering::Relaxed);
 }

@@ -38,13 +38,13 @@ struct Export {
 /// An error from setting up trace export.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    #[error("{endpoint} is no OTLP endpoint; write for example http://127.0.0.1:4317")]
+    #[error("{endpoint} is not a valid OTLP endpoint; a valid example is http://127.0.0.1:4317")]
     Endpoint {
         endpoint: String,
         source: opentelemetry_otlp::ExporterBuildError,
     },
-    #[error("traces were set up before")]
-    Twice,
+    #[error("trace export is already initialized")]
+    AlreadyInitialized,
 }
 
 /// Starts exporting to `endpoint` on the caller's tokio runtime. The `OTEL_*` environment variables
@@ -71,14 +71,14 @@ pub fn export_traces(endpoint: &str, node: &str) -> Result<(), TraceError> {
     let tracer = provider.tracer("kv-node");
     EXPORT
         .set(Export { provider, tracer })
-        .map_err(|_| TraceError::Twice)
+        .map_err(|_| TraceError::AlreadyInitialized)
 }
 
 /// Exports the pending spans. It blocks, so do not call it on a tokio worker.
 pub fn flush_traces() {
     if let Some(export) = EXPORT.get() {
         if let Err(error) = export.provider.force_flush() {
-            tracing::warn!(%error, "the last traces could not be exported");
+            tracing::warn!(%error, "cannot export the remaining spans");
         }
     }
 }
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_traceparent_is_taken_only_if_it_is_one() {
+    fn ignores_invalid_traceparents() {
         let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         assert_eq!(trace_of("ID", Some(good)), format!("ID {good}"));
         assert_eq!(id_of(&trace_of("ID", Some(good))), "ID");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_follow_from_the_request_on_every_node() {
+    fn ids_are_derived_from_the_request_id() {
         assert_eq!(ids_of("A"), ids_of("A"));
         assert_ne!(ids_of("A"), ids_of("B"));
     }

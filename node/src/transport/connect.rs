@@ -15,20 +15,20 @@ use super::tls::{IdentityError, identity_of};
 /// An error from dialing a peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
-    #[error("can't resolve {address}")]
+    #[error("cannot resolve {address}")]
     Resolve { address: String, source: io::Error },
-    #[error("{address} resolves to nothing")]
+    #[error("{address} resolves to no IP address")]
     NoAddress { address: String },
-    #[error("can't connect to {address}")]
+    #[error("cannot connect to {address}")]
     Connect { address: String, source: io::Error },
     #[error("TLS with {address} failed")]
     Tls { address: String, source: io::Error },
-    #[error("the certificate of {address} names nobody")]
+    #[error("the certificate of {address} has no valid identity")]
     Identity {
         address: String,
         source: IdentityError,
     },
-    #[error("{address} is {found}, but {expected} was meant")]
+    #[error("{address} is {found}, but {expected} was expected")]
     OtherIdentity {
         address: String,
         found: Identity,

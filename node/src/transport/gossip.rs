@@ -36,16 +36,16 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Lane, Transport};
-use codec::{Codec, PATIENCE};
+use codec::{CODEC_TIMEOUT, Codec};
 
 /// The capacity of the gossip task's inbox.
-const INBOX: usize = 64;
+const INBOX_MESSAGES: usize = 64;
 /// The maximum number of peers that are contacted per round because gossip does not know them yet.
-const GREETINGS_A_ROUND: usize = 16;
+const CONTACTS_PER_ROUND: usize = 16;
 /// Longer hint values are truncated.
 pub const HINT_BYTES_MAX: usize = 128;
 /// Gossip restarts if it knows this many nodes more than twice the number of peers.
-const STRANGERS_MAX: usize = 64;
+const EXTRA_NODES_MAX: usize = 64;
 /// A node that is silent for this long is forgotten, and is no longer suspected.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// The upper half of synthetic addresses: a unique local prefix (RFC 4193) that is never routed or
@@ -66,7 +66,7 @@ pub struct GossipConfig {
 /// An error from starting gossip. A node also works without gossip.
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
-    #[error("no loopback datagram sockets for the gossip codec")]
+    #[error("cannot open loopback UDP sockets for the gossip codec")]
     Codec(#[source] std::io::Error),
     #[error("the gossip library did not start")]
     Start(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -100,7 +100,7 @@ pub type PeerHints = BTreeMap<Hint, String>;
 struct View {
     /// The incarnation in which each peer was last seen alive. `chitchat` also reports nodes as
     /// dead that it knows only from others.
-    heard: HashMap<NodeId, u64>,
+    seen_alive: HashMap<NodeId, u64>,
     suspects: HashSet<NodeId>,
     hints: HashMap<NodeId, PeerHints>,
 }
@@ -137,8 +137,8 @@ impl Gossip {
 
     /// Returns whether a peer was ever seen alive. Only then can it be suspected.
     #[cfg(test)]
-    pub(super) fn was_heard(&self, node: NodeId) -> bool {
-        self.view.load().heard.contains_key(&node)
+    pub(super) fn was_seen_alive(&self, node: NodeId) -> bool {
+        self.view.load().seen_alive.contains_key(&node)
     }
 
     /// Returns the value that a peer last published for `hint`.
@@ -148,7 +148,7 @@ impl Gossip {
 
     /// Publishes a hint to the peers in the next round.
     pub fn publish(&self, hint: Hint, value: &str) {
-        self.own.lock().insert(hint, shortened(value));
+        self.own.lock().insert(hint, truncate_hint(value));
     }
 }
 
@@ -158,26 +158,29 @@ impl Drop for Gossip {
     }
 }
 
-fn shortened(value: &str) -> String {
+fn truncate_hint(value: &str) -> String {
     value[..value.floor_char_boundary(HINT_BYTES_MAX)].to_owned()
 }
 
 /// The `chitchat` task. Dropping this value aborts it.
-struct Spawned {
+struct ChitchatTask {
     handle: ChitchatHandle,
     /// Completes if the task exits on its own, which is not expected.
-    over: Pin<Box<dyn Future<Output = ()> + Send>>,
+    exited: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl Drop for Spawned {
+impl Drop for ChitchatTask {
     fn drop(&mut self) {
         self.handle.abort();
     }
 }
 
-async fn spawn(config: &GossipConfig, transport: &Arc<Transport>) -> Result<Spawned, GossipError> {
+async fn spawn(
+    config: &GossipConfig,
+    transport: &Arc<Transport>,
+) -> Result<ChitchatTask, GossipError> {
     let own = address_of(config.node_id);
-    let wire = Wire {
+    let adapter = ChitchatTransport {
         transport: transport.clone(),
         own,
     };
@@ -203,19 +206,19 @@ async fn spawn(config: &GossipConfig, transport: &Arc<Transport>) -> Result<Spaw
         extra_liveness_predicate: None,
         protocol_version: ProtocolVersion::V0,
     };
-    let handle = spawn_chitchat(chitchat, Vec::new(), &wire)
+    let handle = spawn_chitchat(chitchat, Vec::new(), &adapter)
         .await
         .map_err(|error| match error.downcast::<std::io::Error>() {
             Ok(error) => GossipError::Codec(error),
             Err(error) => GossipError::Start(error.into()),
         })?;
     let ended = handle.termination_watcher();
-    let over = Box::pin(async move {
+    let exited = Box::pin(async move {
         if let Err(error) = ended.await {
             tracing::warn!(%error, "gossip failed");
         }
     });
-    Ok(Spawned { handle, over })
+    Ok(ChitchatTask { handle, exited })
 }
 
 /// In each round, passes this node's hints to `chitchat`, publishes its state as a `View`, and
@@ -223,39 +226,39 @@ async fn spawn(config: &GossipConfig, transport: &Arc<Transport>) -> Result<Spaw
 async fn run(
     config: GossipConfig,
     transport: Arc<Transport>,
-    mut spawned: Spawned,
+    mut chitchat_task: ChitchatTask,
     view: Arc<ArcSwap<View>>,
     own: Arc<Mutex<PeerHints>>,
 ) {
     let mut rounds = interval(config.interval);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut over = false;
+    let mut exited = false;
     loop {
         tokio::select! {
             () = transport.shared.stop.cancelled() => return,
-            () = &mut spawned.over, if !over => over = true,
+            () = &mut chitchat_task.exited, if !exited => exited = true,
             _ = rounds.tick() => {}
         }
         let peers: HashSet<NodeId> = transport.peers().into_iter().collect();
-        let chitchat = spawned.handle.chitchat();
+        let chitchat = chitchat_task.handle.chitchat();
         let mut chitchat = chitchat.lock().await;
         let known = known_nodes(&chitchat);
-        let crowded = chitchat.node_states().len() > 2 * peers.len() + STRANGERS_MAX;
+        let too_many_nodes = chitchat.node_states().len() > 2 * peers.len() + EXTRA_NODES_MAX;
         for (hint, value) in own.lock().iter() {
             chitchat.self_node_state().set(hint.key(), value);
         }
         view.store(Arc::new(view_of(&chitchat, &peers, &view.load())));
         drop(chitchat);
 
-        for stranger in peers.difference(&known).take(GREETINGS_A_ROUND) {
+        for unknown in peers.difference(&known).take(CONTACTS_PER_ROUND) {
             // This fails only if the `chitchat` task has exited, and then the task is replaced.
-            let _ = spawned.handle.gossip(address_of(*stranger));
+            let _ = chitchat_task.handle.gossip(address_of(*unknown));
         }
-        if crowded || over {
-            tracing::warn!(crowded, "gossip starts afresh");
+        if too_many_nodes || exited {
+            tracing::warn!(too_many_nodes, "restarting gossip");
             match spawn(&config, &transport).await {
-                Ok(fresh) => (spawned, over) = (fresh, false),
-                Err(error) => tracing::warn!(%error, "gossip can't start"),
+                Ok(fresh) => (chitchat_task, exited) = (fresh, false),
+                Err(error) => tracing::warn!(%error, "cannot start gossip"),
             }
         }
     }
@@ -271,34 +274,34 @@ fn known_nodes(chitchat: &Chitchat) -> HashSet<NodeId> {
 
 /// Builds the view that follows `before`. Only the newest incarnation of each peer counts.
 fn view_of(chitchat: &Chitchat, peers: &HashSet<NodeId>, before: &View) -> View {
-    let mut youngest: HashMap<NodeId, &ChitchatId> = HashMap::new();
+    let mut newest: HashMap<NodeId, &ChitchatId> = HashMap::new();
     for id in chitchat.node_states().keys() {
         let Some(node) = node_of(id.gossip_advertise_addr).filter(|node| peers.contains(node))
         else {
             continue;
         };
-        let current = youngest.entry(node).or_insert(id);
+        let current = newest.entry(node).or_insert(id);
         if current.generation_id < id.generation_id {
             *current = id;
         }
     }
     let live: HashSet<&ChitchatId> = chitchat.live_nodes().collect();
     let mut view = View {
-        heard: before.heard.clone(),
+        seen_alive: before.seen_alive.clone(),
         ..View::default()
     };
-    view.heard.retain(|node, _| peers.contains(node));
-    for (node, id) in youngest {
+    view.seen_alive.retain(|node, _| peers.contains(node));
+    for (node, id) in newest {
         if live.contains(id) {
-            view.heard.insert(node, id.generation_id);
-        } else if view.heard.get(&node) == Some(&id.generation_id) {
+            view.seen_alive.insert(node, id.generation_id);
+        } else if view.seen_alive.get(&node) == Some(&id.generation_id) {
             view.suspects.insert(node);
         }
         if let Some(state) = chitchat.node_state(id) {
-            let told = Hint::ALL
+            let published = Hint::ALL
                 .into_iter()
-                .filter_map(|hint| Some((hint, shortened(state.get(hint.key())?))));
-            view.hints.insert(node, told.collect());
+                .filter_map(|hint| Some((hint, truncate_hint(state.get(hint.key())?))));
+            view.hints.insert(node, published.collect());
         }
     }
     view
@@ -319,17 +322,17 @@ fn node_of(address: SocketAddr) -> Option<NodeId> {
 }
 
 /// Adapts the peer transport to the transport trait of `chitchat`.
-struct Wire {
+struct ChitchatTransport {
     transport: Arc<Transport>,
     own: SocketAddr,
 }
 
 #[tonic::async_trait]
-impl chitchat::transport::Transport for Wire {
+impl chitchat::transport::Transport for ChitchatTransport {
     async fn open(&self, _listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let codec = Codec::open().await?;
-        let inbox = self.transport.subscribe_gossip(INBOX);
-        Ok(Box::new(WireSocket {
+        let inbox = self.transport.subscribe_gossip(INBOX_MESSAGES);
+        Ok(Box::new(ChitchatSocket {
             transport: self.transport.clone(),
             own: self.own,
             codec,
@@ -339,7 +342,7 @@ impl chitchat::transport::Transport for Wire {
     }
 }
 
-struct WireSocket {
+struct ChitchatSocket {
     transport: Arc<Transport>,
     own: SocketAddr,
     codec: Codec,
@@ -350,7 +353,7 @@ struct WireSocket {
 }
 
 #[tonic::async_trait]
-impl Socket for WireSocket {
+impl Socket for ChitchatSocket {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.own)
     }
@@ -380,7 +383,7 @@ impl Socket for WireSocket {
                         return std::future::pending().await;
                     };
                     self.codec.begin_decode(&payload)?;
-                    *self.decoding.insert((from, Instant::now() + PATIENCE))
+                    *self.decoding.insert((from, Instant::now() + CODEC_TIMEOUT))
                 }
             };
             let decoded = self.codec.finish_decode(deadline).await?;
@@ -401,7 +404,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn made_up_addresses_give_the_node_back() {
+    fn synthetic_addresses_round_trip() {
         for id in [1, 7, u64::MAX] {
             assert_eq!(node_of(address_of(NodeId(id))), Some(NodeId(id)));
         }
@@ -410,10 +413,13 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_cut_between_characters() {
-        assert_eq!(shortened(&"é".repeat(HINT_BYTES_MAX)).len(), HINT_BYTES_MAX);
+    fn truncates_hints_at_character_boundaries() {
         assert_eq!(
-            shortened(&format!("x{}", "é".repeat(HINT_BYTES_MAX))).len(),
+            truncate_hint(&"é".repeat(HINT_BYTES_MAX)).len(),
+            HINT_BYTES_MAX
+        );
+        assert_eq!(
+            truncate_hint(&format!("x{}", "é".repeat(HINT_BYTES_MAX))).len(),
             HINT_BYTES_MAX - 1
         );
     }

@@ -14,83 +14,83 @@ use rustls::pki_types::CertificateDer;
 
 /// The open inbound connections. The connection limit bounds their number.
 #[derive(Debug, Default)]
-pub(super) struct Guests {
-    inside: Mutex<HashMap<u64, Arc<Guest>>>,
+pub(super) struct Connections {
+    open: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Guest {
+struct Connection {
     chain: Vec<CertificateDer<'static>>,
-    is_out: AtomicBool,
+    is_revoked: AtomicBool,
     reader: Mutex<Option<Waker>>,
 }
 
 /// The registration of one connection. Dropping it unregisters the connection.
 #[derive(Debug)]
-pub(super) struct Pass {
+pub(super) struct Registration {
     number: u64,
-    guest: Arc<Guest>,
-    guests: Arc<Guests>,
+    connection: Arc<Connection>,
+    connections: Arc<Connections>,
 }
 
-impl Guests {
+impl Connections {
     /// Registers a connection with its certificate chain, leaf first.
-    pub(super) fn admit(self: &Arc<Self>, chain: Vec<CertificateDer<'static>>) -> Pass {
+    pub(super) fn admit(self: &Arc<Self>, chain: Vec<CertificateDer<'static>>) -> Registration {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let guest = Arc::new(Guest {
+        let connection = Arc::new(Connection {
             chain,
-            is_out: AtomicBool::new(false),
+            is_revoked: AtomicBool::new(false),
             reader: Mutex::new(None),
         });
-        self.inside.lock().insert(number, guest.clone());
-        Pass {
+        self.open.lock().insert(number, connection.clone());
+        Registration {
             number,
-            guest,
-            guests: self.clone(),
+            connection,
+            connections: self.clone(),
         }
     }
 
     /// Closes the connections whose certificates are no longer accepted, and returns their number.
     pub(super) fn recheck(&self, accepts: impl Fn(&[CertificateDer<'static>]) -> bool) -> usize {
-        let inside: Vec<_> = self.inside.lock().values().cloned().collect();
-        let refused = inside.iter().filter(|guest| !accepts(&guest.chain));
-        refused.map(|guest| guest.show_out()).count()
+        let open: Vec<_> = self.open.lock().values().cloned().collect();
+        let rejected = open.iter().filter(|connection| !accepts(&connection.chain));
+        rejected.map(|connection| connection.revoke()).count()
     }
 }
 
-impl Guest {
-    fn show_out(&self) {
-        self.is_out.store(true, Ordering::Release);
+impl Connection {
+    fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Release);
         if let Some(reader) = self.reader.lock().take() {
             reader.wake();
         }
     }
 }
 
-impl Pass {
+impl Registration {
     pub(super) fn chain(&self) -> &[CertificateDer<'static>] {
-        &self.guest.chain
+        &self.connection.chain
     }
 
     /// Returns whether the connection must close. If not, the reading task is woken once it must.
-    pub(super) fn is_over(&self, context: &Context<'_>) -> bool {
-        if self.guest.is_out.load(Ordering::Acquire) {
+    pub(super) fn must_close(&self, context: &Context<'_>) -> bool {
+        if self.connection.is_revoked.load(Ordering::Acquire) {
             return true;
         }
-        let mut reader = self.guest.reader.lock();
+        let mut reader = self.connection.reader.lock();
         match &mut *reader {
             Some(reader) => reader.clone_from(context.waker()),
             reader => *reader = Some(context.waker().clone()),
         }
         // `revoke` sets the flag before it takes this lock, so either it sees the waker or this
         // load sees the flag.
-        self.guest.is_out.load(Ordering::Acquire)
+        self.connection.is_revoked.load(Ordering::Acquire)
     }
 }
 
-impl Drop for Pass {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.guests.inside.lock().remove(&self.number);
+        self.connections.open.lock().remove(&self.number);
     }
 }

@@ -49,7 +49,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection is closed after one to two such intervals without traffic.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a peer may take to read the rest of a stream that was closed gracefully.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,22 +60,22 @@ enum LinkError {
     Dial(#[from] DialError),
     #[error("HTTP/2 with the peer failed")]
     Http(#[from] tonic::transport::Error),
-    #[error("the peer refuses this node ({}): {message}", reason.as_str())]
-    Refused { reason: Reason, message: String },
+    #[error("the peer rejected this node ({}): {message}", reason.as_str())]
+    Rejected { reason: Reason, message: String },
     #[error("the stream failed")]
     Status(#[source] Box<Status>),
     #[error("the peer closed the stream")]
     Closed,
     #[error("the peer does not follow the protocol")]
     Protocol,
-    #[error("no answer within {CONNECT_TIMEOUT:?}")]
+    #[error("no response within {CONNECT_TIMEOUT:?}")]
     Timeout,
 }
 
 impl From<Status> for LinkError {
     fn from(status: Status) -> Self {
         match Reason::of(&status) {
-            Some(reason) => LinkError::Refused {
+            Some(reason) => LinkError::Rejected {
                 reason,
                 message: status.message().to_owned(),
             },
@@ -165,7 +165,7 @@ impl Link {
                     self.back_off(&error).await;
                 }
             }
-            if self.outbox.rest() {
+            if self.outbox.stop_if_empty() {
                 return;
             }
         }
@@ -175,7 +175,7 @@ impl Link {
     async fn session(self: &Arc<Self>) -> Result<End, LinkError> {
         let session = self.outbox.begin();
         let mut certificates = self.shared.tls.subscribe();
-        let mut answers = match timeout(CONNECT_TIMEOUT, self.connect(session)).await {
+        let mut responses = match timeout(CONNECT_TIMEOUT, self.connect(session)).await {
             Ok(connected) => connected?,
             Err(_) => return Err(LinkError::Timeout),
         };
@@ -192,12 +192,12 @@ impl Link {
             .link_event(self.peer, self.kind, LinkEvent::Up);
         self.outbox.open(session);
 
-        let end = self.wait(&mut answers, &mut certificates).await;
+        let end = self.wait(&mut responses, &mut certificates).await;
         self.outbox.end();
         if !matches!(end, End::Broken(_)) {
             // Let the peer read the messages that were already sent, before a newer stream replaces
             // this one.
-            let _ = timeout(DRAIN_TIMEOUT, answers.message()).await;
+            let _ = timeout(DRAIN_TIMEOUT, responses.message()).await;
         }
         self.shared.metrics.links.dec();
         self.shared
@@ -219,10 +219,10 @@ impl Link {
             link: self.clone(),
         };
         let mut client = PeerClient::new(channel).max_encoding_message_size(FRAME_BYTES_MAX);
-        let mut answers = client.open(outgoing).await?.into_inner();
-        match answers.message().await?.and_then(|frame| frame.kind) {
+        let mut responses = client.open(outgoing).await?.into_inner();
+        match responses.message().await?.and_then(|frame| frame.kind) {
             Some(frame::Kind::Welcome(Welcome { node_id, .. })) if node_id == self.peer.0 => {
-                Ok(answers)
+                Ok(responses)
             }
             _ => Err(LinkError::Protocol),
         }
@@ -245,14 +245,14 @@ impl Link {
 
     async fn wait(
         &self,
-        answers: &mut Streaming<Frame>,
+        responses: &mut Streaming<Frame>,
         certificates: &mut watch::Receiver<Fingerprint>,
     ) -> End {
         let mut taken = self.outbox.taken();
-        let mut idle = interval_at(Instant::now() + IDLE, IDLE);
+        let mut idle = interval_at(Instant::now() + IDLE_TIMEOUT, IDLE_TIMEOUT);
         loop {
             tokio::select! {
-                answer = answers.message() => return End::Broken(match answer {
+                response = responses.message() => return End::Broken(match response {
                     Ok(Some(_)) => LinkError::Protocol,
                     Ok(None) => LinkError::Closed,
                     Err(status) => status.into(),
@@ -275,7 +275,7 @@ impl Link {
 
     /// Sleeps with exponential backoff and jitter.
     async fn back_off(&self, error: &LinkError) {
-        let failures = self.note_failure(error);
+        let failures = self.record_failure(error);
         tokio::select! {
             () = sleep(delay(failures)) => {}
             () = self.refresh.notified() => {}
@@ -284,18 +284,18 @@ impl Link {
 
     /// Counts and logs a failure, and returns the number of consecutive failures. Only the first is
     /// logged as a warning.
-    fn note_failure(&self, error: &LinkError) -> u32 {
+    fn record_failure(&self, error: &LinkError) -> u32 {
         let failures = {
             let mut failures = self.failures.lock();
             *failures = failures.saturating_add(1);
             *failures
         };
         self.shared.metrics.connect_failures.inc();
-        if let LinkError::Refused { reason, .. } = error {
-            self.shared.metrics.count_refused_by_peer(*reason);
+        if let LinkError::Rejected { reason, .. } = error {
+            self.shared.metrics.count_rejected_by_peer(*reason);
             self.shared
                 .inbound
-                .link_event(self.peer, self.kind, LinkEvent::Refused(*reason));
+                .link_event(self.peer, self.kind, LinkEvent::Rejected(*reason));
         }
         let cause = error.source().map(tracing::field::display);
         if failures == 1 {

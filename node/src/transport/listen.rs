@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
 use super::Shared;
-use super::guests::Pass;
+use super::guests::Registration;
 use super::tls::{IdentityError, identity_of};
 
 /// A client that has not finished its handshake by this time is disconnected.
@@ -45,7 +45,7 @@ pub struct Caller {
 pub(super) struct Accepted {
     stream: TlsStream<TcpStream>,
     caller: Caller,
-    pass: Pass,
+    registration: Registration,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -67,7 +67,7 @@ pub(super) fn accept(
             let (tcp, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "can't accept a peer's connection");
+                    tracing::warn!(%error, "cannot accept a peer's connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -95,11 +95,11 @@ async fn handshake(
     ready: mpsc::Sender<io::Result<Accepted>>,
 ) {
     let config = shared.tls.current().server.clone();
-    let greet = async {
+    let tls_handshake = async {
         tcp.set_nodelay(true)?;
         TlsAcceptor::from(config).accept(tcp).await
     };
-    match timeout(HANDSHAKE_TIMEOUT, greet).await {
+    match timeout(HANDSHAKE_TIMEOUT, tls_handshake).await {
         Ok(Ok(stream)) => {
             let Ok(slot) = slots.try_acquire_owned() else {
                 return tracing::warn!(%address, "too many connections; one was dropped");
@@ -110,9 +110,9 @@ async fn handshake(
                 address,
             };
             let chain = chain.iter().map(|one| one.clone().into_owned());
-            let pass = shared.guests.admit(chain.collect());
+            let registration = shared.connections.admit(chain.collect());
             // A CA may have been removed during the handshake. `recheck` covers any later removal.
-            if !shared.tls.current().accepts(pass.chain()) {
+            if !shared.tls.current().accepts(registration.chain()) {
                 return;
             }
             // This fails only if the server has stopped.
@@ -120,7 +120,7 @@ async fn handshake(
                 .send(Ok(Accepted {
                     stream,
                     caller,
-                    pass,
+                    registration,
                     _slot: slot,
                 }))
                 .await;
@@ -144,7 +144,7 @@ impl AsyncRead for Accepted {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.pass.is_over(context) {
+        if self.registration.must_close(context) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)

@@ -24,7 +24,7 @@ struct DropLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RefusalLabel {
+struct RejectionLabel {
     reason: Reason,
 }
 
@@ -79,8 +79,8 @@ pub struct Metrics {
     received_messages: Family<LaneLabel, Counter>,
     received_bytes: Family<LaneLabel, Counter>,
     dropped: Family<DropLabel, Counter>,
-    refused: Family<RefusalLabel, Counter>,
-    refused_by_peers: Family<RefusalLabel, Counter>,
+    rejected: Family<RejectionLabel, Counter>,
+    rejected_by_peers: Family<RejectionLabel, Counter>,
     pub(super) links: Gauge,
     pub(super) sessions: Gauge,
     pub(super) connect_failures: Counter,
@@ -109,7 +109,7 @@ impl Metrics {
         );
         registry.register(
             "sent_frames",
-            "Frames written to peers; messages a frame is how well they batch",
+            "Frames written to peers; messages per frame shows how well they are batched",
             self.sent_frames.clone(),
         );
         registry.register_with_unit(
@@ -136,13 +136,13 @@ impl Metrics {
         );
         registry.register(
             "refusals",
-            "Streams of peers that this node refused",
-            self.refused.clone(),
+            "Streams from peers that this node rejected",
+            self.rejected.clone(),
         );
         registry.register(
             "refused_by_peers",
-            "Streams of this node that peers refused",
-            self.refused_by_peers.clone(),
+            "Streams from this node that peers rejected",
+            self.rejected_by_peers.clone(),
         );
         registry.register(
             "links",
@@ -151,7 +151,7 @@ impl Metrics {
         );
         registry.register(
             "sessions",
-            "Streams of peers that are open for receiving",
+            "Open inbound streams from peers",
             self.sessions.clone(),
         );
         registry.register(
@@ -179,8 +179,10 @@ impl Metrics {
     }
 
     /// Returns the number of streams that this node rejected for `reason`.
-    pub fn refused(&self, reason: Reason) -> u64 {
-        self.refused.get_or_create(&RefusalLabel { reason }).get()
+    pub fn rejected(&self, reason: Reason) -> u64 {
+        self.rejected
+            .get_or_create(&RejectionLabel { reason })
+            .get()
     }
 
     /// Returns the number of messages that were sent on `lane`.
@@ -194,13 +196,15 @@ impl Metrics {
             .inc();
     }
 
-    pub(super) fn count_refusal(&self, reason: Reason) {
-        self.refused.get_or_create(&RefusalLabel { reason }).inc();
+    pub(super) fn count_rejection(&self, reason: Reason) {
+        self.rejected
+            .get_or_create(&RejectionLabel { reason })
+            .inc();
     }
 
-    pub(super) fn count_refused_by_peer(&self, reason: Reason) {
-        self.refused_by_peers
-            .get_or_create(&RefusalLabel { reason })
+    pub(super) fn count_rejected_by_peer(&self, reason: Reason) {
+        self.rejected_by_peers
+            .get_or_create(&RejectionLabel { reason })
             .inc();
     }
 

@@ -66,11 +66,11 @@ use tonic::transport::Server;
 pub use gossip::{Gossip, GossipConfig, GossipError, Hint, PeerHints};
 pub use listen::Caller;
 pub use metrics::{DropReason, Metrics};
-pub use refusal::{Reason, Refusal};
+pub use refusal::{Reason, Rejection};
 pub use tls::{Fingerprint, IdentityError, TlsError, TlsFiles, identity_of};
 
 use crate::telemetry::DropLog;
-use guests::Guests;
+use guests::Connections;
 use link::Link;
 use metrics::LaneMetrics;
 use serve::PeerService;
@@ -89,7 +89,7 @@ const HTTP2_FRAME_BYTES: u32 = 256 << 10;
 /// The dialing side pings every second. The server pings only to clean up half-open connections.
 const SERVER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-const STREAMS_A_CONNECTION_MAX: u32 = 256;
+const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 /// How often the certificate files are checked for changes.
 const CERTIFICATE_POLL: Duration = Duration::from_secs(5);
 /// How long [`Transport::shutdown`] waits for requests in flight.
@@ -216,7 +216,7 @@ pub enum LinkEvent {
     Up,
     Down,
     /// The peer rejected this node.
-    Refused(Reason),
+    Rejected(Reason),
 }
 
 /// Receives messages and events from the transport. The methods run on network threads, so they
@@ -241,9 +241,9 @@ pub trait Inbound: Send + Sync + 'static {
 /// The reason why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    #[error("too much waits for that peer already")]
+    #[error("the queue for that peer is full")]
     Full,
-    #[error("no address of that peer is known")]
+    #[error("the address of that peer is unknown")]
     NoAddress,
     #[error("the message is larger than {PAYLOAD_BYTES_MAX} bytes")]
     TooLarge,
@@ -256,7 +256,7 @@ pub enum SendError {
 pub enum StartError {
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("can't listen for peers on {address}")]
+    #[error("cannot listen for peers on {address}")]
     Listen {
         address: SocketAddr,
         source: io::Error,
@@ -279,7 +279,7 @@ pub(crate) struct Shared {
     /// One log per [`DropReason`], so that frequent drops do not hide rare ones.
     drop_logs: [DropLog; 4],
     sessions: Sessions,
-    guests: Arc<Guests>,
+    connections: Arc<Connections>,
     gossip: ArcSwapOption<mpsc::Sender<(NodeId, Bytes)>>,
     stop: CancellationToken,
     runtime: Handle,
@@ -376,7 +376,7 @@ impl Transport {
             metrics: config.metrics,
             drop_logs: Default::default(),
             sessions: Sessions::default(),
-            guests: Arc::default(),
+            connections: Arc::default(),
             gossip: ArcSwapOption::empty(),
             stop: CancellationToken::new(),
             runtime: Handle::current(),
@@ -459,13 +459,13 @@ impl Transport {
     /// queues. This node's own entry is ignored.
     pub fn set_peers(&self, addresses: HashMap<NodeId, String>) {
         let _changing = self.changing.lock();
-        let former = self.peers.load_full();
+        let previous = self.peers.load_full();
         let mut peers = HashMap::with_capacity(addresses.len());
         for (id, address) in addresses {
             if id == self.shared.node_id || self.shared.stop.is_cancelled() {
                 continue;
             }
-            let peer = match former.get(&id) {
+            let peer = match previous.get(&id) {
                 Some(peer) => {
                     for link in peer.links() {
                         link.set_address(&address);
@@ -485,7 +485,7 @@ impl Transport {
         }
         let peers = Arc::new(peers);
         self.peers.store(peers.clone());
-        for (_, gone) in former.iter().filter(|(id, _)| !peers.contains_key(id)) {
+        for (_, gone) in previous.iter().filter(|(id, _)| !peers.contains_key(id)) {
             for link in gone.links() {
                 link.close();
             }
@@ -502,7 +502,7 @@ impl Transport {
     pub fn recheck_peers(&self) {
         let shared = &self.shared;
         shared.sessions.recheck(|from, incarnation| {
-            serve::refusal_of(
+            serve::rejection_for(
                 from,
                 incarnation,
                 shared.inbound.peer_state(from, incarnation),
@@ -531,8 +531,8 @@ impl Transport {
 
     /// Returns the receiver for incoming gossip, which replaces any previous one. Messages are
     /// dropped while it is full.
-    fn subscribe_gossip(&self, room: usize) -> mpsc::Receiver<(NodeId, Bytes)> {
-        let (sender, receiver) = mpsc::channel(room);
+    fn subscribe_gossip(&self, capacity: usize) -> mpsc::Receiver<(NodeId, Bytes)> {
+        let (sender, receiver) = mpsc::channel(capacity);
         self.shared.gossip.store(Some(Arc::new(sender)));
         receiver
     }
@@ -571,14 +571,14 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener, services: Routes) {
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(HTTP2_FRAME_BYTES)
-        .max_concurrent_streams(STREAMS_A_CONNECTION_MAX)
+        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .http2_keepalive_interval(Some(SERVER_KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(SERVER_KEEP_ALIVE_TIMEOUT))
         .add_routes(services.add_service(peers))
         .serve_with_incoming_shutdown(incoming, shared.stop.cancelled())
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the server for peers ended");
+        tracing::error!(%error, "the peer server failed");
     }
 }
 
@@ -596,7 +596,7 @@ async fn watch_certificates(shared: Arc<Shared>) {
         }
         if let Err(error) = reload(shared.clone()).await {
             let cause = std::error::Error::source(&error).map(tracing::field::display);
-            tracing::warn!(%error, cause, "the changed certificates can't be used; those loaded before stay in force");
+            tracing::warn!(%error, cause, "the changed certificates can't be used; keeping the previous ones");
         }
     }
 }
@@ -621,10 +621,10 @@ async fn reload(shared: Arc<Shared>) -> Result<bool, TlsError> {
             // Adding a CA does not affect open connections.
             if before.cas.iter().any(|ca| !now.cas.contains(ca)) {
                 let current = shared.tls.current();
-                let ended = shared.guests.recheck(|chain| current.accepts(chain));
+                let ended = shared.connections.recheck(|chain| current.accepts(chain));
                 tracing::info!(
                     ended,
-                    "a CA was dropped, and with it the connections that it alone vouched for"
+                    "a CA was removed; closed the connections that depended on it"
                 );
             }
         }

@@ -189,7 +189,7 @@ impl Outbox {
 
     /// If the queues are empty, marks the link's task as stopped and returns `true`. The next push
     /// then requests a new task.
-    pub(super) fn rest(&self) -> bool {
+    pub(super) fn stop_if_empty(&self) -> bool {
         let mut state = self.state.lock();
         let empty = state.lanes.iter().all(|queue| queue.messages.is_empty());
         if empty {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn both_bounds_hold_a_lane() {
+    fn enforces_message_and_byte_limits() {
         let outbox = outbox();
         for _ in 0..3 {
             push(&outbox, Lane::Small, message(1)).expect("below the bound");
@@ -310,12 +310,12 @@ mod tests {
         assert_eq!(
             push(&outbox, Lane::Small, message(100)),
             Ok(Pushed::Queued),
-            "bytes are counted down"
+            "clearing resets the byte count"
         );
     }
 
     #[test]
-    fn a_batch_is_one_lane_in_order_and_within_a_frame() {
+    fn batches_keep_order_and_fit_in_a_frame() {
         let outbox = outbox();
         let session = outbox.begin();
         outbox.open(session);
@@ -329,14 +329,14 @@ mod tests {
         assert_eq!(
             lens(poll(&outbox, session)),
             [30],
-            "one that is larger than a frame goes alone"
+            "a message above the frame size is sent alone"
         );
         assert_eq!(lens(poll(&outbox, session)), [15, 5]);
         assert_eq!(poll(&outbox, session), Poll::Pending);
     }
 
     #[test]
-    fn a_stream_is_woken_once_for_all_that_is_pushed() {
+    fn wakes_the_stream_once_for_several_messages() {
         let outbox = outbox();
         let session = outbox.begin();
         outbox.open(session);
@@ -350,21 +350,25 @@ mod tests {
     }
 
     #[test]
-    fn only_the_open_session_takes() {
+    fn only_the_open_session_takes_messages() {
         let outbox = outbox();
         assert_eq!(
             push(&outbox, Lane::Small, message(1)),
             Ok(Pushed::StartTask)
         );
         let first = outbox.begin();
-        assert_eq!(poll(&outbox, first), Poll::Pending, "not welcomed yet");
+        assert_eq!(
+            poll(&outbox, first),
+            Poll::Pending,
+            "the session is not open yet"
+        );
         let second = outbox.begin();
         outbox.open(first);
         assert_eq!(poll(&outbox, first), Poll::Ready(None));
         assert_eq!(
             poll(&outbox, second),
             Poll::Pending,
-            "a late welcome opens nothing"
+            "opening an old session has no effect"
         );
         outbox.open(second);
         assert!(matches!(poll(&outbox, second), Poll::Ready(Some(_))));
@@ -377,16 +381,16 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_asked_for_once_until_it_rests() {
+    fn requests_a_task_only_when_none_is_running() {
         let outbox = outbox();
         assert_eq!(
             push(&outbox, Lane::Small, message(1)),
             Ok(Pushed::StartTask)
         );
         assert_eq!(push(&outbox, Lane::Small, message(1)), Ok(Pushed::Queued));
-        assert!(!outbox.rest(), "something waits");
+        assert!(!outbox.stop_if_empty(), "messages are queued");
         outbox.clear();
-        assert!(outbox.rest());
+        assert!(outbox.stop_if_empty());
         assert_eq!(
             push(&outbox, Lane::Small, message(1)),
             Ok(Pushed::StartTask)

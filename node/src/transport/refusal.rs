@@ -13,28 +13,31 @@ const METADATA_KEY: &str = "ringkv-refusal";
 
 /// Why a stream was rejected, with the details that an administrator needs to fix the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error(
-        "this node belongs to cluster {ours}, not to {theirs}: check the peer's certificate and address book"
+        "this node belongs to cluster {local_cluster}, not to {peer_cluster}: check the peer's certificate and seed addresses"
     )]
-    OtherCluster { ours: String, theirs: String },
-    #[error("this is node {}, not node {}: the address used for node {} leads elsewhere", here.0, meant.0, meant.0)]
-    WrongNode { meant: NodeId, here: NodeId },
-    #[error("the certificate does not speak for node {}: it names {certificate}", claimed.0)]
+    OtherCluster {
+        local_cluster: String,
+        peer_cluster: String,
+    },
+    #[error("this is node {}, not node {}: the address used for node {} is wrong", here.0, intended.0, intended.0)]
+    WrongNode { intended: NodeId, here: NodeId },
+    #[error("the certificate is not valid for node {}: it names {certificate}", claimed.0)]
     ForeignIdentity {
         claimed: NodeId,
         certificate: String,
     },
     #[error("node {} was removed from the cluster; its id is never used again: start it with an empty disk under a new id", node.0)]
     Removed { node: NodeId },
-    #[error("incarnation {presented} of node {} is older than {known}, which is known: its disk was rolled back or cloned", node.0)]
+    #[error("incarnation {presented} of node {} is older than {known}, the latest known: its disk was rolled back or cloned", node.0)]
     LowerIncarnation {
         node: NodeId,
         presented: u64,
         known: u64,
     },
     #[error(
-        "messages of wire version {presented} can't be read here, only up to {readable}: upgrade this node first"
+        "this node cannot read wire version {presented}, only versions up to {readable}: upgrade this node first"
     )]
     NewerWireVersion { presented: u32, readable: u32 },
     #[error(
@@ -107,27 +110,27 @@ impl Reason {
     }
 }
 
-impl Refusal {
+impl Rejection {
     pub fn reason(&self) -> Reason {
         match self {
-            Refusal::OtherCluster { .. } => Reason::OtherCluster,
-            Refusal::WrongNode { .. } => Reason::WrongNode,
-            Refusal::ForeignIdentity { .. } => Reason::ForeignIdentity,
-            Refusal::Removed { .. } => Reason::Removed,
-            Refusal::LowerIncarnation { .. } => Reason::LowerIncarnation,
-            Refusal::NewerWireVersion { .. } => Reason::NewerWireVersion,
-            Refusal::OldBuild { .. } => Reason::OldBuild,
-            Refusal::Malformed(_) => Reason::Malformed,
+            Rejection::OtherCluster { .. } => Reason::OtherCluster,
+            Rejection::WrongNode { .. } => Reason::WrongNode,
+            Rejection::ForeignIdentity { .. } => Reason::ForeignIdentity,
+            Rejection::Removed { .. } => Reason::Removed,
+            Rejection::LowerIncarnation { .. } => Reason::LowerIncarnation,
+            Rejection::NewerWireVersion { .. } => Reason::NewerWireVersion,
+            Rejection::OldBuild { .. } => Reason::OldBuild,
+            Rejection::Malformed(_) => Reason::Malformed,
         }
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Status {
-        let mut status = Status::failed_precondition(refusal.to_string());
+impl From<Rejection> for Status {
+    fn from(rejection: Rejection) -> Status {
+        let mut status = Status::failed_precondition(rejection.to_string());
         status.metadata_mut().insert(
             METADATA_KEY,
-            MetadataValue::from_static(refusal.reason().as_str()),
+            MetadataValue::from_static(rejection.reason().as_str()),
         );
         status
     }
@@ -138,10 +141,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_survives_the_wire() {
-        let refusal = Refusal::Removed { node: NodeId(7) };
-        let status = Status::from(refusal.clone());
-        assert_eq!(Reason::of(&status), Some(refusal.reason()));
+    fn reason_round_trips_through_a_status() {
+        let rejection = Rejection::Removed { node: NodeId(7) };
+        let status = Status::from(rejection.clone());
+        assert_eq!(Reason::of(&status), Some(rejection.reason()));
         assert!(
             status.message().contains("node 7 was removed"),
             "{}",

@@ -17,14 +17,14 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::listen::Caller;
-use super::refusal::Refusal;
+use super::refusal::Rejection;
 use super::sessions::Session;
 use super::{Admission, Lane, LinkKind, Shared};
 
 /// The timeout from the opening of a stream to its Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of frames to read before yielding to the connection's other streams.
-const FRAMES_A_POLL: usize = 32;
+const FRAMES_PER_POLL: usize = 32;
 
 pub(super) struct PeerService {
     pub(super) shared: Arc<Shared>,
@@ -43,11 +43,11 @@ impl Peer for PeerService {
         let mut frames = request.into_inner();
         let hello = match timeout(HELLO_TIMEOUT, frames.message()).await {
             Ok(frame) => frame?.and_then(|frame| frame.kind),
-            Err(_) => return Err(Status::deadline_exceeded("no Hello came")),
+            Err(_) => return Err(Status::deadline_exceeded("timed out waiting for a Hello")),
         };
         let session = match hello {
             Some(frame::Kind::Hello(hello)) => self.admit(&caller, &hello),
-            _ => Err(Refusal::Malformed("the first frame is not a Hello")),
+            _ => Err(Rejection::Malformed("the first frame is not a Hello")),
         };
         match session {
             Ok(session) => {
@@ -58,37 +58,39 @@ impl Peer for PeerService {
                     frames,
                 )))
             }
-            Err(refusal) => {
-                self.shared.metrics.count_refusal(refusal.reason());
-                tracing::warn!(address = %caller.address, reason = refusal.reason().as_str(), %refusal, "refused a peer");
-                Err(refusal.into())
+            Err(rejection) => {
+                self.shared.metrics.count_rejection(rejection.reason());
+                tracing::warn!(address = %caller.address, reason = rejection.reason().as_str(), %rejection, "rejected a peer");
+                Err(rejection.into())
             }
         }
     }
 }
 
 impl PeerService {
-    fn admit(&self, caller: &Caller, hello: &Hello) -> Result<Arc<Session>, Refusal> {
+    fn admit(&self, caller: &Caller, hello: &Hello) -> Result<Arc<Session>, Rejection> {
         let shared = &self.shared;
         let claimed = NodeId(hello.node_id);
         if hello.cluster_id != shared.cluster_id {
-            return Err(Refusal::OtherCluster {
-                ours: shared.cluster_id.clone(),
-                theirs: printable(&hello.cluster_id),
+            return Err(Rejection::OtherCluster {
+                local_cluster: shared.cluster_id.clone(),
+                peer_cluster: printable(&hello.cluster_id),
             });
         }
         if hello.to_node != shared.node_id.0 {
-            return Err(Refusal::WrongNode {
-                meant: NodeId(hello.to_node),
+            return Err(Rejection::WrongNode {
+                intended: NodeId(hello.to_node),
                 here: shared.node_id,
             });
         }
-        speaks_for(caller, &shared.cluster_id, claimed)?;
+        check_identity(caller, &shared.cluster_id, claimed)?;
         if claimed == shared.node_id {
-            return Err(Refusal::Malformed("a node opens no stream to itself"));
+            return Err(Rejection::Malformed(
+                "a node cannot open a stream to itself",
+            ));
         }
         if hello.wire_version > shared.wire_version {
-            return Err(Refusal::NewerWireVersion {
+            return Err(Rejection::NewerWireVersion {
                 presented: hello.wire_version,
                 readable: shared.wire_version,
             });
@@ -98,30 +100,34 @@ impl PeerService {
             shared.written_wire_version(),
         );
         if presented < written {
-            return Err(Refusal::OldBuild {
+            return Err(Rejection::OldBuild {
                 node: claimed,
                 presented,
                 written,
             });
         }
-        let kind = LinkKind::from_wire(hello.link).ok_or(Refusal::Malformed("unknown link"))?;
-        if let Some(refusal) = refusal_of(
+        let kind = LinkKind::from_wire(hello.link).ok_or(Rejection::Malformed("unknown link"))?;
+        if let Some(rejection) = rejection_for(
             claimed,
             hello.incarnation,
             shared.inbound.peer_state(claimed, hello.incarnation),
         ) {
-            return Err(refusal);
+            return Err(rejection);
         }
         shared.sessions.begin(claimed, kind, hello.incarnation)
     }
 }
 
 /// Returns the rejection that follows from `admission`, if any.
-pub(super) fn refusal_of(node: NodeId, presented: u64, admission: Admission) -> Option<Refusal> {
+pub(super) fn rejection_for(
+    node: NodeId,
+    presented: u64,
+    admission: Admission,
+) -> Option<Rejection> {
     match admission {
         Admission::Ok => None,
-        Admission::Removed => Some(Refusal::Removed { node }),
-        Admission::LowerIncarnation { known } => Some(Refusal::LowerIncarnation {
+        Admission::Removed => Some(Rejection::Removed { node }),
+        Admission::LowerIncarnation { known } => Some(Rejection::LowerIncarnation {
             node,
             presented,
             known,
@@ -130,21 +136,21 @@ pub(super) fn refusal_of(node: NodeId, presented: u64, admission: Admission) -> 
 }
 
 /// Checks that the peer claims the cluster and node id that are in its certificate.
-fn speaks_for(caller: &Caller, cluster_id: &str, claimed: NodeId) -> Result<(), Refusal> {
+fn check_identity(caller: &Caller, cluster_id: &str, claimed: NodeId) -> Result<(), Rejection> {
     let certificate = match &caller.identity {
         Ok(identity) if **identity == Identity::node(cluster_id, claimed.0) => return Ok(()),
         Ok(identity)
             if identity.cluster_id != cluster_id && matches!(identity.role, Role::Node(_)) =>
         {
-            return Err(Refusal::OtherCluster {
-                ours: cluster_id.to_owned(),
-                theirs: identity.cluster_id.clone(),
+            return Err(Rejection::OtherCluster {
+                local_cluster: cluster_id.to_owned(),
+                peer_cluster: identity.cluster_id.clone(),
             });
         }
         Ok(identity) => identity.to_string(),
         Err(error) => error.to_string(),
     };
-    Err(Refusal::ForeignIdentity {
+    Err(Rejection::ForeignIdentity {
         claimed,
         certificate,
     })
@@ -185,21 +191,23 @@ impl Incoming {
         }
     }
 
-    fn finish(&mut self, refusal: Option<Refusal>) -> Poll<Option<Result<Frame, Status>>> {
+    fn finish(&mut self, rejection: Option<Rejection>) -> Poll<Option<Result<Frame, Status>>> {
         self.done = true;
-        Poll::Ready(refusal.map(|refusal| {
-            self.shared.metrics.count_refusal(refusal.reason());
-            tracing::warn!(peer = self.session.from.0, reason = refusal.reason().as_str(), %refusal, "ended a peer's stream");
-            Err(refusal.into())
+        Poll::Ready(rejection.map(|rejection| {
+            self.shared.metrics.count_rejection(rejection.reason());
+            tracing::warn!(peer = self.session.from.0, reason = rejection.reason().as_str(), %rejection, "ended a peer's stream");
+            Err(rejection.into())
         }))
     }
 
-    fn deliver(&self, frame: Frame) -> Result<(), Refusal> {
+    fn deliver(&self, frame: Frame) -> Result<(), Rejection> {
         let Some(frame::Kind::Messages(messages)) = frame.kind else {
-            return Err(Refusal::Malformed("only messages follow the Welcome"));
+            return Err(Rejection::Malformed("only messages may follow the Welcome"));
         };
         let lane = Lane::from_wire(messages.lane).filter(|lane| lane.link() == self.session.kind);
-        let lane = lane.ok_or(Refusal::Malformed("the lane is not of this link"))?;
+        let lane = lane.ok_or(Rejection::Malformed(
+            "the lane does not belong to this link",
+        ))?;
         let counters = self.shared.lane(lane);
         counters
             .received_messages
@@ -232,15 +240,15 @@ impl Stream for Incoming {
         if let Some(welcome) = self.welcome.take() {
             return Poll::Ready(Some(Ok(welcome)));
         }
-        for _ in 0..FRAMES_A_POLL {
-            if let Poll::Ready(refusal) = self.session.poll_ended(context) {
-                return self.finish(refusal);
+        for _ in 0..FRAMES_PER_POLL {
+            if let Poll::Ready(rejection) = self.session.poll_ended(context) {
+                return self.finish(rejection);
             }
             match Pin::new(&mut self.frames).poll_next(context) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(Ok(frame))) => {
-                    if let Err(refusal) = self.deliver(frame) {
-                        return self.finish(Some(refusal));
+                    if let Err(rejection) = self.deliver(frame) {
+                        return self.finish(Some(rejection));
                     }
                 }
                 Poll::Ready(Some(Err(status))) => {

@@ -9,7 +9,7 @@ use kv_core::ids::NodeId;
 use parking_lot::Mutex;
 
 use super::LinkKind;
-use super::refusal::Refusal;
+use super::refusal::Rejection;
 
 /// The open streams. The number of peers with a certificate of the cluster bounds their number.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Session {
 
 #[derive(Debug, Default)]
 struct State {
-    reason: Option<Refusal>,
+    reason: Option<Rejection>,
     reader: Option<Waker>,
 }
 
@@ -41,7 +41,7 @@ impl Sessions {
         from: NodeId,
         kind: LinkKind,
         incarnation: u64,
-    ) -> Result<Arc<Session>, Refusal> {
+    ) -> Result<Arc<Session>, Rejection> {
         let mut open = self.open.lock();
         let known = [LinkKind::Small, LinkKind::Bulk]
             .into_iter()
@@ -49,7 +49,7 @@ impl Sessions {
             .map(|session| session.incarnation)
             .max();
         if let Some(known) = known.filter(|known| *known > incarnation) {
-            return Err(Refusal::LowerIncarnation {
+            return Err(Rejection::LowerIncarnation {
                 node: from,
                 presented: incarnation,
                 known,
@@ -62,8 +62,8 @@ impl Sessions {
             ended: AtomicBool::new(false),
             state: Mutex::default(),
         });
-        if let Some(former) = open.insert((from, kind), session.clone()) {
-            former.end(None);
+        if let Some(previous) = open.insert((from, kind), session.clone()) {
+            previous.end(None);
         }
         Ok(session)
     }
@@ -81,10 +81,10 @@ impl Sessions {
     }
 
     /// Ends the sessions for which the closure returns a rejection.
-    pub(super) fn recheck(&self, refusal: impl Fn(NodeId, u64) -> Option<Refusal>) {
+    pub(super) fn recheck(&self, rejection: impl Fn(NodeId, u64) -> Option<Rejection>) {
         let sessions: Vec<_> = self.open.lock().values().cloned().collect();
         for session in sessions {
-            if let Some(reason) = refusal(session.from, session.incarnation) {
+            if let Some(reason) = rejection(session.from, session.incarnation) {
                 session.end(Some(reason));
             }
         }
@@ -100,7 +100,7 @@ impl Sessions {
 }
 
 impl Session {
-    fn end(&self, reason: Option<Refusal>) {
+    fn end(&self, reason: Option<Rejection>) {
         let mut state = self.state.lock();
         state.reason = state.reason.take().or(reason);
         self.ended.store(true, Ordering::Release);
@@ -110,7 +110,7 @@ impl Session {
     }
 
     /// Ready once the session has been ended, with the rejection if there is one.
-    pub(super) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<Option<Refusal>> {
+    pub(super) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<Option<Rejection>> {
         if !self.ended.load(Ordering::Acquire) {
             let mut state = self.state.lock();
             // `end` sets the flag under this lock, so it cannot run between this check and storing
@@ -131,12 +131,12 @@ impl Session {
 mod tests {
     use super::*;
 
-    fn ended(session: &Session) -> Poll<Option<Refusal>> {
+    fn ended(session: &Session) -> Poll<Option<Rejection>> {
         session.poll_ended(&mut Context::from_waker(Waker::noop()))
     }
 
     #[test]
-    fn a_newer_stream_ends_the_older_but_an_older_life_does_not() {
+    fn new_stream_replaces_the_old_unless_its_incarnation_is_lower() {
         let sessions = Sessions::default();
         let first = sessions
             .begin(NodeId(1), LinkKind::Small, 5)
@@ -146,17 +146,17 @@ mod tests {
             .expect("another link");
         let second = sessions
             .begin(NodeId(1), LinkKind::Small, 5)
-            .expect("same life");
+            .expect("same incarnation");
         assert_eq!(ended(&first), Poll::Ready(None));
         assert_eq!(ended(&second), Poll::Pending);
         assert_eq!(ended(&bulk), Poll::Pending);
 
-        let refusal = sessions
+        let rejection = sessions
             .begin(NodeId(1), LinkKind::Small, 4)
-            .expect_err("older life");
+            .expect_err("older incarnation");
         assert_eq!(
-            refusal,
-            Refusal::LowerIncarnation {
+            rejection,
+            Rejection::LowerIncarnation {
                 node: NodeId(1),
                 presented: 4,
                 known: 5
@@ -175,10 +175,10 @@ mod tests {
             .begin(NodeId(1), LinkKind::Small, 1)
             .expect("second");
         sessions.forget(&first);
-        sessions.recheck(|node, _| Some(Refusal::Removed { node }));
+        sessions.recheck(|node, _| Some(Rejection::Removed { node }));
         assert_eq!(
             ended(&second),
-            Poll::Ready(Some(Refusal::Removed { node: NodeId(1) }))
+            Poll::Ready(Some(Rejection::Removed { node: NodeId(1) }))
         );
         sessions.forget(&second);
         assert!(sessions.open.lock().is_empty());

@@ -176,7 +176,7 @@ impl TestNode {
         timeout(DEADLINE, self.received.recv())
             .await
             .expect("a message in time")
-            .expect("the recorder lives")
+            .expect("the recorder is running")
     }
 
     pub(crate) fn saw(&self, event: LinkEvent) -> bool {
@@ -202,8 +202,8 @@ pub(crate) async fn eventually(what: &str, condition: impl FnMut() -> bool) {
 }
 
 /// Waits for a condition. Panics with `what` after `limit`.
-pub(crate) async fn within(patience: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + patience;
+pub(crate) async fn within(limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + limit;
     let mut poll = interval(Duration::from_millis(5));
     while !condition() {
         assert!(Instant::now() < deadline, "never happened: {what}");

@@ -58,37 +58,37 @@ pub struct Fingerprint {
 /// An error from loading certificates. A running node keeps its previous ones.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("can't read {}", path.display())]
+    #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} is larger than {PEM_BYTES_MAX} bytes, so it is no certificate", path.display())]
+    #[error("{} is larger than {PEM_BYTES_MAX} bytes, the limit for a PEM file", path.display())]
     TooLarge { path: PathBuf },
-    #[error("{} holds no PEM text of the kind expected there", path.display())]
+    #[error("{} does not contain the expected PEM data", path.display())]
     Pem {
         path: PathBuf,
         source: rustls::pki_types::pem::Error,
     },
-    #[error("{} holds no certificate", path.display())]
+    #[error("{} contains no certificate", path.display())]
     Empty { path: PathBuf },
-    #[error("{} holds a CA that can't be used", path.display())]
+    #[error("{} contains an invalid CA certificate", path.display())]
     Ca {
         path: PathBuf,
         source: rustls::Error,
     },
-    #[error("the CAs in {} make no verifier", path.display())]
+    #[error("cannot build a verifier from the CAs in {}", path.display())]
     Verifier {
         path: PathBuf,
         source: VerifierBuilderError,
     },
-    #[error("certificate and key don't make a TLS configuration; do they belong together?")]
+    #[error("invalid TLS configuration; check that the key matches the certificate")]
     Configuration(#[source] rustls::Error),
-    #[error("{} names no identity of this cluster", path.display())]
+    #[error("{} contains no valid ringkv identity", path.display())]
     Identity {
         path: PathBuf,
         source: IdentityError,
     },
-    #[error("{} is not vouched for by the CAs in {}, or has expired", cert.display(), ca.display())]
+    #[error("{} was not issued by a CA in {}, or has expired", cert.display(), ca.display())]
     NotTrusted { cert: PathBuf, ca: PathBuf },
-    #[error("{} speaks for {found}, but this is {expected}", path.display())]
+    #[error("{} is issued to {found}, but this is {expected}", path.display())]
     OtherIdentity {
         path: PathBuf,
         found: Identity,
@@ -101,7 +101,7 @@ pub enum TlsError {
 pub enum IdentityError {
     #[error("no certificate was presented")]
     Missing,
-    #[error("the certificate can't be parsed")]
+    #[error("the certificate cannot be parsed")]
     Unparsable,
     #[error("the certificate has no ringkv:// URI among its alternative names")]
     NoUri,
@@ -150,7 +150,7 @@ pub(super) struct Loaded {
 impl Loaded {
     /// Returns whether a certificate chain, leaf first, is currently trusted.
     pub(super) fn accepts(&self, chain: &[CertificateDer<'_>]) -> bool {
-        vouches(&self.verifier, chain)
+        is_trusted(&self.verifier, chain)
     }
 }
 
@@ -173,7 +173,7 @@ impl fmt::Debug for Tls {
 
 impl Tls {
     pub(super) fn load(files: TlsFiles, expected: Identity) -> Result<Self, TlsError> {
-        let loaded = Texts::read(&files)?.build(&files, &expected)?;
+        let loaded = PemFiles::read(&files)?.build(&files, &expected)?;
         let changes = watch::Sender::new(loaded.fingerprint.clone());
         Ok(Tls {
             files,
@@ -190,15 +190,15 @@ impl Tls {
     /// Reads the files again, and returns whether the certificates in use changed. Blocks on the
     /// disk.
     pub(super) fn reload(&self) -> Result<bool, TlsError> {
-        let texts = Texts::read(&self.files)?;
+        let pem_files = PemFiles::read(&self.files)?;
         let current = self.current();
-        let is_same = texts.digest() == current.digest;
+        let is_same = pem_files.digest() == current.digest;
         // An untrusted certificate is verified again, because the clock may have been wrong when it
         // was loaded.
         if is_same && !current.fingerprint.issuer.is_empty() {
             return Ok(false);
         }
-        let loaded = texts.build(&self.files, &self.expected)?;
+        let loaded = pem_files.build(&self.files, &self.expected)?;
         if is_same && loaded.fingerprint.issuer.is_empty() {
             return Ok(false);
         }
@@ -223,15 +223,15 @@ impl Tls {
 }
 
 /// The contents of the three files.
-struct Texts {
+struct PemFiles {
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
 }
 
-impl Texts {
+impl PemFiles {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        Ok(Texts {
+        Ok(PemFiles {
             ca: read(&files.ca)?,
             cert: read(&files.cert)?,
             key: read(&files.key)?,
@@ -353,7 +353,7 @@ fn verifier(
     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()
 }
 
-fn vouches(verifier: &Arc<dyn ClientCertVerifier>, chain: &[CertificateDer<'_>]) -> bool {
+fn is_trusted(verifier: &Arc<dyn ClientCertVerifier>, chain: &[CertificateDer<'_>]) -> bool {
     chain.split_first().is_some_and(|(leaf, rest)| {
         verifier
             .verify_client_cert(leaf, rest, UnixTime::now())
@@ -369,7 +369,7 @@ fn is_issued_by(
 ) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add(ca.clone().into_owned()).is_ok()
-        && verifier(provider, &Arc::new(roots)).is_ok_and(|verifier| vouches(&verifier, chain))
+        && verifier(provider, &Arc::new(roots)).is_ok_and(|verifier| is_trusted(&verifier, chain))
 }
 
 fn server_config(

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 /// The fields of a span that the tests check.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct RecordedSpan {
     pub name: String,
     pub service: String,
     pub trace: String,
@@ -30,12 +30,12 @@ pub struct Seen {
 
 pub struct Collector {
     address: SocketAddr,
-    spans: Arc<watch::Sender<Vec<Seen>>>,
+    spans: Arc<watch::Sender<Vec<RecordedSpan>>>,
 }
 
-struct Service(Arc<watch::Sender<Vec<Seen>>>);
+struct Service(Arc<watch::Sender<Vec<RecordedSpan>>>);
 
-fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
+fn string_attributes(attributes: &[KeyValue]) -> BTreeMap<String, String> {
     let text = |pair: &KeyValue| match pair.value.as_ref()?.value.as_ref()? {
         any_value::Value::StringValue(text) => Some((pair.key.clone(), text.clone())),
         _ => None,
@@ -50,18 +50,18 @@ impl TraceService for Service {
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         for resource in request.into_inner().resource_spans {
-            let of = texts(&resource.resource.unwrap_or_default().attributes);
+            let of = string_attributes(&resource.resource.unwrap_or_default().attributes);
             let service = of.get("service.name").cloned().unwrap_or_default();
             let spans = resource
                 .scope_spans
                 .into_iter()
                 .flat_map(|scope| scope.spans);
-            let seen = spans.map(|span| Seen {
+            let seen = spans.map(|span| RecordedSpan {
                 name: span.name,
                 service: service.clone(),
                 trace: hex::encode(span.trace_id),
                 parent: hex::encode(span.parent_span_id),
-                attributes: texts(&span.attributes),
+                attributes: string_attributes(&span.attributes),
             });
             self.0.send_modify(|all| all.extend(seen));
         }
@@ -88,7 +88,7 @@ impl Collector {
     }
 
     /// Waits for a span with this name and returns it.
-    pub async fn span(&self, name: &str) -> Seen {
+    pub async fn span(&self, name: &str) -> RecordedSpan {
         let mut spans = self.spans.subscribe();
         let found = spans.wait_for(|all| all.iter().any(|span| span.name == name));
         let all = tokio::time::timeout(Duration::from_secs(30), found)

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 /// Units that are not base units, and their abbreviations.
-const NOT_BASE: [&str; 20] = [
+const NON_BASE_UNITS: [&str; 20] = [
     "milliseconds",
     "microseconds",
     "nanoseconds",
@@ -35,7 +35,7 @@ pub fn lint(text: &str) -> Vec<String> {
     for line in text.lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
             if types.insert(name.to_owned(), kind.to_owned()).is_some() {
-                problems.push(format!("{name} is there twice"));
+                problems.push(format!("{name} is declared twice"));
             }
         } else if let Some((name, help)) =
             line.strip_prefix("# HELP ").and_then(|l| l.split_once(' '))
@@ -75,8 +75,8 @@ fn name_problems(name: &str, kind: &str) -> Vec<String> {
     {
         problems.push(format!("{name} is not snake case"));
     }
-    if let Some(unit) = name.split('_').find(|part| NOT_BASE.contains(part)) {
-        problems.push(format!("{name}: {unit} is no base unit"));
+    if let Some(unit) = name.split('_').find(|part| NON_BASE_UNITS.contains(part)) {
+        problems.push(format!("{name}: {unit} is not a base unit"));
     }
     for suffix in ["_total", "_count", "_sum", "_bucket", "_info"] {
         // The encoder appends `_total` to samples, so it would be doubled if the family name had
@@ -119,7 +119,7 @@ fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<Strin
         }
     };
     if !known {
-        problems.push(format!("{name} has no TYPE that fits it"));
+        problems.push(format!("{name} has no matching TYPE"));
     }
     let labels = line
         .split_once('{')
@@ -140,15 +140,15 @@ fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<Strin
 }
 
 #[test]
-fn mistakes_are_found() {
+fn detects_violations() {
     let found = |text: &str| lint(text).join("\n");
     let head =
         "# HELP ringkv_a_ms Something long enough.\n# TYPE ringkv_a_ms gauge\nringkv_a_ms 1\n";
-    assert!(found(head).contains("ms is no base unit"));
+    assert!(found(head).contains("ms is not a base unit"));
     let counter = "# HELP ringkv_a Something long enough.\n# TYPE ringkv_a counter\nringkv_a 1\n";
     assert!(found(counter).contains("does not end in _total"));
-    let nobody = "ringkv_stray 1\n";
-    assert!(found(nobody).contains("no TYPE"));
+    let untyped = "ringkv_stray 1\n";
+    assert!(found(untyped).contains("no matching TYPE"));
     let unit = "# HELP ringkv_a Something long enough.\n# TYPE ringkv_a gauge\n# UNIT ringkv_a seconds\nringkv_a 1\n";
     assert!(found(unit).contains("does not end in its unit"));
     let twice = "# TYPE ringkv_a gauge\n# TYPE ringkv_a gauge\n";

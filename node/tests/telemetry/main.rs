@@ -30,9 +30,9 @@ async fn node() -> Node {
 async fn send(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("connects");
     stream.write_all(request.as_bytes()).await.expect("writes");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("reads");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("reads");
+    response
 }
 
 async fn get(address: SocketAddr, path: &str) -> String {
@@ -55,7 +55,7 @@ async fn call(address: SocketAddr, operation: &str, more: &str, body: &str) -> S
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_are_named_as_prometheus_has_it() {
+async fn metrics_follow_prometheus_naming() {
     let node = node().await;
     call(node.dynamo, "ListTables", "", "{}").await;
     call(node.dynamo, "DescribeTable", "", "{\"TableName\":\"none\"}").await;
@@ -83,20 +83,20 @@ async fn metrics_are_named_as_prometheus_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_becomes_a_span_at_the_collector() {
+async fn exports_a_span_per_request() {
     let collector = collector::Collector::start().await;
     kv_node::telemetry::export_traces(&collector.endpoint(), "dev").expect("an endpoint");
     let node = node().await;
     // The other test in this process is also traced, so this test uses a different operation.
     let parent = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n";
-    let answer = call(
+    let response = call(
         node.dynamo,
         "DeleteTable",
         parent,
         "{\"TableName\":\"none\"}",
     )
     .await;
-    let id = answer
+    let id = response
         .lines()
         .find_map(|line| line.strip_prefix("x-amzn-requestid: "))
         .expect("an id")

@@ -26,13 +26,13 @@ use super::{Db, family};
 const NAME: &CStr = c"ringkv.pace";
 /// The longest that a request waits for a core that a compaction is using.
 const SLICE: Duration = Duration::from_micros(250);
-const REST_MAX: u64 = 5;
+const SLEEP_SLICES_MAX: u64 = 5;
 /// The number of level 0 files at which compactions stop sleeping. A compaction starts at eight.
 const FILES_MAX: u64 = 16;
 /// Each multiple of this in pending compaction bytes shortens the sleep by one slice.
-const BYTES_A_SLICE: u64 = 512 << 20;
+const BYTES_PER_SLICE: u64 = 512 << 20;
 /// The number of rows between two reads of the clock.
-const ROWS_A_LOOK: u32 = 16;
+const ROWS_PER_CHECK: u32 = 16;
 
 /// The number of slices for which an engine's compactions sleep after each slice of work. It is
 /// zero until the first flush.
@@ -43,16 +43,16 @@ impl Pace {
     /// Recomputes the pace from the backlog, which grows only through flushes and ingests. A
     /// backlog that cannot be read counts as infinite.
     pub fn follow(&self, db: &Db) {
-        let most = |property: &PropName| {
+        let max_of = |property: &PropName| {
             let of = |keyspace| db.property_int_value_cf(family(db, keyspace), property);
             let all = Keyspace::ALL.map(|keyspace| of(keyspace).ok().flatten().unwrap_or(u64::MAX));
             all.into_iter().fold(0, u64::max)
         };
-        let rest = rest(
-            most(&num_files_at_level(0)),
-            most(ESTIMATE_PENDING_COMPACTION_BYTES),
+        let slices = slices_for_backlog(
+            max_of(&num_files_at_level(0)),
+            max_of(ESTIMATE_PENDING_COMPACTION_BYTES),
         );
-        self.0.store(rest, Ordering::Relaxed);
+        self.0.store(slices, Ordering::Relaxed);
     }
 
     pub fn rest(&self) -> u32 {
@@ -60,27 +60,27 @@ impl Pace {
     }
 }
 
-fn rest(files: u64, bytes: u64) -> u32 {
-    let by_bytes = REST_MAX.saturating_sub(bytes / BYTES_A_SLICE);
+fn slices_for_backlog(files: u64, bytes: u64) -> u32 {
+    let by_bytes = SLEEP_SLICES_MAX.saturating_sub(bytes / BYTES_PER_SLICE);
     FILES_MAX.saturating_sub(files).min(by_bytes) as u32
 }
 
 /// Paces one compaction. A filter is the only callback that RocksDB invokes during a compaction.
 /// This one keeps every row.
-pub struct Paced {
+pub struct PacingFilter {
     pace: Pace,
     rows: u32,
-    rested_at: Instant,
+    slice_start: Instant,
 }
 
 impl CompactionFilterFactory for Pace {
-    type Filter = Paced;
+    type Filter = PacingFilter;
 
-    fn create(&mut self, _: CompactionFilterContext) -> Paced {
-        Paced {
+    fn create(&mut self, _: CompactionFilterContext) -> PacingFilter {
+        PacingFilter {
             pace: self.clone(),
             rows: 0,
-            rested_at: Instant::now(),
+            slice_start: Instant::now(),
         }
     }
 
@@ -89,13 +89,13 @@ impl CompactionFilterFactory for Pace {
     }
 }
 
-impl CompactionFilter for Paced {
+impl CompactionFilter for PacingFilter {
     fn filter(&mut self, _: u32, _: &[u8], _: &[u8]) -> Decision {
-        self.rows = (self.rows + 1) % ROWS_A_LOOK;
+        self.rows = (self.rows + 1) % ROWS_PER_CHECK;
         // A slice that took longer has mostly waited for the disk, so it does not sleep longer.
-        if self.rows == 0 && self.rested_at.elapsed() >= SLICE {
+        if self.rows == 0 && self.slice_start.elapsed() >= SLICE {
             std::thread::sleep(SLICE * self.pace.rest());
-            self.rested_at = Instant::now();
+            self.slice_start = Instant::now();
         }
         Decision::Keep
     }
@@ -110,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compactions_rest_the_less_the_further_they_are_behind() {
+    fn sleep_shrinks_as_the_backlog_grows() {
         assert_eq!(
-            [8, 11, 12, 15, 16, u64::MAX].map(|files| rest(files, 0)),
+            [8, 11, 12, 15, 16, u64::MAX].map(|files| slices_for_backlog(files, 0)),
             [5, 5, 4, 1, 0, 0]
         );
         assert_eq!(
-            [0, 1, 2, 3, 64].map(|gib| rest(4, gib << 30)),
+            [0, 1, 2, 3, 64].map(|gib| slices_for_backlog(4, gib << 30)),
             [5, 3, 1, 0, 0]
         );
     }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// Loopback delivery is immediate. A datagram that has not arrived by this time is malformed or was
 /// dropped by the kernel.
-pub(super) const PATIENCE: Duration = Duration::from_millis(200);
+pub(super) const CODEC_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Codec {
     library: UdpSocket,
@@ -54,7 +54,7 @@ impl Codec {
         // message.
         while self.ours.try_recv(&mut self.buffer).is_ok() {}
         self.library.send(self.ours_addr, envelope).await?;
-        let len = timeout(PATIENCE, self.ours.recv(&mut self.buffer))
+        let len = timeout(CODEC_TIMEOUT, self.ours.recv(&mut self.buffer))
             .await
             .map_err(io::Error::from)??;
         Ok(Bytes::copy_from_slice(&self.buffer[..len]))

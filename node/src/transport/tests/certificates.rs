@@ -12,12 +12,12 @@ use crate::transport::tls::{Tls, TlsError};
 use crate::transport::{DropReason, Lane, LinkEvent};
 
 /// Sends messages until a new one arrives.
-async fn talk(from: &TestNode, to: &mut TestNode) {
+async fn assert_delivery(from: &TestNode, to: &mut TestNode) {
     while to.received.try_recv().is_ok() {}
     eventually("a message comes through", || {
         from.transport
             .send(to.id, Lane::Small, Bytes::from_static(b"still there?"))
-            .expect("room");
+            .expect("queued");
         to.received.try_recv().is_ok()
     })
     .await;
@@ -42,14 +42,14 @@ async fn reload(node: &TestNode) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ca_is_replaced_without_a_restart() {
+async fn rotates_the_ca_without_a_restart() {
     let (old, new) = (Authority::new(), Authority::new());
     let (mut a, mut b) = (
         TestNode::start(&old, 1).await,
         TestNode::start(&old, 2).await,
     );
     introduce(&[&a, &b]);
-    talk(&a, &mut b).await;
+    assert_delivery(&a, &mut b).await;
     let first = a.transport.fingerprint();
     assert!(!reload(&a).await, "nothing changed");
 
@@ -61,7 +61,7 @@ async fn a_ca_is_replaced_without_a_restart() {
     let second = a.transport.fingerprint();
     assert_ne!(second.ca, first.ca);
     assert_eq!(second.certificate, first.certificate);
-    talk(&a, &mut b).await;
+    assert_delivery(&a, &mut b).await;
 
     // Halfway through the rotation, only one node has a new certificate.
     reissue(&a, &new);
@@ -69,12 +69,9 @@ async fn a_ca_is_replaced_without_a_restart() {
     let third = a.transport.fingerprint();
     assert_ne!(third.certificate, first.certificate);
     assert_eq!(second.issuer, first.cas[0]);
-    assert_eq!(
-        third.issuer, third.cas[1],
-        "the CA that is new vouches for it"
-    );
-    talk(&a, &mut b).await;
-    talk(&b, &mut a).await;
+    assert_eq!(third.issuer, third.cas[1], "the new CA is the issuer");
+    assert_delivery(&a, &mut b).await;
+    assert_delivery(&b, &mut a).await;
 
     reissue(&b, &new);
     assert!(reload(&b).await);
@@ -82,15 +79,15 @@ async fn a_ca_is_replaced_without_a_restart() {
         trust(node, &[&new]);
         assert!(reload(node).await);
     }
-    talk(&a, &mut b).await;
-    talk(&b, &mut a).await;
+    assert_delivery(&a, &mut b).await;
+    assert_delivery(&b, &mut a).await;
 
     // A node that missed the whole rotation cannot connect.
     let late = TestNode::start(&old, 3).await;
     late.transport.set_peers([(a.id, a.address())].into());
     late.transport
         .send(a.id, Lane::Small, Bytes::from_static(b"hello?"))
-        .expect("room");
+        .expect("queued");
     eventually("the late node fails", || {
         late.metrics.dropped(Lane::Small, DropReason::Unreachable) == 1
     })
@@ -98,7 +95,7 @@ async fn a_ca_is_replaced_without_a_restart() {
 }
 
 #[tokio::test]
-async fn certificates_that_do_not_fit_leave_the_former_in_force() {
+async fn keeps_the_previous_certificate_if_the_key_does_not_match() {
     let authority = Authority::new();
     let node = TestNode::start(&authority, 1).await;
     let before = node.transport.fingerprint();
@@ -117,20 +114,20 @@ async fn certificates_that_do_not_fit_leave_the_former_in_force() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_only_a_dropped_ca_vouched_for_ends() {
+async fn removing_a_ca_closes_its_connections() {
     let (old, new) = (Authority::new(), Authority::new());
     let (a, mut b) = (
         TestNode::start(&old, 1).await,
         TestNode::start(&old, 2).await,
     );
     introduce(&[&a, &b]);
-    talk(&a, &mut b).await;
+    assert_delivery(&a, &mut b).await;
     let before = b.transport.fingerprint();
 
     trust(&b, &[&old, &new]);
     reissue(&b, &new);
     assert!(reload(&b).await);
-    assert!(!a.saw(LinkEvent::Down), "one more CA ends nothing");
+    assert!(!a.saw(LinkEvent::Down), "adding a CA closes no connection");
 
     // The peer missed the rotation. Its connection is closed, and it cannot reconnect.
     trust(&b, &[&new]);
@@ -140,8 +137,8 @@ async fn what_only_a_dropped_ca_vouched_for_ends() {
     while b.received.try_recv().is_ok() {}
     a.transport
         .send(b.id, Lane::Small, Bytes::from_static(b"hello?"))
-        .expect("room");
-    eventually("it is kept out", || {
+        .expect("queued");
+    eventually("the peer cannot reconnect", || {
         a.metrics.dropped(Lane::Small, DropReason::Unreachable) >= 1
     })
     .await;
@@ -149,7 +146,7 @@ async fn what_only_a_dropped_ca_vouched_for_ends() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_no_trusted_ca_vouches_for_is_not_taken() {
+async fn reload_rejects_an_untrusted_certificate() {
     let (authority, other) = (Authority::new(), Authority::new());
     let node = TestNode::start(&authority, 1).await;
     let before = node.transport.fingerprint();
@@ -168,7 +165,7 @@ async fn a_certificate_that_no_trusted_ca_vouches_for_is_not_taken() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_only_a_wrong_clock_spoke_against_counts_once_the_clock_is_right() {
+async fn trusts_a_certificate_once_it_becomes_valid() {
     let authority = Authority::new();
     let (dir, own) = (
         tempfile::tempdir().expect("a directory"),
@@ -182,8 +179,8 @@ async fn a_certificate_that_only_a_wrong_clock_spoke_against_counts_once_the_clo
     fs::write(&files.key, key).expect("writes");
     let tls = Tls::load(files, own).expect("loads");
     assert_eq!(tls.current().fingerprint.issuer, "");
-    eventually("it is vouched for", || {
-        tls.reload().expect("the files are as they were")
+    eventually("the certificate becomes valid", || {
+        tls.reload().expect("the files are unchanged")
     })
     .await;
     let now = tls.current().fingerprint.clone();
@@ -192,13 +189,13 @@ async fn a_certificate_that_only_a_wrong_clock_spoke_against_counts_once_the_clo
 }
 
 #[test]
-fn each_mistake_in_the_files_has_its_own_error() {
+fn reports_a_specific_error_for_each_invalid_file() {
     let authority = Authority::new();
     let own = Identity::node(CLUSTER, 1);
-    let load = |spoil: &dyn Fn(&Path)| {
+    let load = |corrupt: &dyn Fn(&Path)| {
         let dir = tempfile::tempdir().expect("a directory");
         let files = authority.write(dir.path(), &own);
-        spoil(dir.path());
+        corrupt(dir.path());
         Tls::load(files, own.clone()).map(|_| ())
     };
     assert!(load(&|_| ()).is_ok());
@@ -229,7 +226,7 @@ fn each_mistake_in_the_files_has_its_own_error() {
     let error = load(&other).expect_err("another node's certificate");
     assert!(
         error.to_string().contains(
-            "speaks for ringkv://test-cluster/node/2, but this is ringkv://test-cluster/node/1"
+            "is issued to ringkv://test-cluster/node/2, but this is ringkv://test-cluster/node/1"
         ),
         "{error}"
     );

@@ -21,7 +21,7 @@ fn number(payload: &Bytes) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_arrive_both_ways_and_in_order_a_lane() {
+async fn delivers_in_both_directions_in_lane_order() {
     const COUNT: u64 = 5_000;
     let authority = Authority::new();
     let (mut a, mut b) = (
@@ -32,16 +32,16 @@ async fn messages_arrive_both_ways_and_in_order_a_lane() {
     for i in 0..COUNT {
         a.transport
             .send(b.id, Lane::Small, numbered(i))
-            .expect("room");
+            .expect("queued");
         b.transport
             .send(a.id, Lane::Small, numbered(i))
-            .expect("room");
+            .expect("queued");
         if i % 50 == 0 {
             let mut chunk = vec![0; 100 << 10];
             chunk[..8].copy_from_slice(&i.to_be_bytes());
             a.transport
                 .send(b.id, Lane::Bulk, chunk.into())
-                .expect("room");
+                .expect("queued");
         }
     }
     for (node, from, total) in [
@@ -55,12 +55,12 @@ async fn messages_arrive_both_ways_and_in_order_a_lane() {
             assert_eq!((sender, number(&payload)), (from, *next), "{lane:?}");
             *next += if lane == Lane::Bulk { 50 } else { 1 };
         }
-        assert!(node.received.try_recv().is_err(), "nothing twice");
+        assert!(node.received.try_recv().is_err(), "no duplicates");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_are_sent_together_each_find_their_peer() {
+async fn send_all_routes_each_message_to_its_peer() {
     let authority = Authority::new();
     let a = TestNode::start(&authority, 1).await;
     let mut others = [
@@ -83,7 +83,7 @@ async fn messages_that_are_sent_together_each_find_their_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_largest_message_passes_and_a_larger_one_is_refused() {
+async fn enforces_the_message_size_limit() {
     let authority = Authority::new();
     let (a, mut b) = (
         TestNode::start(&authority, 1).await,
@@ -93,7 +93,7 @@ async fn the_largest_message_passes_and_a_larger_one_is_refused() {
     let largest = Bytes::from(vec![5; PAYLOAD_BYTES_MAX]);
     a.transport
         .send(b.id, Lane::Small, largest.clone())
-        .expect("room");
+        .expect("queued");
     assert!(b.next().await.2 == largest);
     assert_eq!(
         a.transport
@@ -107,7 +107,7 @@ async fn the_largest_message_passes_and_a_larger_one_is_refused() {
 }
 
 #[tokio::test]
-async fn what_waits_for_a_deaf_peer_is_bounded_and_then_dropped() {
+async fn bounds_and_drops_the_queue_of_an_unresponsive_peer() {
     let authority = Authority::new();
     let small = LaneLimits {
         messages: 10,
@@ -127,16 +127,16 @@ async fn what_waits_for_a_deaf_peer_is_bounded_and_then_dropped() {
     )
     .await;
     // This peer accepts TCP connections but never responds.
-    let deaf = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+    let unresponsive = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     a.transport.set_peers(HashMap::from([(
         NodeId(2),
-        deaf.local_addr().expect("bound").to_string(),
+        unresponsive.local_addr().expect("bound").to_string(),
     )]));
 
     for i in 0..10 {
         a.transport
             .send(NodeId(2), Lane::Small, numbered(i))
-            .expect("room");
+            .expect("queued");
     }
     assert_eq!(
         a.transport.send(NodeId(2), Lane::Small, numbered(10)),
@@ -149,7 +149,7 @@ async fn what_waits_for_a_deaf_peer_is_bounded_and_then_dropped() {
     .await;
     a.transport
         .send(NodeId(2), Lane::Small, numbered(11))
-        .expect("room again");
+        .expect("queued after the drop");
 
     a.transport.shutdown().await;
     assert_eq!(
@@ -159,7 +159,7 @@ async fn what_waits_for_a_deaf_peer_is_bounded_and_then_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_restarts_is_found_again() {
+async fn reconnects_to_a_restarted_peer() {
     let authority = Authority::new();
     let (a, mut b) = (
         TestNode::start(&authority, 1).await,
@@ -168,7 +168,7 @@ async fn a_peer_that_restarts_is_found_again() {
     introduce(&[&a, &b]);
     a.transport
         .send(b.id, Lane::Small, numbered(1))
-        .expect("room");
+        .expect("queued");
     assert_eq!(number(&b.next().await.2), 1);
 
     let listen = b.transport.local_addr();
@@ -182,14 +182,14 @@ async fn a_peer_that_restarts_is_found_again() {
         sent += 1;
         a.transport
             .send(b.id, Lane::Small, numbered(sent))
-            .expect("room");
+            .expect("queued");
         b.received.try_recv().is_ok()
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_moves_is_followed_and_a_stranger_at_its_address_gets_nothing() {
+async fn follows_address_changes_and_verifies_the_peer() {
     let authority = Authority::new();
     let (a, mut b, mut c) = (
         TestNode::start(&authority, 1).await,
@@ -199,8 +199,8 @@ async fn a_peer_that_moves_is_followed_and_a_stranger_at_its_address_gets_nothin
     a.transport.set_peers(HashMap::from([(b.id, c.address())]));
     a.transport
         .send(b.id, Lane::Small, numbered(1))
-        .expect("room");
-    eventually("node 3 is not taken for node 2", || {
+        .expect("queued");
+    eventually("node 3 is not mistaken for node 2", || {
         a.metrics.dropped(Lane::Small, DropReason::Unreachable) == 1
     })
     .await;
@@ -209,7 +209,7 @@ async fn a_peer_that_moves_is_followed_and_a_stranger_at_its_address_gets_nothin
     a.transport.set_peers(HashMap::from([(b.id, b.address())]));
     a.transport
         .send(b.id, Lane::Small, numbered(2))
-        .expect("room");
+        .expect("queued");
     assert_eq!(number(&b.next().await.2), 2);
 
     a.transport.set_peers(HashMap::new());

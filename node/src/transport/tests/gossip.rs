@@ -14,10 +14,10 @@ use crate::transport::{Gossip, GossipConfig, Hint, Lane};
 const SLOW: Duration = Duration::from_secs(120);
 
 async fn gossip(node: &TestNode) -> Gossip {
-    gossip_in_life(node, 10).await
+    gossip_with_incarnation(node, 10).await
 }
 
-async fn gossip_in_life(node: &TestNode, incarnation: u64) -> Gossip {
+async fn gossip_with_incarnation(node: &TestNode, incarnation: u64) -> Gossip {
     let config = GossipConfig {
         cluster_id: CLUSTER.to_owned(),
         node_id: node.id,
@@ -30,7 +30,7 @@ async fn gossip_in_life(node: &TestNode, incarnation: u64) -> Gossip {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hints_spread_and_a_silent_node_is_suspected_until_it_speaks_again() {
+async fn spreads_hints_and_suspects_a_silent_node_until_it_returns() {
     let authority = Authority::new();
     let (a, b, c) = (
         TestNode::start(&authority, 1).await,
@@ -51,7 +51,7 @@ async fn hints_spread_and_a_silent_node_is_suspected_until_it_speaks_again() {
     // seen alive can be suspected.
     within(SLOW, "all are alive", || {
         let all_alive = |gossip: &Gossip, others: [NodeId; 2]| {
-            gossip.suspects().is_empty() && others.iter().all(|node| gossip.was_heard(*node))
+            gossip.suspects().is_empty() && others.iter().all(|node| gossip.was_seen_alive(*node))
         };
         all_alive(&at_a, [b.id, c.id]) && all_alive(&at_b, [a.id, c.id])
     })
@@ -63,7 +63,7 @@ async fn hints_spread_and_a_silent_node_is_suspected_until_it_speaks_again() {
     })
     .await;
     assert!(!at_a.is_suspect(b.id));
-    let _at_c = gossip_in_life(&c, 11).await;
+    let _at_c = gossip_with_incarnation(&c, 11).await;
     within(SLOW, "node 3 is cleared", || {
         !at_a.is_suspect(c.id) && !at_b.is_suspect(c.id)
     })
@@ -71,7 +71,7 @@ async fn hints_spread_and_a_silent_node_is_suspected_until_it_speaks_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_on_the_lane_is_dropped() {
+async fn drops_malformed_messages() {
     let authority = Authority::new();
     let (a, b) = (
         TestNode::start(&authority, 1).await,
@@ -79,29 +79,29 @@ async fn nonsense_on_the_lane_is_dropped() {
     );
     introduce(&[&a, &b]);
     let at_a = gossip(&a).await;
-    for nonsense in [
+    for malformed in [
         &b""[..],
         b"\0",
         b"nonsense",
         &[0x51, 0xb0, 0, 2, 255, 255, 255],
     ] {
         b.transport
-            .send(a.id, Lane::Gossip, Bytes::copy_from_slice(nonsense))
-            .expect("room");
+            .send(a.id, Lane::Gossip, Bytes::copy_from_slice(malformed))
+            .expect("queued");
     }
     b.transport
         .send(a.id, Lane::Gossip, vec![1; 100_000].into())
-        .expect("room");
+        .expect("queued");
     let at_b = gossip(&b).await;
     at_b.publish(Hint::Version, "0.1.0");
-    within(SLOW, "gossip goes on", || {
+    within(SLOW, "gossip continues", || {
         at_a.hint(b.id, Hint::Version).as_deref() == Some("0.1.0")
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_was_never_heard_is_not_suspected() {
+async fn does_not_suspect_a_node_that_was_never_seen() {
     let authority = Authority::new();
     let (a, b) = (
         TestNode::start(&authority, 1).await,
@@ -111,7 +111,7 @@ async fn whoever_was_never_heard_is_not_suspected() {
     let at_a = gossip(&a).await;
     at_a.publish(Hint::Load, "1");
     // Node 2 receives the gossip of node 1, but does not run gossip itself.
-    within(SLOW, "node 1 greets", || a.metrics.sent(Lane::Gossip) > 5).await;
+    within(SLOW, "node 1 gossips", || a.metrics.sent(Lane::Gossip) > 5).await;
     assert!(at_a.suspects().is_empty());
     assert_eq!(at_a.hint(b.id, Hint::Load), None);
 }

@@ -58,12 +58,12 @@ async fn open(
     .await
     .expect("dials");
     let channel = channel_over(TokioIo::new(stream)).await.expect("HTTP/2");
-    let mut answers = PeerClient::new(channel)
+    let mut responses = PeerClient::new(channel)
         .open(iter(frames).chain(pending()))
         .await?
         .into_inner();
-    let first = answers.message().await?.expect("an answer");
-    Ok((first, answers))
+    let first = responses.message().await?.expect("a response");
+    Ok((first, responses))
 }
 
 fn hello_frame(hello: Hello) -> Frame {
@@ -82,7 +82,7 @@ fn messages(lane: i32) -> Frame {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_reason_is_told() {
+async fn reports_each_rejection_reason() {
     let authority = Authority::new();
     let server = TestNode::start(&authority, 1).await;
     server.recorder.states.lock().extend([
@@ -124,7 +124,7 @@ async fn each_reason_is_told() {
                 node_id: 3,
                 ..hello()
             },
-            "does not speak for node 3",
+            "is not valid for node 3",
         ),
         (
             Reason::ForeignIdentity,
@@ -185,28 +185,28 @@ async fn each_reason_is_told() {
             "to itself",
         ),
     ];
-    for (reason, client, hello, sentence) in cases {
-        let before = server.metrics.refused(reason);
+    for (reason, client, hello, message_part) in cases {
+        let before = server.metrics.rejected(reason);
         let status = open(&server, client, vec![hello_frame(hello)])
             .await
-            .expect_err("refused");
+            .expect_err("rejected");
         assert_eq!(Reason::of(&status), Some(reason), "{status}");
-        assert!(status.message().contains(sentence), "{status}");
-        assert_eq!(server.metrics.refused(reason), before + 1);
+        assert!(status.message().contains(message_part), "{status}");
+        assert_eq!(server.metrics.rejected(reason), before + 1);
     }
     open(&server, two.clone(), vec![hello_frame(hello())])
         .await
-        .expect("the plain one is welcome");
+        .expect("a valid Hello is accepted");
     let older = Hello {
         incarnation: 9,
         ..hello()
     };
     let (_, _kept) = open(&server, two.clone(), vec![hello_frame(hello())])
         .await
-        .expect("welcome");
+        .expect("accepted");
     let status = open(&server, two, vec![hello_frame(older)])
         .await
-        .expect_err("an older life of a peer that is connected");
+        .expect_err("an older incarnation of a connected peer");
     assert_eq!(
         Reason::of(&status),
         Some(Reason::LowerIncarnation),
@@ -215,7 +215,7 @@ async fn each_reason_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_out_of_place_end_the_stream() {
+async fn unexpected_frames_end_the_stream() {
     let authority = Authority::new();
     let server = TestNode::start(&authority, 1).await;
     let two = client_of(&authority, Identity::node(CLUSTER, 2));
@@ -229,16 +229,16 @@ async fn frames_out_of_place_end_the_stream() {
         hello_frame(hello()),
         Frame { kind: None },
     ] {
-        let (_, mut answers) = open(&server, two.clone(), vec![hello_frame(hello()), bad])
+        let (_, mut responses) = open(&server, two.clone(), vec![hello_frame(hello()), bad])
             .await
-            .expect("welcome");
-        let status = answers.message().await.expect_err("ended");
+            .expect("accepted");
+        let status = responses.message().await.expect_err("ended");
         assert_eq!(Reason::of(&status), Some(Reason::Malformed), "{status}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_of_another_ca_gets_no_connection() {
+async fn rejects_certificates_of_another_ca() {
     let authority = Authority::new();
     let server = TestNode::start(&authority, 1).await;
     let foreign = client_of(&Authority::new(), Identity::node(CLUSTER, 2));
@@ -250,7 +250,7 @@ async fn a_certificate_of_another_ca_gets_no_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_removed_loses_its_streams_and_learns_why() {
+async fn ends_the_streams_of_a_removed_node_with_a_reason() {
     let authority = Authority::new();
     let (a, mut b) = (
         TestNode::start(&authority, 1).await,
@@ -259,22 +259,22 @@ async fn a_node_that_is_removed_loses_its_streams_and_learns_why() {
     introduce(&[&a, &b]);
     a.transport
         .send(b.id, Lane::Small, Bytes::from_static(b"before"))
-        .expect("room");
+        .expect("queued");
     b.next().await;
 
     b.recorder.states.lock().insert(a.id, Admission::Removed);
     b.transport.recheck_peers();
     eventually("node 1 learns that it was removed", || {
-        a.saw(LinkEvent::Refused(Reason::Removed))
+        a.saw(LinkEvent::Rejected(Reason::Removed))
     })
     .await;
     // None of its later messages are delivered.
-    let refused = b.metrics.refused(Reason::Removed);
-    eventually("it is refused again", || {
+    let rejected = b.metrics.rejected(Reason::Removed);
+    eventually("node 1 is rejected again", || {
         a.transport
             .send(b.id, Lane::Small, Bytes::from_static(b"after"))
-            .expect("room");
-        b.metrics.refused(Reason::Removed) > refused + 2
+            .expect("queued");
+        b.metrics.rejected(Reason::Removed) > rejected + 2
     })
     .await;
     assert!(b.received.try_recv().is_err());

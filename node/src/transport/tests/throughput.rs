@@ -25,11 +25,11 @@ async fn transport_costs() {
     introduce(&[&a, &b]);
     a.transport
         .send(b.id, Lane::Small, Bytes::from_static(b"warm"))
-        .expect("room");
+        .expect("queued");
     b.next().await;
     b.transport
         .send(a.id, Lane::Small, Bytes::from_static(b"warm"))
-        .expect("room");
+        .expect("queued");
     a.next().await;
 
     for (size, count) in [(100, 400_000_u32), (1024, 200_000)] {
@@ -61,11 +61,11 @@ async fn transport_costs() {
     for _ in 0..rounds {
         a.transport
             .send(b.id, Lane::Small, Bytes::from_static(b"ping"))
-            .expect("room");
+            .expect("queued");
         b.next().await;
         b.transport
             .send(a.id, Lane::Small, Bytes::from_static(b"pong"))
-            .expect("room");
+            .expect("queued");
         a.next().await;
     }
     report(
