@@ -20,7 +20,7 @@ pub struct Memory {
 
 impl Memory {
     /// Reads the total memory and the cgroup limit from the operating system.
-    pub fn here() -> Memory {
+    pub fn detect() -> Memory {
         let mut system = System::new();
         system.refresh_memory();
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -29,7 +29,7 @@ impl Memory {
     }
 
     /// Returns the memory that this process may use, in bytes.
-    pub fn ours(self) -> u64 {
+    pub fn usable(self) -> u64 {
         self.limit.unwrap_or(self.machine)
     }
 

@@ -343,7 +343,7 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
     let threads = run.threads.or_else(|| available_parallelism().ok());
     let threads = threads.map_or(1, NonZero::get);
     let deadline = Duration::from_secs(run.request_timeout);
-    let by_memory = || machine::Memory::here().replicas_max();
+    let by_memory = || machine::Memory::detect().replicas_max();
     let replicas_max = run.max_replicas.map_or_else(by_memory, NonZero::get);
     Node::cluster(config, threads, replicas_max, deadline, run.cors.origins).await
 }

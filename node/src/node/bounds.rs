@@ -20,7 +20,7 @@ pub(super) struct Bounds {
 
 impl Bounds {
     pub(super) fn for_this_machine() -> Bounds {
-        Bounds::of(machine::open_files(), Memory::here().ours())
+        Bounds::of(machine::open_files(), Memory::detect().usable())
     }
 
     /// Logs a warning if the limit of open files reduces the number of connections.

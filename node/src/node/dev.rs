@@ -91,7 +91,7 @@ impl Node {
             nonce,
             version,
             seeds: vec![NodeId(node)],
-            replicas_max: crate::machine::Memory::here().replicas_max(),
+            replicas_max: crate::machine::Memory::detect().replicas_max(),
             buffer_scale,
             ttl_interval: config.ttl_interval,
             index_phases: IndexPhases::default(),

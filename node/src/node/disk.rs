@@ -44,7 +44,7 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
             ),
         ));
     }
-    let buffer_scale = buffers::scale(Memory::here(), file_system_space(dir.path())?);
+    let buffer_scale = buffers::scale(Memory::detect(), file_system_space(dir.path())?);
     // This comes before any write, because on a full disk it releases the ballast to make space.
     let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
     let (cluster, node) = match (dir.identity(), identity) {
@@ -100,7 +100,7 @@ impl Disk {
 
     fn stores(dir: &DataDir, buffer_scale: usize) -> Result<Stores, Failure> {
         let log = EngineLog::open(dir.log(), &LogConfig::default())?;
-        let config = buffers::engine(Memory::here(), buffer_scale);
+        let config = buffers::engine(Memory::detect(), buffer_scale);
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
         Ok((Arc::new(log), Arc::new(store)))
     }

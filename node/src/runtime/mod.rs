@@ -230,7 +230,7 @@ impl Prepared {
             view: ArcSwap::from_pointee(View::default()),
             revision,
             clock: Clock,
-            page_memory: reads::PageMemory::new(Memory::here().ours()),
+            page_memory: reads::PageMemory::new(Memory::detect().usable()),
             reject_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
@@ -276,7 +276,7 @@ impl Prepared {
         let territory = shard::Territory::recovered(&*store, &logs).map_err(StartError::Recover)?;
         let territory = Arc::new(territory);
         let allowance = Arc::new(shard::Allowance::default());
-        let log_bytes = flush_log_bytes(Memory::here().ours(), config.reactors);
+        let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
         let (mut reactors, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
