@@ -1,20 +1,22 @@
-//! The yardstick of benches that ask how even something is: what zones allow. With nodes in zones a, b and c, where c has one alone, that one
-//! holds a replica of everything, whatever anybody does.
+//! The best possible balance that the zones allow, which benchmarks use as their baseline.
+//!
+//! For example, if nodes are in zones a, b and c, and zone c has a single node, then that node
+//! holds a replica of every partition under any placement.
 
 use std::collections::BTreeMap;
 
 use kv_ring::{Error, NodeId, NodeSpec};
 
-/// Replicas of everything.
-const COPIES: usize = 3;
+/// The number of replicas of each partition.
+const REPLICATION_FACTOR: usize = 3;
 
-/// Zones by node id.
+/// The zone of each node, by node ID.
 pub type Zones = BTreeMap<u64, String>;
 
-/// By node id: the part of all data of which it holds a replica where all is as even as it gets.
+/// Returns the fraction of all data that each node holds under the most even placement, by node ID.
 ///
 /// # Errors
-/// What is wrong with names of zones.
+/// Returns an error if the zone names are invalid.
 pub fn loads(zones: &Zones) -> Result<BTreeMap<u64, f64>, Error> {
     let specs = zones.iter().map(|(id, zone)| NodeSpec {
         id: NodeId(*id),
@@ -22,14 +24,15 @@ pub fn loads(zones: &Zones) -> Result<BTreeMap<u64, f64>, Error> {
         host: id.to_string().as_str().into(),
         weight: 1,
     });
-    let loads = kv_ring::best_loads(&specs.collect::<Vec<_>>(), COPIES)?;
+    let loads = kv_ring::best_loads(&specs.collect::<Vec<_>>(), REPLICATION_FACTOR)?;
     Ok(loads.into_iter().map(|(id, load)| (id.0, load)).collect())
 }
 
-/// The least that must be copied for these nodes to become those, in parts of all data.
+/// Returns the least amount of data that must be copied to change the nodes from `before` to
+/// `after`, as a multiple of the size of all data.
 ///
 /// # Errors
-/// What is wrong with names of zones.
+/// Returns an error if the zone names are invalid.
 pub fn to_copy(before: &Zones, after: &Zones) -> Result<f64, Error> {
     let had = loads(before)?;
     let more = loads(after)?.into_iter().map(|(id, load)| {
@@ -44,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_nodes_more_in_two_of_three_zones_take_a_third_of_all_copies() {
+    fn adding_two_nodes_moves_a_third_of_the_replicas() {
         let nodes = |zones: &[&str]| (1..).zip(zones.iter().map(|z| (*z).to_owned())).collect();
         let three: Zones = nodes(&["a", "b", "c"]);
         let five: Zones = nodes(&["a", "b", "c", "a", "b"]);

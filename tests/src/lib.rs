@@ -1,9 +1,13 @@
-//! What the tests of the whole are made of; begin at [`sim`].
+//! Support code for whole-cluster tests and benchmarks.
+//!
+//! - [`sim`]: the deterministic cluster simulator. Start here.
+//! - [`best`]: the best possible balance, as a baseline for benchmarks.
 
 pub mod best;
 pub mod sim;
 
-/// Here rather than in each program, as tests are not optimised and a fifth of the simulation's time is spent in it. That it is kv-node's too
-/// lets the bench's constant handler differ in nothing but what it does.
+/// The allocator is set here for all programs, because tests are not optimized and the simulator
+/// spends a fifth of its time allocating. kv-node uses the same allocator, so the benchmark's
+/// constant handler differs from it only in the work per request.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

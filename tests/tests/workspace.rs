@@ -1,4 +1,5 @@
-//! The workspace's walls: what depends on what, under which licences, and what shipped binaries must not have.
+//! Checks the workspace: dependency boundaries between crates, licenses, and features that shipped
+//! binaries must not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -6,9 +7,10 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// As it is where this runs: clones share what is compiled.
+/// Returns the workspace root. It is read at run time, because clones can share compiled tests.
 fn root() -> PathBuf {
-    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this")).join("..")
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("the test runs under Cargo"))
+        .join("..")
 }
 
 /// Runs Cargo in the workspace and returns its standard output.
@@ -26,13 +28,14 @@ fn cargo(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("cargo prints UTF-8")
 }
 
-/// Not offline: a build downloads only the dependencies of this platform, and this lists all.
+/// Runs `cargo metadata`. It cannot run offline, because it lists the dependencies of all
+/// platforms, and a build downloads only those of this one.
 fn metadata() -> Value {
     let json = cargo(&["metadata", "--format-version", "1", "--locked"]);
     serde_json::from_str(&json).expect("cargo metadata is JSON")
 }
 
-/// Package id → ids of its normal and build dependencies.
+/// Returns the IDs of each package's normal and build dependencies, by package ID.
 fn edges(metadata: &Value) -> BTreeMap<String, Vec<String>> {
     let nodes = metadata["resolve"]["nodes"]
         .as_array()
@@ -60,7 +63,7 @@ fn names(metadata: &Value) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Names of all that a workspace crate is built from, itself included.
+/// Returns the names of a workspace crate and all its transitive dependencies.
 fn closure(metadata: &Value, name: &str) -> BTreeSet<String> {
     let (edges, names) = (edges(metadata), names(metadata));
     let start = names
@@ -78,7 +81,7 @@ fn closure(metadata: &Value, name: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn walls_between_crates_stand() {
+fn crates_have_no_forbidden_dependencies() {
     let metadata = metadata();
     let forbidden: &[(&str, &[&str])] = &[
         ("kv-ring", &["kv-core", "tokio", "tonic", "rocksdb", "kube"]),
@@ -120,19 +123,19 @@ fn walls_between_crates_stand() {
             ],
         ),
     ];
-    for (name, walls) in forbidden {
+    for (name, dependencies) in forbidden {
         let built_from = closure(&metadata, name);
-        for wall in *walls {
+        for dependency in *dependencies {
             assert!(
-                !built_from.contains(*wall),
-                "{name} must not depend on {wall}"
+                !built_from.contains(*dependency),
+                "{name} must not depend on {dependency}"
             );
         }
     }
 }
 
 #[test]
-fn licences_are_compatible() {
+fn licenses_are_compatible() {
     let metadata = metadata();
     let mut shipped = closure(&metadata, "kv-node");
     shipped.extend(closure(&metadata, "kv-operator"));
@@ -154,7 +157,8 @@ fn licences_are_compatible() {
         "CDLA-Permissive-2.0",
     ];
     let allowed = |expression: &str| {
-        // One side of each OR, all sides of each AND: coarse, and never too lenient.
+        // Require every operand of an AND and one operand of each OR. This ignores nesting, which
+        // can only make the check stricter.
         expression.replace('/', " OR ").split(" AND ").all(|all| {
             all.split(" OR ")
                 .any(|one| known.contains(&one.trim().trim_matches(['(', ')'])))
@@ -163,12 +167,12 @@ fn licences_are_compatible() {
     let mut bad = Vec::new();
     for package in metadata["packages"].as_array().expect("packages") {
         let name = package["name"].as_str().expect("name");
-        let licence = package["license"].as_str().unwrap_or("none");
-        if shipped.contains(name) && !allowed(licence) {
-            bad.push(format!("{name}: {licence}"));
+        let license = package["license"].as_str().unwrap_or("none");
+        if shipped.contains(name) && !allowed(license) {
+            bad.push(format!("{name}: {license}"));
         }
     }
-    assert!(bad.is_empty(), "licences to look at: {bad:#?}");
+    assert!(bad.is_empty(), "unapproved licenses: {bad:#?}");
 }
 
 #[test]
@@ -179,10 +183,10 @@ fn mutants_are_not_in_default_builds() {
         "node/core/Cargo.toml",
     ] {
         let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
-        let asked = text
+        let enabled = text
             .lines()
             .any(|line| line.contains("\"mutants\"") || line.contains("kv-core/mutants"));
-        assert!(!asked, "{manifest} switches the mutants on");
+        assert!(!enabled, "{manifest} enables the mutants");
     }
     assert_eq!(kv_core::mutants::COMPILED_IN, cfg!(feature = "mutants"));
 }
@@ -221,10 +225,10 @@ fn shipped_programs_have_no_test_only_features() {
 fn the_next_version_is_not_in_default_builds() {
     for manifest in ["node/Cargo.toml", "operator/Cargo.toml", "tests/Cargo.toml"] {
         let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
-        let asked = text.lines().any(|line| {
+        let enabled = text.lines().any(|line| {
             line.starts_with("default") || line.contains("\"next\"") && line.contains("kv-")
         });
-        assert!(!asked, "{manifest} switches the next version on");
+        assert!(!enabled, "{manifest} enables the next version");
     }
     assert_eq!(kv_core::version::NEWEST, 1);
 }

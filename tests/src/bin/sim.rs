@@ -1,4 +1,5 @@
-//! `sim --seed N [--trace]` runs one seed of the simulation; `sim --soak` goes on until it is stopped or something is broken.
+//! The simulator's command line. `sim --seed N [--trace]` runs one seed. `sim --soak` runs seeds
+//! until it is stopped or a seed fails.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -9,40 +10,40 @@ use kv_tests::sim::{
     run_with_lying_gossip, run_with_scale_out,
 };
 
-/// Simulates clusters from seeds.
+/// Runs deterministic simulations of a cluster.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Seeds to run, from the first on.
+    /// The number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Print everything that happens.
+    /// Print a trace of all events.
     #[arg(long)]
     trace: bool,
-    /// With gossip that lies about who lives.
+    /// Make gossip report wrong node liveness.
     #[arg(long)]
     lying_gossip: bool,
-    /// Nothing goes wrong, and everything gets more copies while one partition is written to all the time.
+    /// Raise the replication factor under constant writes to one partition, without faults.
     #[arg(long, conflicts_with = "lying_gossip")]
     growth: bool,
-    /// Global indexes come and go on a table that is written to.
+    /// Create and delete global indexes on a table that receives writes.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth"])]
     backfill: bool,
     /// Clients compete with background work, whose speed is measured.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill"])]
     contention: bool,
-    /// Three nodes become six.
+    /// Scale out from three nodes to six.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention"])]
     scale_out: bool,
-    /// Run seed after seed.
+    /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
 }
 
 fn main() -> ExitCode {
-    // A reader that has seen enough closes the pipe.
+    // Output fails if the reader closes the pipe early, as `head` does.
     simulate_all(Arguments::parse()).unwrap_or(ExitCode::FAILURE)
 }
 
@@ -73,7 +74,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ => (run, ""),
     };
     let mut total = Counts::default();
-    let mut broken = false;
+    let mut failed = false;
     for (done, seed) in (1..).zip(seed..end) {
         let Outcome {
             counts,
@@ -94,7 +95,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
                 out,
                 "seed {seed}: {why}\nreplay it with: make sim SEED={seed}{world}"
             )?;
-            broken = true;
+            failed = true;
             if soak {
                 break;
             }
@@ -112,7 +113,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
     for (name, number) in total.list() {
         writeln!(out, "{number:>12} {}", name.replace('_', " "))?;
     }
-    Ok(if broken {
+    Ok(if failed {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

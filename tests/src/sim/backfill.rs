@@ -1,8 +1,12 @@
-//! Global indexes come and go on a table that is written to, under all faults.
+//! The backfill scenario: global indexes are created and deleted on a table that receives writes,
+//! under all faults.
 //!
-//! The table has no stream, so writes that change no entry are left out of its change log; attributes have so few values that many are.
-//! Each item is written for some seconds and then hardly ever again: no later write mends an entry that was missed.
-//! Some writes are transactions, many with so little time that their intents are left behind; in half of the runs the table is at times without any index.
+//! The table has no stream, so its change log omits writes that change no index entry. Attributes
+//! have few distinct values, so such writes are common.
+//!
+//! Each item is written for a few seconds and rarely afterwards, so that no later write repairs a
+//! missed index entry. Some writes are transactions, and many of those time out and leave intents
+//! behind. In half of the runs, the table has no index at times.
 
 use bytes::Bytes;
 use kv_core::api::{Action, Operation, Write};
@@ -17,28 +21,32 @@ use kv_model::value::{AttributeValue, Item};
 use super::invariants::{Result, built_indexes, tombstones};
 use super::schedule::FAULTS_END_US;
 use super::workload::{ACCOUNT, caller, number};
-use super::world::{QUIET_US, What, World};
+use super::world::{Event, QUIET_US, World};
 use super::{RUN_US, bootstrap};
 
 const SECOND: u64 = 1_000_000;
 const TABLE: &str = "backfilled";
 pub const BEGINS_US: u64 = 2 * SECOND;
-/// Two or three items: a fill has many steps, between which its partition may split, move or lose its leader.
+/// The size of a backfill page: two or three items. A backfill therefore takes many steps, between
+/// which its partition may split, move or lose its leader.
 pub const PAGE_BYTES: u64 = 200;
-/// Items of a run, and how many of them are being written at a time.
+/// The number of items in a run.
 const ITEMS: u64 = 60;
-const AT_A_TIME: u64 = 6;
-/// The longest pause between two writes, µs.
+/// The number of items that receive writes at any one time.
+const ACTIVE_ITEMS: u64 = 6;
+/// The longest pause between two writes, in µs.
 const PAUSE_US: u64 = 120_000;
-/// Indexes at a time: each has partitions, whose moves must end with the run.
+/// The maximum number of indexes at a time. Each adds partitions, whose moves must finish before
+/// the run ends.
 const INDEXES_MAX: u64 = 2;
-/// A transaction has so long at most, µs: about what it takes.
+/// The longest timeout of a transaction, in µs. A transaction takes about this long.
 const TRANSACTION_US: u64 = 40_000;
-/// The last index is asked for, and the last transaction begins, by then; the index must be built by the end, µs.
+/// The time after which no index is created and no transaction begins, in µs. Every index must be
+/// built by the end of the run.
 const LAST_US: u64 = FAULTS_END_US + 4 * SECOND;
 
 impl World {
-    /// Some node that runs, and the table as it knows it.
+    /// Picks a random node. If it is running, returns its ID and its view of the table.
     fn backfill_client(&mut self) -> Option<(u64, Option<Table>)> {
         let id = 1 + self.random.below(self.plan.nodes);
         let node = &self.nodes[id as usize - 1];
@@ -46,17 +54,17 @@ impl World {
         (node.is_running() && self.bootstrapped).then_some((id, table))
     }
 
-    /// Puts or deletes an item, and comes again. Whether that is done does not matter.
-    pub(super) fn write_beside_backfill(&mut self) {
+    /// Puts or deletes an item, and schedules the next write. The result is ignored.
+    pub(super) fn write_backfill_table(&mut self) {
         if self.at_us > RUN_US - QUIET_US {
             return;
         }
         let next = self.at_us + self.random.below(PAUSE_US);
-        self.push(next, What::BackfillWrite);
+        self.push(next, Event::BackfillWrite);
         let Some((node, Some(table))) = self.backfill_client() else {
             return;
         };
-        let number = self.at_us * ITEMS / RUN_US + self.random.below(AT_A_TIME);
+        let number = self.at_us * ITEMS / RUN_US + self.random.below(ACTIVE_ITEMS);
         let is_transaction = self.at_us < LAST_US && self.random.chance(200);
         self.write_item(node, &table, number, is_transaction);
     }
@@ -67,7 +75,7 @@ impl World {
         let key: Item = [("pk".to_owned(), AttributeValue::S(name))].into();
         let action = match self.random.chance(100) {
             true => Action::Delete(true),
-            false => Action::Put(self.some_item(key.clone())),
+            false => Action::Put(self.random_item(key.clone())),
         };
         let write = Write {
             table: table.id,
@@ -77,7 +85,7 @@ impl World {
             ..Default::default()
         };
         let now_us = self.nodes[node as usize - 1].clock.mono_us(self.at_us);
-        // As with the ledger: where few requests are remembered the ends of transactions would wait.
+        // As in the ledger workload, a small dedup table would block transactions from finishing.
         let input = match is_transaction && self.plan.requests_max == 0 {
             true => Input::Transact(Transact {
                 token: 0,
@@ -94,10 +102,10 @@ impl World {
                 deadline_us: now_us + 2 * SECOND,
             }),
         };
-        self.feed(node, 0, input);
+        self.deliver(node, 0, input);
     }
 
-    fn some_item(&mut self, mut item: Item) -> Bytes {
+    fn random_item(&mut self, mut item: Item) -> Bytes {
         for name in ["a", "b", "c"] {
             if self.random.chance(750) {
                 item.insert(name.to_owned(), number(self.random.below(2)));
@@ -106,13 +114,13 @@ impl World {
         item::encode(&item)
     }
 
-    /// Makes the table, adds an index to it or deletes one, and comes again.
-    pub(super) fn tend_backfill(&mut self) {
+    /// Creates the table, or adds or deletes an index, and schedules the next change.
+    pub(super) fn change_backfill_indexes(&mut self) {
         if self.at_us > LAST_US {
             return;
         }
         let next = self.at_us + self.random.below(3 * SECOND);
-        self.push(next, What::BackfillIndexes);
+        self.push(next, Event::BackfillIndexes);
         let Some((node, table)) = self.backfill_client() else {
             return;
         };
@@ -121,21 +129,22 @@ impl World {
             if let Change::CreateTable(table) = &mut change {
                 (table.stream, table.indexes) = (None, Vec::new());
             }
-            return self.ask_meta(node, 0, change);
+            return self.send_meta_request(node, 0, change);
         };
         if table.indexes.is_empty() {
-            // Items that nobody else writes any more keep their intents while the first index comes.
+            // Write items that no other client still writes, so that their intents remain while the
+            // first index is created.
             for number in 0..self.at_us * ITEMS / RUN_US {
                 self.write_item(node, &table, number, true);
             }
         }
         let mut change = IndexChange::default();
-        let most = 1 + self.seed % INDEXES_MAX;
-        if (table.indexes.len() as u64) < most {
-            change.create = Some(self.some_index());
+        let indexes_max = 1 + self.seed % INDEXES_MAX;
+        if (table.indexes.len() as u64) < indexes_max {
+            change.create = Some(self.random_index());
         } else if self.random.chance(300) {
-            let going = self.random.below(most) as usize;
-            change.delete = table.indexes[going].name.clone();
+            let deleted = self.random.below(indexes_max) as usize;
+            change.delete = table.indexes[deleted].name.clone();
         } else {
             return;
         }
@@ -144,10 +153,10 @@ impl World {
             index: Some(change),
             ..Default::default()
         };
-        self.ask_meta(node, 0, Change::UpdateTable(update));
+        self.send_meta_request(node, 0, Change::UpdateTable(update));
     }
 
-    fn some_index(&mut self) -> Index {
+    fn random_index(&mut self) -> Index {
         let (key, projection, include) = match self.random.below(4) {
             0 => ("a", ProjectionKind::All, None),
             1 => ("a", ProjectionKind::Include, Some("b".to_owned())),
@@ -166,8 +175,8 @@ impl World {
         }
     }
 
-    /// At the end of a run: all that was begun is built, and right.
-    pub(super) fn backfills_match(&mut self) -> Result {
+    /// Checks at the end of a run that every index is built and correct.
+    pub(super) fn check_backfills(&mut self) -> Result {
         let views = self.nodes.iter().map(|node| &node.view);
         let newest = views.max_by_key(|view| view.revision());
         let Some(table) = newest.and_then(|view| view.state.table_named(ACCOUNT, TABLE)) else {

@@ -10,16 +10,16 @@ use super::world::World;
 const BARRIER: u64 = 0xba << 32;
 
 impl World {
-    pub(super) fn ask_barriers(&mut self) {
+    pub(super) fn request_barriers(&mut self) {
         for node in self.ids() {
             if self.node(node).is_running() {
                 let token = BARRIER | self.acknowledged_revision;
-                self.ask_meta(node, token, Change::Barrier(true));
+                self.send_meta_request(node, token, Change::Barrier(true));
             }
         }
     }
 
-    /// Takes every response of the metadata group.
+    /// Records a response of the metadata group, and checks it if it is for a barrier.
     pub(super) fn check_barrier(&mut self, token: u64, result: &Result<Outcome, MetaError>) {
         let Ok(outcome) = result else {
             return;

@@ -1,4 +1,4 @@
-//! The metadata that a cluster begins with.
+//! The initial metadata of a simulated cluster, and the definitions of its tables.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -13,20 +13,21 @@ use kv_ring::{NodeId, NodeSpec, Token, plan};
 
 use super::workload::{ACCOUNT, CHURN, EXPIRY, TABLE};
 
-/// Copies of a partition, unless the operator wants others.
+/// The initial replication factor. The simulated operator may change it.
 pub const REPLICAS: usize = 3;
-/// What a node may send for moves, bytes a second: so little that transfers wait for each other.
+/// The rebalancing bandwidth per node. It is so low that snapshots have to queue.
 const MOVE_BYTES_PER_SECOND: u64 = 64_000;
-/// Now and then the tombstones of an index take more.
+/// The split threshold. The tombstones of an index occasionally exceed it.
 const PARTITION_BYTES_MAX: u64 = 6_000;
 pub const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// The checked table's global index.
+/// The name of the checked table's global index.
 pub const GLOBAL: &str = "global";
 
 type Tokens = BTreeMap<NodeId, Vec<Token>>;
 
-/// Planning takes longer than a run: once for each size.
+/// Returns the initial tokens. Planning takes longer than a run, so the result is cached for each
+/// cluster size.
 fn tokens(nodes: u64) -> &'static Tokens {
     static THREE: OnceLock<Tokens> = OnceLock::new();
     static FIVE: OnceLock<Tokens> = OnceLock::new();
@@ -40,7 +41,7 @@ fn tokens(nodes: u64) -> &'static Tokens {
                 weight: 1,
             })
             .collect();
-        plan::initial(&specs, REPLICAS).expect("three or five nodes of weight one can be planned")
+        plan::initial(&specs, REPLICAS).expect("three or five nodes of weight 1 have a valid plan")
     })
 }
 
@@ -48,7 +49,7 @@ fn zone(id: u64) -> &'static str {
     ZONES[(id as usize - 1) % ZONES.len()]
 }
 
-/// The first state of a cluster of this many nodes.
+/// Returns the initial metadata of a cluster of `nodes` nodes.
 pub fn metadata(nodes: u64) -> MetaState {
     let planned = tokens(nodes);
     let records = (1..=nodes)
@@ -75,7 +76,8 @@ pub fn metadata(nodes: u64) -> MetaState {
     state
 }
 
-/// Asks for a table of that many partitions; the checked one has a consumer of its change log, the others have a stream.
+/// Returns the change that creates a table. The checked table gets a change log consumer, and other
+/// tables get a stream.
 pub fn create_table(name: &str, uuid: u64, partitions: u32) -> Change {
     Change::CreateTable(CreateTable {
         table: table_name(name),
@@ -96,7 +98,7 @@ pub fn create_table(name: &str, uuid: u64, partitions: u32) -> Change {
     })
 }
 
-/// Lets the items of a table expire.
+/// Returns the change that enables TTL on a table.
 pub fn expire(name: &str) -> Change {
     Change::UpdateTable(UpdateTable {
         table: table_name(name),
@@ -109,7 +111,8 @@ pub fn expire(name: &str) -> Change {
     })
 }
 
-/// A local and a global index by the tag that the last put wrote: every put moves the item's entry in both.
+/// Returns a local and a global index on the tag of the last put, so that every put moves the
+/// item's entry in both.
 fn indexes() -> Vec<Index> {
     let attribute = |name: &str, kind: &str| KeyAttribute {
         name: name.to_owned(),

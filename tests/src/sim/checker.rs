@@ -1,9 +1,14 @@
-//! Linearizability of one item's history: is there an order of its operations that respects real time and explains every answer?
+//! A linearizability checker for the history of one item. It searches for an order of the
+//! operations that respects real time and explains every response.
 //!
-//! The search of Wing and Gong (1993) with Lowe's memory of configurations seen (2017): a configuration is the set of operations
-//! that have taken effect, and the item. Operations of unknown outcome may take effect at any time after their invocation, or never.
-//! Every other operation was told the item that it met. So those of unknown outcome can be put off until just before one that met
-//! what they make, and the search tries only such chains of them as lead from the item to what the next operation met.
+//! The algorithm is the search of Wing and Gong (1993) with Lowe's cache of visited configurations
+//! (2017). A configuration is the item's value and the set of operations that have taken effect.
+//!
+//! An operation with an unknown outcome may take effect at any time after its invocation, or never.
+//! Every other operation is *definite*: its response reveals the value that it observed. An unknown
+//! operation can therefore be deferred until just before a definite one that observed its effect.
+//! The search tries only those chains of unknown operations that lead from the current value to the
+//! value that the next definite operation observed.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -11,27 +16,28 @@ use std::hash::{BuildHasherDefault, Hasher};
 use super::history::{Call, Item, NEVER, Op, Outcome};
 use super::random::Random;
 
-/// Steps of the search after which it is given up.
+/// The number of steps after which the search stops as undecided.
 const STEPS_MAX: usize = 2_000_000;
 
-/// What the search found.
+/// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
-    /// No order explains the history; the longest explained part ends before these calls.
+    /// No order explains the history. The longest valid order has `explained` calls, and none of
+    /// the calls in `stuck` can follow it.
     Violation {
         explained: usize,
         stuck: Vec<Call>,
     },
-    /// Given up.
+    /// The search reached its step limit.
     Undecided,
 }
 
-/// Zobrist keys are random already.
+/// A cheap hasher, which suffices because Zobrist keys are already random.
 #[derive(Default)]
-struct Same(u64);
+struct ZobristHasher(u64);
 
-impl Hasher for Same {
+impl Hasher for ZobristHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -51,33 +57,34 @@ impl Hasher for Same {
     }
 }
 
-/// Calls of unknown outcome, in order, and then one that met what they made.
+/// A sequence of calls with unknown outcomes, followed by a definite call that observed their
+/// effect.
 type Move = Vec<usize>;
 
 struct Frame {
     made: Move,
     before: Item,
-    /// Where the frontier was.
+    /// The frontier before the move.
     frontier: usize,
-    /// Moves that are left to be tried instead.
+    /// The alternative moves that have not been tried yet.
     rest: Vec<Move>,
 }
 
 struct Search<'a> {
     calls: &'a [Call],
-    /// Those of unknown outcome, by invocation.
+    /// The calls with unknown outcomes, in order of invocation.
     unknown: Vec<usize>,
     done: Vec<bool>,
     keys: Vec<u128>,
     set: u128,
     item: Item,
-    /// No call before this one is open and definite.
+    /// All definite calls before this index have taken effect.
     frontier: usize,
     open: usize,
-    seen: HashSet<(u128, Item), BuildHasherDefault<Same>>,
+    seen: HashSet<(u128, Item), BuildHasherDefault<ZobristHasher>>,
 }
 
-/// Checks one item's history.
+/// Checks whether the history of one item is linearizable.
 pub fn check(calls: &[Call]) -> Verdict {
     let mut calls: Vec<Call> = calls
         .iter()
@@ -139,7 +146,8 @@ impl Search<'_> {
         Verdict::Undecided
     }
 
-    /// Open definite calls that may come next, and the moment before which everything that comes before them was invoked.
+    /// Returns the pending definite calls that may come next, and the time by which any call that
+    /// precedes them must have been invoked.
     fn candidates(&self) -> (Vec<usize>, u64) {
         let mut until = NEVER;
         let mut found = Vec::new();
@@ -157,13 +165,13 @@ impl Search<'_> {
         (found, until)
     }
 
-    /// What may happen next, the likeliest last.
+    /// Returns the possible next moves, with the most likely one last.
     fn moves(&self) -> Vec<Move> {
         let (candidates, until) = self.candidates();
         let mut moves = Vec::new();
         for &call in &candidates {
-            let met = self.calls[call].met();
-            if met == self.item {
+            let observed = self.calls[call].observed();
+            if observed == self.item {
                 continue;
             }
             let open = self
@@ -177,7 +185,7 @@ impl Search<'_> {
                 calls: self.calls,
                 open,
             })
-            .to_item(self.item, met, DEPTH_MAX)
+            .to_item(self.item, observed, DEPTH_MAX)
             {
                 chain.push(call);
                 moves.push(chain);
@@ -186,13 +194,13 @@ impl Search<'_> {
         moves.extend(
             candidates
                 .into_iter()
-                .filter(|&call| self.calls[call].met() == self.item)
+                .filter(|&call| self.calls[call].observed() == self.item)
                 .map(|call| vec![call]),
         );
         moves
     }
 
-    /// Lets calls take effect; nothing if they can't, or if that leads to where the search has been.
+    /// Applies a move. Returns `None` if the move is invalid or leads to a visited configuration.
     fn take(&mut self, next: Move, rest: &mut Vec<Move>) -> Option<Frame> {
         let mut item = self.item;
         let mut set = self.set;
@@ -243,12 +251,13 @@ impl Search<'_> {
     }
 }
 
-/// Puts and deletes of unknown outcome that a chain may have one upon another.
+/// The maximum number of dependent puts and deletes with unknown outcomes in one chain.
 const DEPTH_MAX: usize = 4;
-/// Chains that are tried between two definite calls.
+/// The maximum number of chains to try between two definite calls.
 const CHAINS_MAX: usize = 64;
 
-/// Chains of calls of unknown outcome that lead from an item to another. Adds are positive, so only puts and deletes go back.
+/// Finds chains of calls with unknown outcomes that lead from one value to another. Adds are
+/// positive, so only puts and deletes can lower the count.
 struct Chains<'a> {
     calls: &'a [Call],
     open: Vec<usize>,
@@ -257,7 +266,7 @@ struct Chains<'a> {
 impl Chains<'_> {
     fn to_item(&self, from: Item, to: Item, depth: usize) -> Vec<Move> {
         let Some((tag, count)) = to else {
-            return self.to_nothing(from);
+            return self.to_absent(from);
         };
         let mut chains = Vec::new();
         let here = match from {
@@ -269,7 +278,7 @@ impl Chains<'_> {
             chains.extend(self.adds(count - here));
         }
         if tag == 0 && from.is_some() {
-            for cleared in self.to_nothing(from) {
+            for cleared in self.to_absent(from) {
                 chains.extend(
                     self.adds(count)
                         .into_iter()
@@ -288,8 +297,9 @@ impl Chains<'_> {
         chains
     }
 
-    /// Deletes are all alike: the earliest will do.
-    fn to_nothing(&self, from: Item) -> Vec<Move> {
+    /// Returns the chains that delete the item. All deletes are equivalent, so the earliest one
+    /// suffices.
+    fn to_absent(&self, from: Item) -> Vec<Move> {
         if from.is_none() {
             return vec![Vec::new()];
         }
@@ -301,7 +311,7 @@ impl Chains<'_> {
             .collect()
     }
 
-    /// Chains that end with the put of a tag.
+    /// Returns the chains that end with the put of `tag`.
     fn to_tag(&self, from: Item, tag: u64, depth: usize) -> Vec<Move> {
         let puts = |op: Op| matches!(op, Op::Put { tag: t } | Op::PutIfAbsent { tag: t } | Op::PutIfTag { tag: t, .. } if t == tag);
         let Some(&put) = self
@@ -313,7 +323,7 @@ impl Chains<'_> {
             return Vec::new();
         };
         let before = match self.calls[put].op {
-            Op::PutIfAbsent { .. } => self.to_nothing(from),
+            Op::PutIfAbsent { .. } => self.to_absent(from),
             Op::PutIfTag { expected, .. } if from.is_none_or(|(t, _)| t != expected) => {
                 self.to_tag(from, expected, depth - 1)
             }
@@ -328,7 +338,7 @@ impl Chains<'_> {
             .collect()
     }
 
-    /// Sets of adds that make up this much.
+    /// Returns the sets of adds whose deltas total `sum`.
     fn adds(&self, sum: u64) -> Vec<Move> {
         let deltas: Vec<(usize, u64)> = self
             .open
@@ -365,15 +375,16 @@ fn subsets(deltas: &[(usize, u64)], sum: u64, chosen: &mut Move, found: &mut Vec
     subsets(rest, sum, chosen, found);
 }
 
-/// Whether eventual reads saw only what was written: nothing made up, nothing before it was asked for.
-pub fn eventual_read_is_founded(calls: &[Call], seen: Item, returned: u64) -> bool {
+/// Returns whether an eventually consistent read saw a value that writes invoked before its return
+/// can explain.
+pub fn is_valid_eventual_read(calls: &[Call], seen: Item, returned: u64) -> bool {
     let Some((tag, count)) = seen else {
         return true;
     };
     let put = |op| matches!(op, Op::Put { tag: t } | Op::PutIfAbsent { tag: t } | Op::PutIfTag { tag: t, .. } if t == tag);
     let made = tag == 0
         || calls.iter().any(|c| {
-            put(c.op) && c.invoked < returned && !matches!(c.outcome, Outcome::Refused(_))
+            put(c.op) && c.invoked < returned && !matches!(c.outcome, Outcome::ConditionFailed(_))
         });
     let added: u64 = calls
         .iter()
@@ -423,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn good_histories_pass() {
+    fn accepts_linearizable_histories() {
         assert_eq!(check(&[]), Verdict::Linearizable);
         let concurrent = [
             put(1, Some((2, 0)), 1, 10),
@@ -445,16 +456,16 @@ mod tests {
             read(None, 6, 7),
         ];
         assert_eq!(check(&unknown_late), Verdict::Linearizable);
-        let refused = [
+        let rejected = [
             put(1, None, 1, 2),
             call(
                 Op::PutIfAbsent { tag: 2 },
-                Outcome::Refused(Some((1, 0))),
+                Outcome::ConditionFailed(Some((1, 0))),
                 3,
                 4,
             ),
         ];
-        assert_eq!(check(&refused), Verdict::Linearizable);
+        assert_eq!(check(&rejected), Verdict::Linearizable);
         let two_unknown = [
             unknown(Op::Add { delta: 5 }, 1),
             unknown(Op::Add { delta: 9 }, 2),
@@ -465,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_caught() {
+    fn detects_stale_read() {
         assert!(is_violation(&[
             put(1, None, 1, 2),
             put(2, Some((1, 0)), 3, 4),
@@ -474,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_update_is_caught() {
+    fn detects_lost_update() {
         assert!(is_violation(&[put(1, None, 1, 2), read(None, 3, 4)]));
         assert!(is_violation(&[
             add(1, Some((0, 1)), 1, 5),
@@ -483,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn an_add_that_counts_twice_is_caught() {
+    fn detects_add_applied_twice() {
         assert!(is_violation(&[
             add(3, Some((0, 3)), 1, 2),
             read(Some((0, 6)), 3, 4)
@@ -495,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_from_the_future_or_from_nowhere_is_caught() {
+    fn detects_future_and_unwritten_values() {
         assert!(is_violation(&[
             read(Some((1, 0)), 1, 2),
             put(1, None, 3, 4)
@@ -504,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_comes_and_goes_is_caught() {
+    fn detects_reverted_write() {
         let flicker = [
             put(1, None, 1, 2),
             unknown(Op::Put { tag: 2 }, 3),
@@ -515,16 +526,16 @@ mod tests {
     }
 
     #[test]
-    fn conditions_must_be_justified() {
+    fn detects_wrong_condition_results() {
         let absent = call(Op::PutIfAbsent { tag: 2 }, Outcome::Before(None), 3, 4);
         assert!(is_violation(&[put(1, None, 1, 2), absent]));
-        let refused = call(
+        let rejected = call(
             Op::PutIfAbsent { tag: 2 },
-            Outcome::Refused(Some((1, 0))),
+            Outcome::ConditionFailed(Some((1, 0))),
             1,
             2,
         );
-        assert!(is_violation(&[refused, put(1, None, 3, 4)]));
+        assert!(is_violation(&[rejected, put(1, None, 3, 4)]));
         let equal = call(
             Op::PutIfTag {
                 tag: 3,
@@ -538,26 +549,26 @@ mod tests {
     }
 
     #[test]
-    fn eventual_reads_must_be_founded() {
+    fn eventual_reads_see_only_written_values() {
         let calls = [put(1, None, 10, 12), add(5, Some((1, 5)), 13, 14)];
-        assert!(eventual_read_is_founded(&calls, Some((1, 5)), 15));
-        assert!(eventual_read_is_founded(&calls, None, 1));
+        assert!(is_valid_eventual_read(&calls, Some((1, 5)), 15));
+        assert!(is_valid_eventual_read(&calls, None, 1));
         assert!(
-            !eventual_read_is_founded(&calls, Some((1, 0)), 9),
+            !is_valid_eventual_read(&calls, Some((1, 0)), 9),
             "from the future"
         );
         assert!(
-            !eventual_read_is_founded(&calls, Some((2, 0)), 15),
-            "made up"
+            !is_valid_eventual_read(&calls, Some((2, 0)), 15),
+            "never written"
         );
         assert!(
-            !eventual_read_is_founded(&calls, Some((1, 6)), 15),
+            !is_valid_eventual_read(&calls, Some((1, 6)), 15),
             "never added"
         );
     }
 
     #[test]
-    fn random_histories_of_a_register_are_explained_and_damaged_ones_are_not() {
+    fn accepts_random_histories_and_rejects_corrupted_ones() {
         for seed in 0..60 {
             let mut random = Random::new(seed);
             let (mut item, mut calls) = (None, Vec::new());
@@ -582,7 +593,7 @@ mod tests {
                 }
                 item = after.unwrap_or(item);
                 let outcome = match (op, after) {
-                    (_, None) => Outcome::Refused(before),
+                    (_, None) => Outcome::ConditionFailed(before),
                     (Op::Add { .. }, Some(after)) => Outcome::After(after),
                     _ => Outcome::Before(before),
                 };
@@ -597,9 +608,9 @@ mod tests {
             let adds: Vec<usize> = (0..calls.len())
                 .filter(|&i| matches!(calls[i].outcome, Outcome::After(_)))
                 .collect();
-            if let Some(&damaged) = random.pick(&adds) {
-                if let Outcome::After(Some((tag, count))) = calls[damaged].outcome {
-                    calls[damaged].outcome = Outcome::After(Some((tag, count + 1_000_000)));
+            if let Some(&corrupted) = random.pick(&adds) {
+                if let Outcome::After(Some((tag, count))) = calls[corrupted].outcome {
+                    calls[corrupted].outcome = Outcome::After(Some((tag, count + 1_000_000)));
                     assert!(is_violation(&calls), "seed {seed}");
                 }
             }

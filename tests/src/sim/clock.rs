@@ -1,25 +1,27 @@
-//! A node's clocks: a monotonic one that runs a little fast or slow, and a wall clock that may jump.
+//! The clocks of a node: a monotonic clock that drifts, and a wall clock that may jump.
 //!
-//! True time is what the simulator counts, in µs; no node can read it. Monotonic time goes on while a process is suspended.
+//! *Simulated time* is the simulator's global time in µs, which no node can read. Parameters named
+//! `at_us` are in simulated time. The monotonic clock keeps running while a process is suspended.
 
 use kv_core::time::Now;
 
-/// Wall clock at true time 0, ms since 1970.
+/// The wall clock at simulated time 0, in ms since the Unix epoch.
 const WALL_START_MS: i64 = 1_700_000_000_000;
 const MILLION: u64 = 1_000_000;
 
-/// Clocks of one machine.
+/// The clocks of one machine.
 #[derive(Clone, Debug)]
 pub struct Clock {
     base_mono_us: u64,
     since_us: u64,
-    /// Monotonic µs that pass in a true second.
+    /// The monotonic µs that pass per simulated second.
     rate: u64,
     wall_offset_ms: i64,
 }
 
 impl Clock {
-    /// A clock that shows `mono_us` at true time `at_us` and runs `drift_ppm` too fast.
+    /// Creates a clock that shows `mono_us` at `at_us` and runs fast by `drift_ppm` parts per
+    /// million.
     pub fn new(at_us: u64, mono_us: u64, drift_ppm: i64) -> Clock {
         let mut clock = Clock {
             base_mono_us: mono_us,
@@ -31,20 +33,20 @@ impl Clock {
         clock
     }
 
-    /// Runs at another speed from now on.
+    /// Changes the drift from `at_us` on.
     pub fn drift(&mut self, at_us: u64, drift_ppm: i64) {
         self.base_mono_us = self.mono_us(at_us);
         self.since_us = at_us;
         self.rate = MILLION.saturating_add_signed(drift_ppm);
     }
 
-    /// The machine was started again: monotonic time begins somewhere else.
+    /// Simulates a reboot, after which the monotonic clock restarts at `mono_us`.
     pub fn reboot(&mut self, at_us: u64, mono_us: u64) {
         self.base_mono_us = mono_us;
         self.since_us = at_us;
     }
 
-    /// The wall clock is off by this much from now on.
+    /// Sets the error of the wall clock.
     pub fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
     }
@@ -61,7 +63,8 @@ impl Clock {
         }
     }
 
-    /// The first true moment, not before `at_us`, at which the monotonic clock shows at least `mono_us`.
+    /// Returns the earliest simulated time, not before `at_us`, at which the monotonic clock shows
+    /// at least `mono_us`.
     pub fn when(&self, mono_us: u64, at_us: u64) -> u64 {
         let ahead = mono_us.saturating_sub(self.base_mono_us);
         (self.since_us + (ahead * MILLION).div_ceil(self.rate)).max(at_us)
@@ -73,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_moment_at_which_a_drifting_clock_shows_a_time() {
+    fn converts_drifting_time_to_simulated_time() {
         for drift in [-50_000, -3, 0, 7, 50_000] {
             let mut clock = Clock::new(10, 5_000, drift);
             clock.drift(777, -drift);
@@ -88,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_jumps_and_monotonic_time_does_not() {
+    fn wall_clock_jump_does_not_affect_monotonic_time() {
         let mut clock = Clock::new(0, 0, 0);
         let before = clock.now(5_000);
         clock.set_wall_offset(-2_000);

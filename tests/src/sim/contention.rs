@@ -41,7 +41,7 @@ enum Work {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contention {
-    /// Shards wait for a CPU whenever they wake up.
+    /// Reactors wait for a CPU whenever they wake up.
     Cpu,
     /// Syncs of the log are slow.
     Disk,
@@ -69,7 +69,7 @@ pub fn run(options: Options) -> Outcome {
             flush_log_bytes: 200_000,
             fill_bytes: 1_000,
             background_share_percent: percent,
-            orders: Vec::new(),
+            operator_requests: Vec::new(),
             ..growth::plan()
         };
         let mut world = World::with_plan(options, plan);
@@ -101,7 +101,7 @@ impl World {
         if let Change::CreateTable(table) = &mut create {
             (table.stream, table.indexes) = (None, Vec::new());
         }
-        self.ask_meta(1, 0, create);
+        self.send_meta_request(1, 0, create);
         let is_active = |table: Table| table.state() == TableState::Active;
         self.serve_until("the table", |world| world.table().is_some_and(is_active))?;
         let (items, bytes) = match work {
@@ -148,12 +148,14 @@ impl World {
             }),
             ..Default::default()
         };
-        self.ask_meta(1, 0, Change::UpdateTable(update));
-        self.serve_until("the first page", |world| world.is_filled() == Some(false))?;
+        self.send_meta_request(1, 0, Change::UpdateTable(update));
+        self.serve_until("the first page", |world| {
+            world.is_backfilled() == Some(false)
+        })?;
         let mut reported = Vec::new();
         let took_us = self.serve_until("the build", |world| {
             reported.push(world.reported_build());
-            world.is_filled() == Some(true)
+            world.is_backfilled() == Some(true)
         })?;
         // Reports and samples are each up to a second old, which only a long build can absorb.
         if took_us > 15 * SECOND {
@@ -173,7 +175,7 @@ impl World {
 
     fn expire_items(&mut self) -> Result<u64, String> {
         let all = self.stored_items();
-        self.ask_meta(1, 0, bootstrap::expire(TABLE));
+        self.send_meta_request(1, 0, bootstrap::expire(TABLE));
         self.serve_until("the first delete", |world| world.stored_items() < all)?;
         self.serve_until("the expiry", |world| world.stored_items() <= 1)
     }
@@ -190,9 +192,9 @@ impl World {
             event: NodeEvent::Drain as i32,
             ..Default::default()
         };
-        self.ask_meta(1, 0, Change::NodeChange(drain));
+        self.send_meta_request(1, 0, Change::NodeChange(drain));
         let is_sent = |world: &World| world.nodes.iter().any(|node| node.sends_snapshot_of(table));
-        self.serve_until("the first piece", is_sent)?;
+        self.serve_until("the first chunk", is_sent)?;
         self.serve_until("the snapshot", |world| !is_sent(world))
     }
 
@@ -247,7 +249,7 @@ impl World {
             operation: Operation::Write(write),
             deadline_us: self.nodes[0].clock.mono_us(self.at_us) + 5 * SECOND,
         };
-        self.feed(1, 0, Input::Request(request));
+        self.deliver(1, 0, Input::Request(request));
     }
 
     fn table(&self) -> Option<Table> {
@@ -273,11 +275,11 @@ impl World {
     }
 
     /// Whether the backfill is complete on the first node, or `None` before its first page.
-    fn is_filled(&self) -> Option<bool> {
+    fn is_backfilled(&self) -> Option<bool> {
         let index = self.table()?.indexes.first()?.id;
-        let cells = self.nodes[0].cells.iter();
-        cells
-            .flat_map(|cell| cell.shard.inspect())
+        let slots = self.nodes[0].slots.iter();
+        slots
+            .flat_map(|slot| slot.shard.inspect())
             .find_map(|(_, state)| {
                 let feed = state.feeds.iter().find(|feed| feed.id == index)?;
                 (feed.fill > state.start).then(|| feed.is_filled(&state.end))
@@ -285,7 +287,7 @@ impl World {
     }
 
     fn reported_build(&self) -> Option<IndexBuild> {
-        let cells = self.nodes.iter().flat_map(|node| &node.cells);
-        cells.flat_map(|cell| cell.shard.index_builds()).next()
+        let slots = self.nodes.iter().flat_map(|node| &node.slots);
+        slots.flat_map(|slot| slot.shard.index_builds()).next()
     }
 }

@@ -1,4 +1,5 @@
-//! What happened in a run, or in many: proof that the simulation exercised what it claims to.
+//! Event counters of one or more runs. They show that the simulator exercised the behavior that it
+//! claims to cover.
 
 use kv_core::shard::Counts as Core;
 
@@ -7,7 +8,7 @@ use super::workload::Tally;
 
 macro_rules! counts {
     ($($name:ident),* $(,)?) => {
-        /// Numbers of events.
+        /// The number of events of each kind.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Counts { $(pub $name: u64,)* }
 
@@ -16,7 +17,7 @@ macro_rules! counts {
                 $(self.$name += other.$name;)*
             }
 
-            /// Names and numbers.
+            /// Returns the name and value of every counter.
             pub fn list(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
             }
@@ -25,22 +26,22 @@ macro_rules! counts {
 }
 
 counts! {
-    events, writes_acknowledged, conditions_refused, outcomes_unknown, unavailable, strong_reads, ticket_reads, eventual_reads,
+    events, writes_acknowledged, conditions_failed, outcomes_unknown, unavailable, strong_reads, local_reads, eventual_reads,
     elections, snapshots_sent, snapshots_installed, pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, loans, votes_held, beats,
-    flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bits_flipped_and_refused, blocks_spoilt_and_met,
-    disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, hand_overs, leaders_isolated, forgetful_followers,
+    flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bit_flips_detected, corrupt_blocks_detected,
+    disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, forgetful_followers,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
     replicas_left, leads_moved, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
     transactions_unknown, transactions_repeated, transactional_reads, intents_resolved, orphans_found,
-    splits_asked, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,
+    splits_requested, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,
     splits_of_stuck_leaders, splits_of_mute_leaders, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
-    permits_asked, permits_given, permits_refused, restarts_by_permit, misdated, ids_full,
+    restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, misdated, ids_full,
     meta_snapshot_pages, meta_history_pages, barriers,
-    joined, joins_undone, removed, replaced, refactored, left_alone, given_up, overdue,
+    joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,
 }
 
 impl Counts {
-    /// Takes over what a shard counted in its life.
+    /// Adds the counters that a reactor has accumulated since it started.
     pub fn add_core(&mut self, core: &Core) {
         let Core {
             elections,
@@ -140,19 +141,19 @@ impl Counts {
     pub fn add_tally(&mut self, tally: &Tally) {
         let Tally {
             writes,
-            refused,
+            conditions_failed,
             unknown,
             unavailable,
             reads,
-            ticket_reads,
+            local_reads,
             eventual_reads,
         } = tally;
         self.writes_acknowledged += writes;
-        self.conditions_refused += refused;
+        self.conditions_failed += conditions_failed;
         self.outcomes_unknown += unknown;
         self.unavailable += unavailable;
         self.strong_reads += reads;
-        self.ticket_reads += ticket_reads;
+        self.local_reads += local_reads;
         self.eventual_reads += eventual_reads;
     }
 }

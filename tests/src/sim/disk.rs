@@ -1,7 +1,9 @@
-//! A node's disk: engine, log and identity, and the one thread that syncs the log for all shards.
+//! The disk of a node: its storage engine, Raft log and identity, and the single thread that syncs
+//! the log for all reactors.
 //!
-//! What a crash leaves is what the in-memory stores say a power cut leaves: the engine at or after its last flush, the log at its
-//! last sync with a prefix of what came later, possibly torn. What a full disk refuses is tried again until there is space.
+//! The in-memory stores model a crash as a power failure. The engine reverts to its last flush or a
+//! later state. The log keeps everything up to its last sync, plus a prefix of the later writes,
+//! which may be torn. Writes that a full disk rejects are retried until there is space.
 
 use std::collections::VecDeque;
 
@@ -11,7 +13,7 @@ use kv_core::store::{KeyRange, Keyspace, LogStore as _, LogWrite, Reader as _, R
 
 use super::random::Random;
 
-/// Between two tries on a full disk, µs.
+/// The retry interval on a full disk, in µs.
 pub const RETRY_US: u64 = 100_000;
 
 /// An append that waits for its sync.
@@ -23,7 +25,7 @@ pub struct Pending {
     pub sync: bool,
 }
 
-/// How fast the disk is, µs.
+/// The maximum latencies of a disk, in µs.
 #[derive(Clone, Copy, Debug)]
 pub struct Speed {
     pub sync_us: u64,
@@ -32,7 +34,7 @@ pub struct Speed {
 }
 
 impl Speed {
-    pub const USUAL: Speed = Speed {
+    pub const NORMAL: Speed = Speed {
         sync_us: 1_500,
         read_us: 300,
         flush_us: 20_000,
@@ -42,10 +44,10 @@ impl Speed {
         read_us: 400_000,
         flush_us: 2_000_000,
     };
-    /// Reads come from memory, and syncs hardly end.
-    pub const STUCK: Speed = Speed {
+    /// A stalled disk: reads come from memory, and syncs take seconds.
+    pub const STALLED: Speed = Speed {
         sync_us: 6_000_000,
-        ..Speed::USUAL
+        ..Speed::NORMAL
     };
 }
 
@@ -53,19 +55,21 @@ impl Speed {
 pub struct Disk {
     pub store: MemoryStore,
     pub log: MemoryLog,
-    /// Starts of the node, and the last one's nonce; synced before a start says a word.
+    /// The number of starts of the node. It is synced, together with the latest start's nonce,
+    /// before the node sends any message.
     pub incarnation: u64,
     pub nonce: u64,
-    /// Version of the cluster that it is marked with; synced before anything of that version is written.
+    /// The cluster version that the disk is marked with. It is synced before any data of that
+    /// version is written.
     pub version: u32,
     pub speed: Speed,
-    /// A block of the engine can't be read any more.
-    pub is_spoilt: bool,
+    /// Whether a block of the engine is corrupt.
+    pub is_corrupt: bool,
     is_full: bool,
-    /// A sync runs, or what waits is tried again.
+    /// Whether a sync is in progress or a retry is scheduled.
     is_busy: bool,
     waiting: VecDeque<Pending>,
-    /// Written, not synced.
+    /// Appends that are written but not yet synced.
     running: Vec<Pending>,
 }
 
@@ -77,8 +81,8 @@ impl Default for Disk {
             incarnation: 0,
             nonce: 0,
             version: kv_core::version::FIRST,
-            speed: Speed::USUAL,
-            is_spoilt: false,
+            speed: Speed::NORMAL,
+            is_corrupt: false,
             is_full: false,
             is_busy: false,
             waiting: VecDeque::new(),
@@ -88,7 +92,7 @@ impl Default for Disk {
 }
 
 impl Disk {
-    /// Takes an append; returns after how many µs the running sync ends if one begins now.
+    /// Queues an append. If this starts a sync, returns its duration in µs.
     pub fn append(&mut self, pending: Pending, random: &mut Random) -> Result<Option<u64>> {
         self.waiting.push_back(pending);
         if self.is_busy {
@@ -98,7 +102,7 @@ impl Disk {
         }
     }
 
-    /// Writes everything that waits; one sync then serves all.
+    /// Writes all queued appends, so that they share one sync.
     fn begin(&mut self, random: &mut Random) -> Result<Option<u64>> {
         self.is_busy = !self.waiting.is_empty();
         if !self.is_busy {
@@ -116,7 +120,8 @@ impl Disk {
         Ok(Some(20 + random.below(most)))
     }
 
-    /// The running sync has ended: returns what it made durable, and when the next one ends.
+    /// Completes the current sync. Returns the appends that became durable, and the duration of the
+    /// next sync in µs, if one starts.
     pub fn synced(&mut self, random: &mut Random) -> Result<(Vec<Pending>, Option<u64>)> {
         if self.is_full {
             return Ok((Vec::new(), Some(RETRY_US)));
@@ -129,7 +134,7 @@ impl Disk {
         Ok((done, self.begin(random)?))
     }
 
-    /// Loses what a power cut loses.
+    /// Discards the data that a power failure would lose.
     pub fn crash(&mut self, random: &mut Random) {
         self.waiting.clear();
         self.running.clear();
@@ -139,8 +144,9 @@ impl Disk {
         self.store.crash(random.next_u64());
     }
 
-    /// One pair of the engine's can't be read from now on; which one, `choice` modulo their number says.
-    pub fn spoil(&mut self, choice: u64) -> Result<()> {
+    /// Corrupts one key-value pair of the engine: the one at index `choice` modulo the number of
+    /// pairs.
+    pub fn corrupt_block(&mut self, choice: u64) -> Result<()> {
         let mut keys = Vec::new();
         for keyspace in Keyspace::ALL {
             let all = KeyRange {
@@ -163,7 +169,7 @@ impl Disk {
             start,
             end,
         });
-        self.is_spoilt = true;
+        self.is_corrupt = true;
         Ok(())
     }
 
@@ -178,7 +184,7 @@ impl Disk {
         self.store.set_fault(fault);
     }
 
-    /// A new start of the node: the identity on disk grows before anything else happens.
+    /// Records a new start of the node. This must precede everything else that the node does.
     pub fn begin_start(&mut self, random: &mut Random) {
         self.incarnation += 1;
         self.nonce = random.next_u64();

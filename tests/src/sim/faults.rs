@@ -1,4 +1,4 @@
-//! Faults at work.
+//! Fault injection. [`super::schedule`] decides which faults occur and when.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use kv_core::ids::{GroupId, NodeId};
 use kv_core::shard::Input;
 
 use super::network::Weather;
-use super::node::{Process, SHARDS};
+use super::node::{Process, REACTORS};
 use super::schedule::Fault;
-use super::world::{What, World};
+use super::world::{Event, World};
 
 impl World {
-    pub(super) fn strike(&mut self, fault: Fault) {
+    pub(super) fn inject(&mut self, fault: Fault) {
         if self.healed && !matches!(fault, Fault::Gossip { .. }) {
             return;
         }
@@ -31,10 +31,10 @@ impl World {
                 let node = self.node(node);
                 node.flipped |= node.disk.log.flip(choice);
             }
-            // Before anything was committed all there is may be on the one disk.
+            // Before the first commit, this disk may hold the only replica of the metadata.
             Fault::SpoilBlock { .. } if self.nodes.iter().all(|n| n.view.revision() <= 1) => {}
             Fault::SpoilBlock { node, choice } => {
-                let done = self.node(node).disk.spoil(choice);
+                let done = self.node(node).disk.corrupt_block(choice);
                 self.check(done.map_err(|error| error.to_string()));
             }
             Fault::Suspend { node } => self.suspend(node),
@@ -46,35 +46,35 @@ impl World {
             }
             Fault::Wall { node, offset_ms } => self.node(node).clock.set_wall_offset(offset_ms),
             Fault::Heal => self.heal(),
-            other => self.strike_more(other),
+            other => self.inject_other(other),
         }
     }
 
-    fn strike_more(&mut self, fault: Fault) {
+    fn inject_other(&mut self, fault: Fault) {
         match fault {
             Fault::Cut { from, to } => self.network.cut(from, to),
-            Fault::Mend { from, to } => self.network.mend(from, to),
+            Fault::Mend { from, to } => self.network.restore(from, to),
             Fault::Isolate { node } => self.isolate(node, true),
             Fault::Join { node } => self.isolate(node, false),
             Fault::SlowDisk { node } => self.node(node).disk.speed = super::disk::Speed::SLOW,
-            Fault::UsualDisk { node } => self.node(node).disk.speed = super::disk::Speed::USUAL,
-            Fault::NearlyFull { node } => self.tell(node, || Input::RefuseWrites(true)),
+            Fault::UsualDisk { node } => self.node(node).disk.speed = super::disk::Speed::NORMAL,
+            Fault::NearlyFull { node } => self.broadcast(node, || Input::RefuseWrites(true)),
             Fault::Full { node } => {
                 self.counts.disks_full += 1;
                 self.node(node).disk.set_full(true);
-                self.tell(node, || Input::RefuseWrites(true));
-                self.refuse_entries(node, true);
+                self.broadcast(node, || Input::RefuseWrites(true));
+                self.reject_entries(node, true);
             }
             Fault::Roomy { node } => {
                 self.node(node).disk.set_full(false);
-                self.refuse_entries(node, false);
-                self.tell(node, || Input::RefuseWrites(false));
+                self.reject_entries(node, false);
+                self.broadcast(node, || Input::RefuseWrites(false));
             }
-            Fault::WantFlush { node } => self.tell(node, || Input::WantFlush),
+            Fault::WantFlush { node } => self.broadcast(node, || Input::WantFlush),
             Fault::HandOver { node } => {
-                self.counts.hand_overs += 1;
-                self.node(node).is_ending = true;
-                self.tell(node, || Input::HandOver);
+                self.counts.graceful_stops += 1;
+                self.node(node).is_stopping = true;
+                self.broadcast(node, || Input::HandOver);
             }
             Fault::Gossip { node, suspects } => {
                 let suspects: BTreeSet<NodeId> = self
@@ -82,7 +82,7 @@ impl World {
                     .filter(|id| suspects >> id & 1 == 1)
                     .map(NodeId)
                     .collect();
-                self.tell(node, || Input::Suspects(suspects.clone()));
+                self.broadcast(node, || Input::Suspects(suspects.clone()));
             }
             Fault::Transfer { pick } => drop(self.transfer(pick)),
             Fault::LateTransfer { pick, late_us } => self.late_transfer(pick, late_us),
@@ -92,7 +92,7 @@ impl World {
                     self.suspend(leader);
                     self.push(
                         self.at_us + for_us,
-                        What::Fault(Fault::Resume { node: leader }),
+                        Event::Fault(Fault::Resume { node: leader }),
                     );
                 }
             }
@@ -104,23 +104,24 @@ impl World {
             Fault::StuckSplit { pick, for_us } => self.stuck_split(pick, for_us),
             Fault::MuteSplit { pick, for_us } => self.mute_split(pick, for_us),
             Fault::AbsentSplit { pick, for_us } => self.absent_split(pick, for_us),
-            other => self.fail(format!("a fault that nobody knows: {other:?}")),
+            other => self.fail(format!("unknown fault: {other:?}")),
         }
     }
 
-    /// Tells all shards of a node that runs.
-    fn tell(&mut self, node: u64, input: impl Fn() -> Input) {
+    /// Sends an input to all reactors of a node, if the node is running.
+    fn broadcast(&mut self, node: u64, input: impl Fn() -> Input) {
         if self.node(node).is_running() {
-            for shard in 0..SHARDS {
-                self.feed(node, shard, input());
+            for shard in 0..REACTORS {
+                self.deliver(node, shard, input());
             }
         }
     }
 
-    /// Tells all shards of a node whether its disk has more than what recovery needs; they hear it with their next step.
-    fn refuse_entries(&mut self, node: u64, refuse: bool) {
-        for cell in &mut self.node(node).cells {
-            cell.inbox.push(Input::RefuseEntries(refuse));
+    /// Tells all reactors of a node whether the disk has only the space left that is reserved for
+    /// recovery. They receive this in their next step.
+    fn reject_entries(&mut self, node: u64, reject: bool) {
+        for slot in &mut self.node(node).slots {
+            slot.inbox.push(Input::RefuseEntries(reject));
         }
     }
 
@@ -137,48 +138,49 @@ impl World {
                 if cut {
                     self.network.cut(from, to)
                 } else {
-                    self.network.mend(from, to)
+                    self.network.restore(from, to)
                 }
             }
         }
     }
 
-    /// Everything works again, except what is gone for good.
+    /// Ends all faults. Permanently lost nodes stay lost.
     fn heal(&mut self) {
         self.healed = true;
-        self.network.mend_all();
+        self.network.restore_all();
         let at = self.at_us;
         for id in self.ids() {
             let node = self.node(id);
             node.crash_after = None;
             node.clock.set_wall_offset(0);
             node.clock.drift(at, 0);
-            node.disk.speed = super::disk::Speed::USUAL;
+            node.disk.speed = super::disk::Speed::NORMAL;
             node.disk.set_full(false);
             self.resume(id);
-            // Else it would be found at any time, also when nothing is to go wrong any more.
-            if self.node(id).disk.is_spoilt {
+            // Otherwise the node could hit the corruption later, when no more faults may occur.
+            if self.node(id).disk.is_corrupt {
                 self.lose_disk(id);
             }
-            // Who hands everything over does so because it ends.
-            if self.node(id).is_ending {
+            // A node that is transferring all its leaders is shutting down, so complete the
+            // shutdown.
+            if self.node(id).is_stopping {
                 self.crash(id);
             }
             self.start(id);
-            self.refuse_entries(id, false);
-            self.tell(id, || Input::RefuseWrites(false));
+            self.reject_entries(id, false);
+            self.broadcast(id, || Input::RefuseWrites(false));
         }
-        self.network.weather = Weather::FAIR;
+        self.network.weather = Weather::NORMAL;
     }
 
     // ---- leaders ----
 
-    /// A group that is led by a running node, and that node.
+    /// Picks a group whose leader is on a running node. Returns the group and that node.
     fn leader(&mut self, pick: u64) -> Option<(GroupId, u64)> {
         let mut led: Vec<(GroupId, u64)> = Vec::new();
         for node in self.nodes.iter().filter(|n| n.is_running()) {
             let groups = node
-                .cells
+                .slots
                 .iter()
                 .flat_map(|c| c.shard.inspect())
                 .filter(|(g, _)| g.is_leader());
@@ -188,14 +190,14 @@ impl World {
         led.get((pick % led.len().max(1) as u64) as usize).copied()
     }
 
-    /// Nodes of a group's other voters.
+    /// Returns the nodes of a group's other voters.
     pub(super) fn followers(&mut self, group: GroupId, leader: u64) -> Vec<u64> {
-        let cells = self
+        let slots = self
             .node(leader)
-            .cells
+            .slots
             .iter()
             .flat_map(|c| c.shard.inspect());
-        let mut nodes: Vec<u64> = cells
+        let mut nodes: Vec<u64> = slots
             .filter(|(g, _)| g.id == group)
             .flat_map(|(g, _)| g.members().values().map(|n| n.0))
             .collect();
@@ -214,14 +216,15 @@ impl World {
     }
 
     fn transfer_to(&mut self, group: GroupId, leader: u64, to: u64) {
-        let shard = kv_core::wire::shard_of(group, SHARDS);
-        self.node(leader).cells[shard as usize]
+        let shard = kv_core::wire::shard_of(group, REACTORS);
+        self.node(leader).slots[shard as usize]
             .shard
             .transfer(group, NodeId(to));
         self.wake(leader, shard, 0);
     }
 
-    /// The word to campaign reaches its receiver when the leader has given the transfer up; from then on nobody reaches the leader.
+    /// Delays a leader transfer's message to campaign until the leader has aborted the transfer.
+    /// From then on, no follower can reach the leader.
     fn late_transfer(&mut self, pick: u64, late_us: u64) {
         let Some((group, leader)) = self.leader(pick) else {
             return;
@@ -240,14 +243,14 @@ impl World {
         for other in followers {
             self.push(
                 release - 100,
-                What::Fault(Fault::Cut {
+                Event::Fault(Fault::Cut {
                     from: other,
                     to: leader,
                 }),
             );
             self.push(
                 release + 1_500_000,
-                What::Fault(Fault::Mend {
+                Event::Fault(Fault::Mend {
                     from: other,
                     to: leader,
                 }),
@@ -267,13 +270,14 @@ impl World {
             for (from, to, cut) in [(leader, other, outwards), (other, leader, inwards)] {
                 if cut {
                     self.network.cut(from, to);
-                    self.push(end, What::Fault(Fault::Mend { from, to }));
+                    self.push(end, Event::Fault(Fault::Mend { from, to }));
                 }
             }
         }
     }
 
-    /// One follower has not heard the leader for about an election timeout; the other, that keeps the lease alive, starts anew.
+    /// Cuts one follower off from the leader for about an election timeout, and then restarts the
+    /// other follower, which has kept the lease alive.
     fn forgetful_follower(&mut self, pick: u64, deaf_us: u64, for_us: u64) {
         let Some((group, leader)) = self.leader(pick) else {
             return;
@@ -282,22 +286,22 @@ impl World {
         let &[a, b, ..] = followers.as_slice() else {
             return;
         };
-        let (deaf, forgetful) = if pick >> 33 & 1 == 0 { (a, b) } else { (b, a) };
+        let (isolated, restarted) = if pick >> 33 & 1 == 0 { (a, b) } else { (b, a) };
         self.counts.forgetful_followers += 1;
         let (now, end) = (self.at_us, self.at_us + deaf_us + for_us);
-        for (from, to) in [(leader, deaf), (deaf, leader)] {
+        for (from, to) in [(leader, isolated), (isolated, leader)] {
             self.network.cut(from, to);
-            self.push(end, What::Fault(Fault::Mend { from, to }));
+            self.push(end, Event::Fault(Fault::Mend { from, to }));
         }
         let restart = now + deaf_us;
-        self.push(restart, What::Fault(Fault::Crash { node: forgetful }));
+        self.push(restart, Event::Fault(Fault::Crash { node: restarted }));
         self.push(
             restart + 1_000 + (pick >> 34) % 30_000,
-            What::Fault(Fault::Start { node: forgetful }),
+            Event::Fault(Fault::Start { node: restarted }),
         );
-        for (from, to) in [(leader, forgetful), (forgetful, leader)] {
-            self.push(restart, What::Fault(Fault::Cut { from, to }));
-            self.push(end, What::Fault(Fault::Mend { from, to }));
+        for (from, to) in [(leader, restarted), (restarted, leader)] {
+            self.push(restart, Event::Fault(Fault::Cut { from, to }));
+            self.push(end, Event::Fault(Fault::Mend { from, to }));
         }
     }
 }

@@ -1,25 +1,30 @@
-//! A calm cluster that is to have more copies of everything while one partition is written to without a pause.
+//! The growth scenario: the replication factor of a fault-free cluster is raised while one
+//! partition receives constant writes.
 //!
-//! To copy that one takes longer than any log keeps what is written meanwhile, and by then there is far more of it than a newcomer may lack.
+//! The snapshot of that partition takes so long that the Raft log is truncated in the meantime.
+//! When it completes, the learner lags far more than a promotion allows.
 
 use kv_core::meta::MetaState;
 use kv_core::meta::wire::Change;
 
 use super::bootstrap;
-use super::schedule::{Fault, Order, Plan, Scenario};
+use super::schedule::{Fault, OperatorRequest, Plan, Scenario};
 use super::workload::ACCOUNT;
-use super::world::{What, World};
+use super::world::{Event, World};
 
 const SECOND: u64 = 1_000_000;
 const NODES: u64 = 5;
-/// The table that is written to.
+/// The table that receives the writes.
 const TABLE: &str = "growth";
-/// From when on it is, and when the copies are wanted, µs: the table has its first ones by then.
+/// The time at which the writes begin, in µs.
 pub const BEGINS_US: u64 = 3 * SECOND;
+/// The time at which the replication factor is raised, in µs. The table has its initial replicas by
+/// then.
 const GROWS_US: u64 = 10 * SECOND;
-/// What a node may send for moves, bytes a second: so little that no log keeps what is written while the partition is on its way.
+/// The rebalancing bandwidth per node. It is so low that the Raft log cannot retain all writes that
+/// arrive during the snapshot.
 const MOVE_BYTES_PER_SECOND: u64 = 32_000;
-/// Pause between two writes or pairs of them, µs.
+/// The pause between two writes or pairs of writes, in µs.
 const PAUSE_US: u64 = 2_000;
 
 pub fn plan() -> Plan {
@@ -34,7 +39,7 @@ pub fn plan() -> Plan {
         ahead_ms: 0,
         drift_ppm: vec![0; NODES as usize],
         faults: vec![(0, Fault::Heal)],
-        orders: vec![(GROWS_US, Order::Copies(NODES as u32))],
+        operator_requests: vec![(GROWS_US, OperatorRequest::Replicas(NODES as u32))],
     }
 }
 
@@ -43,7 +48,8 @@ impl World {
         self.plan.scenario == Scenario::Growth
     }
 
-    /// What the cluster begins with. Parts of a partition that grows would be quicker on their way than it is.
+    /// Returns the initial metadata for the scenario. The growth scenario pauses splits, because
+    /// smaller partitions would be copied too quickly.
     pub(super) fn first_metadata(&self) -> MetaState {
         let mut state = bootstrap::metadata(self.plan.nodes);
         if let Some(settings) = &mut state.cluster.settings {
@@ -64,9 +70,9 @@ impl World {
         state
     }
 
-    /// Writes to the table, and comes again.
-    pub(super) fn tend_growth(&mut self) {
-        self.push(self.at_us + PAUSE_US, What::Growth);
+    /// Writes to the table, and schedules the next write.
+    pub(super) fn write_growth_table(&mut self) {
+        self.push(self.at_us + PAUSE_US, Event::Growth);
         let node = 1 + self.random.below(self.plan.nodes);
         let view = self.node(node).view.clone();
         if view.state.table_named(ACCOUNT, TABLE).is_some() {
@@ -77,7 +83,7 @@ impl World {
                 // A change log would grow faster than it is copied.
                 (table.stream, table.indexes) = (None, Vec::new());
             }
-            self.ask_meta(node, 0, change);
+            self.send_meta_request(node, 0, change);
         }
     }
 }

@@ -1,25 +1,28 @@
-//! What clients did to one item and what they saw, in the order of the simulation's events.
+//! The history of one item: the operations of clients and their results, ordered by simulator
+//! event.
 
-/// What an item holds: the number of the put that made it and what was added since; `None` if there is none.
+/// The value of an item: the tag of the put that wrote it, and the sum of the adds since then.
+/// `None` if the item does not exist.
 pub type Item = Option<(u64, u64)>;
 
-/// What a client asked for.
+/// A client's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Replace the item by (`tag`, 0). Tags are unique.
+    /// Replaces the item with (`tag`, 0). Tags are unique.
     Put {
         tag: u64,
     },
-    /// The same, if there is none.
+    /// Like `Put`, but only if the item does not exist.
     PutIfAbsent {
         tag: u64,
     },
-    /// The same, if the item there has the tag `expected`; what an `Add` made has none.
+    /// Like `Put`, but only if the item has the tag `expected`. An item that an `Add` created has
+    /// no tag.
     PutIfTag {
         tag: u64,
         expected: u64,
     },
-    /// Add to the item's count; makes (0, `delta`) of none.
+    /// Adds to the item's count. If the item does not exist, creates it as (0, `delta`).
     Add {
         delta: u64,
     },
@@ -27,20 +30,20 @@ pub enum Op {
     Read,
 }
 
-/// What it was told.
+/// The result that a client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Done; the item before it.
+    /// The operation succeeded and returned the old value.
     Before(Item),
-    /// Done; the item after it.
+    /// The operation succeeded and returned the new value.
     After(Item),
-    /// The condition failed on this item.
-    Refused(Item),
-    /// It may have happened, may yet, or may never.
+    /// The condition failed on this value.
+    ConditionFailed(Item),
+    /// The operation may have taken effect, may take effect later, or may never do so.
     Unknown,
 }
 
-/// Moment of a return that never came.
+/// The return time of a call that never returned.
 pub const NEVER: u64 = u64::MAX;
 
 /// One operation on one item.
@@ -48,13 +51,14 @@ pub const NEVER: u64 = u64::MAX;
 pub struct Call {
     pub op: Op,
     pub outcome: Outcome,
-    /// Numbers of events: an operation whose return is below another's invocation came before it.
+    /// The event number of the invocation. A call precedes another if its `returned` is lower than
+    /// the other's `invoked`.
     pub invoked: u64,
     pub returned: u64,
 }
 
 impl Op {
-    /// The item that the operation makes of one; `None` if its condition does not hold.
+    /// Returns the value after applying the operation to `item`, or `None` if its condition fails.
     pub fn apply(self, item: Item) -> Option<Item> {
         match self {
             Op::Put { tag } => Some(Some((tag, 0))),
@@ -73,21 +77,22 @@ impl Op {
 }
 
 impl Call {
-    /// The item after the call, if what it was told is right for `item` before it. A call of unknown outcome is taken to happen.
+    /// Returns the value after the call, or `None` if the outcome contradicts the previous value
+    /// `item`. A call with an unknown outcome is assumed to take effect.
     pub fn step(&self, item: Item) -> Option<Item> {
         let after = self.op.apply(item);
         match self.outcome {
             Outcome::Before(seen) => after.filter(|_| seen == item),
             Outcome::After(seen) => after.filter(|after| seen == *after),
-            Outcome::Refused(seen) => (after.is_none() && seen == item).then_some(item),
+            Outcome::ConditionFailed(seen) => (after.is_none() && seen == item).then_some(item),
             Outcome::Unknown => after,
         }
     }
 
-    /// The item that a call of known outcome met.
-    pub fn met(&self) -> Item {
+    /// Returns the value that a definite call observed before it took effect.
+    pub fn observed(&self) -> Item {
         match (self.outcome, self.op) {
-            (Outcome::Before(item) | Outcome::Refused(item), _) => item,
+            (Outcome::Before(item) | Outcome::ConditionFailed(item), _) => item,
             (Outcome::After(Some((tag, count))), Op::Add { delta }) if tag > 0 || count > delta => {
                 Some((tag, count.saturating_sub(delta)))
             }

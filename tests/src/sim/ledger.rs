@@ -1,7 +1,9 @@
-//! Clients that run transactions: they append numbers to a few lists and read them, alone and together.
+//! The transactional workload: clients append numbers to a few lists and read them, both in single
+//! requests and in transactions.
 //!
-//! Some ask again under the same token, at another node, when they were not told what became of it: it must still be done once.
-//! [`super::serial`] checks the history; the lists' table has indexes, which must follow.
+//! If the outcome is unknown, some clients retry on another node with the same client token. The
+//! transaction must still take effect only once. [`super::serial`] checks the history. The table
+//! also has indexes, which must stay consistent with it.
 
 use std::collections::BTreeMap;
 
@@ -18,26 +20,28 @@ use kv_model::encoding::record::Record;
 use kv_model::{AttributeValue, Number};
 
 use super::RUN_US;
-use super::node::SHARDS;
+use super::node::REACTORS;
 use super::random::Random;
 use super::serial::{self, End, Transaction};
 use super::workload::{self, ACCOUNT, Key, caller};
-use super::world::{What, World};
+use super::world::{Event, World};
 
-/// The table of lists.
+/// The table that holds the lists.
 pub const LEDGER: &str = "ledger";
 const CLIENTS: usize = 4;
 const MILLISECOND: u64 = 1_000;
-/// A client stops waiting for an answer after this long, µs.
-const PATIENCE_US: u64 = 9_000 * MILLISECOND;
-/// No transaction begins so shortly before the end, µs: all intents must be gone by then.
+/// The time after which a client stops waiting for a response, in µs.
+const TIMEOUT_US: u64 = 9_000 * MILLISECOND;
+/// The period at the end of a run in which no transaction begins, in µs. All intents must be
+/// resolved by the end.
 const QUIET_US: u64 = 12_000 * MILLISECOND;
-/// Distinguishes tokens from those of the other clients.
+/// The bit that distinguishes this workload's request tokens from those of other clients.
 const TOKEN: u64 = 1 << 40;
 
 #[derive(Clone, Debug)]
 enum Kind {
-    /// With the items that must exist, and whether one must that can't.
+    /// A write transaction. The items in `checks` must exist. If `impossible` is true, they have a
+    /// condition that always fails instead.
     Write {
         checks: Vec<usize>,
         impossible: bool,
@@ -53,12 +57,12 @@ struct Open {
     kind: Kind,
     transaction: Transaction,
     keys: Vec<usize>,
-    /// Asks again under it.
+    /// The client token for retries.
     token: Option<String>,
     node: u64,
 }
 
-/// How many transactions ended how.
+/// The number of transactions with each outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub committed: u64,
@@ -97,7 +101,7 @@ impl Ledger {
         token & TOKEN != 0
     }
 
-    fn some_keys(&mut self, most: u64) -> Vec<usize> {
+    fn random_keys(&mut self, most: u64) -> Vec<usize> {
         let mut keys: Vec<usize> = (0..self.keys.len()).collect();
         let count = 2 + self.random.below(most - 1) as usize;
         for at in 0..count {
@@ -111,7 +115,7 @@ impl Ledger {
     fn begin(&mut self, client: usize, node: u64, invoked: u64) -> (u64, Open) {
         let (kind, keys) = match self.random.below(100) {
             0..45 => {
-                let mut keys = self.some_keys(3);
+                let mut keys = self.random_keys(3);
                 let checks = if keys.len() > 2 && self.random.chance(400) {
                     vec![keys.remove(0)]
                 } else {
@@ -120,7 +124,7 @@ impl Ledger {
                 let impossible = !checks.is_empty() && self.random.chance(200);
                 (Kind::Write { checks, impossible }, keys)
             }
-            45..65 => (Kind::Read, self.some_keys(4)),
+            45..65 => (Kind::Read, self.random_keys(4)),
             65..85 => (
                 Kind::Get,
                 vec![self.random.below(self.keys.len() as u64) as usize],
@@ -214,10 +218,11 @@ impl Ledger {
                 };
                 let check =
                     |key: &usize| self.write(*key, table, Action::Check(true), Some(condition));
-                // Half of those that may be asked for again fail by their own effect then.
+                // Half of the retryable transactions have a condition that their own first attempt
+                // makes false.
                 let once = open.token.is_some() && id.is_multiple_of(2);
                 let appends = open.keys.iter().map(|key| Write {
-                    condition: once.then(|| unless_done(id)),
+                    condition: once.then(|| unless_appended(id)),
                     ..self.append(*key, table, id)
                 });
                 Input::Transact(Transact {
@@ -251,7 +256,7 @@ impl Ledger {
         }
     }
 
-    /// The end of what is under way; the client, and whether it asks again.
+    /// Completes a pending request. Returns its client, and the request if the client retries it.
     fn end(&mut self, token: u64, end: End, now: u64) -> Option<(usize, Option<Open>)> {
         let mut open = self.open.remove(&token)?;
         let client = open.client;
@@ -278,8 +283,8 @@ fn encode<const N: usize>(attributes: [(&str, AttributeValue); N]) -> Bytes {
     )
 }
 
-/// Holds for a list that the transaction has not appended to.
-fn unless_done(id: u64) -> Expression {
+/// Returns a condition that holds if the list does not contain `id`.
+fn unless_appended(id: u64) -> Expression {
     Expression {
         text: "NOT contains(entries, :id)".to_owned(),
         names: BTreeMap::new(),
@@ -287,18 +292,18 @@ fn unless_done(id: u64) -> Expression {
     }
 }
 
-/// The list in an encoded item.
+/// Decodes the list in an item.
 fn list_of(encoded: Option<&[u8]>) -> Result<Vec<u64>, String> {
     let Some(encoded) = encoded else {
         return Ok(Vec::new());
     };
     let item = item::decode(encoded).map_err(|error| error.to_string())?;
     let Some(AttributeValue::L(list)) = item.get("entries") else {
-        return Err(format!("no list is in {item:?}"));
+        return Err(format!("item {item:?} has no list"));
     };
     let number = |value: &AttributeValue| match value {
         AttributeValue::N(number) => number.to_string().parse().map_err(|_| format!("{number}")),
-        other => Err(format!("{other:?} is in a list")),
+        other => Err(format!("list element {other:?} is not a number")),
     };
     list.iter().map(number).collect()
 }
@@ -307,13 +312,13 @@ impl World {
     pub(super) fn begin_ledger(&mut self) {
         for client in 0..CLIENTS {
             let at = 500 * MILLISECOND + self.ledger.random.below(500 * MILLISECOND);
-            self.push(at, What::Transactor(client));
+            self.push(at, Event::TransactionClient(client));
         }
     }
 
     fn transact_later(&mut self, client: usize) {
         let after = 20 * MILLISECOND + self.ledger.random.below(250 * MILLISECOND);
-        self.push(self.at_us + after, What::Transactor(client));
+        self.push(self.at_us + after, Event::TransactionClient(client));
     }
 
     pub(super) fn begin_transaction(&mut self, client: usize) {
@@ -321,26 +326,27 @@ impl World {
             return;
         }
         let node = 1 + self.ledger.random.below(self.plan.nodes);
-        let node = self.or_newcomer(node);
+        let node = self.or_new_node(node);
         let ready = self.ledger_table(node);
         let Some(table) = ready.filter(|_| self.node(node).is_running()) else {
             return self.transact_later(client);
         };
         let sequence = self.sequence;
         let (token, open) = self.ledger.begin(client, node, sequence);
-        self.ask_ledger(token, open, table);
+        self.send_ledger_request(token, open, table);
     }
 
-    /// The table of lists, where it and the table of records serve.
+    /// Returns the ID of the ledger table if the node knows both it and the table of transaction
+    /// records.
     fn ledger_table(&self, node: u64) -> Option<u64> {
         let state = &self.nodes[node as usize - 1].view.state;
         state.table_named(transactions::ACCOUNT, transactions::TABLE)?;
         Some(state.table_named(ACCOUNT, LEDGER)?.id)
     }
 
-    fn ask_ledger(&mut self, token: u64, open: Open, table: u64) {
+    fn send_ledger_request(&mut self, token: u64, open: Open, table: u64) {
         let node = open.node;
-        self.push(self.at_us + PATIENCE_US, What::TransactorPatience(token));
+        self.push(self.at_us + TIMEOUT_US, Event::TransactionTimeout(token));
         self.trace.note(self.at_us, &[12, node, token], || {
             format!(
                 "transactor {} asks node {node} ({token}): {open:?}",
@@ -349,20 +355,20 @@ impl World {
         });
         if matches!(open.kind, Kind::Get) && self.ledger.random.chance(500) {
             let get = self.ledger.get(open.keys[0], table, false);
-            if let Some(found) = self.read_ledger_here(node, &get) {
-                return self.read_answered(token, vec![found]);
+            if let Some(found) = self.read_ledger_locally(node, &get) {
+                return self.on_read_response(token, vec![found]);
             }
         }
-        let patience = 300 * MILLISECOND + self.ledger.random.below(6_000 * MILLISECOND);
+        let timeout_us = 300 * MILLISECOND + self.ledger.random.below(6_000 * MILLISECOND);
         let at = self.at_us;
-        let deadline_us = self.node(node).clock.mono_us(at) + patience;
-        let shard = self.ledger.random.below(u64::from(SHARDS)) as u32;
+        let deadline_us = self.node(node).clock.mono_us(at) + timeout_us;
+        let shard = self.ledger.random.below(u64::from(REACTORS)) as u32;
         let input = self.ledger.input(token, &open, table, deadline_us);
-        self.feed(node, shard, input);
+        self.deliver(node, shard, input);
     }
 
-    /// What a front end reads under a ticket.
-    fn read_ledger_here(&self, node: u64, get: &Get) -> Option<Got> {
+    /// Reads locally through the read delegate, as a front end does.
+    fn read_ledger_locally(&self, node: u64, get: &Get) -> Option<Got> {
         let node = &self.nodes[node as usize - 1];
         let now = node.clock.now(self.at_us);
         let route = node.view.route(&get.row)?;
@@ -372,7 +378,7 @@ impl World {
         route.ticket.still_strong(pass, now).then_some(got)
     }
 
-    /// A node that has crashed answers no more.
+    /// Abandons the pending transactions of a crashed node.
     pub(super) fn abandon_transactions(&mut self, node: u64) {
         let lost = self
             .ledger
@@ -390,19 +396,19 @@ impl World {
             return;
         };
         let writes = matches!(open.kind, Kind::Write { .. } | Kind::Append);
-        let end = if writes { End::Unknown } else { End::Refused };
+        let end = if writes { End::Unknown } else { End::Rejected };
         self.end_transaction(token, end);
     }
 
     fn end_transaction(&mut self, token: u64, end: End) {
         let sequence = self.sequence;
-        let Some((client, again)) = self.ledger.end(token, end, sequence) else {
+        let Some((client, retry)) = self.ledger.end(token, end, sequence) else {
             return;
         };
-        let Some(mut open) = again else {
+        let Some(mut open) = retry else {
             return self.transact_later(client);
         };
-        // Again at another node, as soon as one can be asked.
+        // Retry on a random node, if that node can serve the request.
         let node = 1 + self.ledger.random.below(self.plan.nodes);
         let table = self.ledger_table(node);
         let Some(table) = table.filter(|_| self.node(node).is_running()) else {
@@ -415,21 +421,21 @@ impl World {
         self.ledger.next_token += 1;
         let token = TOKEN | self.ledger.next_token;
         self.ledger.open.insert(token, open.clone());
-        self.ask_ledger(token, open, table);
+        self.send_ledger_request(token, open, table);
     }
 
-    /// A coordinator answers.
+    /// Handles the response of a transaction coordinator.
     pub(super) fn transacted(&mut self, token: u64, result: Result<Transacted, TransactError>) {
         let Some(open) = self.ledger.open.get(&token) else {
             return;
         };
-        let brief: String = format!("{result:?}").chars().take(200).collect();
+        let summary: String = format!("{result:?}").chars().take(200).collect();
         self.trace.note(self.at_us, &[13, token], || {
-            format!("{token} is answered {brief}")
+            format!("{token} is answered {summary}")
         });
         let mut is_known = open.token.is_none();
         let end = match result {
-            Ok(Transacted::Read(found)) => return self.read_answered(token, found),
+            Ok(Transacted::Read(found)) => return self.on_read_response(token, found),
             Ok(Transacted::Written(_) | Transacted::Before(_)) => {
                 self.ledger.tally.committed += 1;
                 End::Committed
@@ -438,40 +444,41 @@ impl World {
                 let conflict = |r: &Option<Error>| matches!(r, Some(Error::Conflict { .. }));
                 self.ledger.tally.conflicts += u64::from(reasons.iter().any(conflict));
                 self.ledger.tally.cancelled += 1;
-                // An earlier attempt, whose coordinator has ended, had nothing prepared any more where an item was looked at: whether it was
-                // done had been decided, and the record was asked.
+                // If an item was evaluated, no earlier attempt still had an intent on it. The
+                // outcome of that attempt was therefore decided, and the coordinator has consulted
+                // the transaction record.
                 is_known |= reasons.iter().flatten().any(|error| {
                     matches!(
                         error,
                         Error::ConditionFailed { .. } | Error::Conflict { same_token: false }
                     )
                 });
-                End::Refused
+                End::Rejected
             }
             Err(TransactError::Mismatch) => {
-                return self.fail(format!("{token}: another request was taken for this one"));
+                return self.fail(format!("{token}: unexpected client token mismatch"));
             }
-            // The first attempt may still be under way.
+            // The first attempt may still be in progress.
             Err(TransactError::InProgress | TransactError::Failed(Error::OutcomeUnknown(_))) => {
                 End::Unknown
             }
-            Err(TransactError::Failed(_)) => End::Refused,
+            Err(TransactError::Failed(_)) => End::Rejected,
         };
-        // What was asked before under the same token may yet be done.
+        // An earlier attempt with the same client token may still commit.
         let end = match end {
-            End::Refused if !is_known => End::Unknown,
+            End::Rejected if !is_known => End::Unknown,
             end => end,
         };
         self.end_transaction(token, end);
     }
 
-    /// A gateway answers a single request.
+    /// Handles a gateway's response to a non-transactional request.
     pub(super) fn ledger_reply(&mut self, token: u64, result: Result<Answer, Error>) {
         let Some(open) = self.ledger.open.get_mut(&token) else {
             return;
         };
         let end = match result {
-            Ok(Answer::Got(got)) => return self.read_answered(token, vec![got]),
+            Ok(Answer::Got(got)) => return self.on_read_response(token, vec![got]),
             Ok(Answer::Written(written)) => match list_of(written.attributes.as_deref()) {
                 Ok(list) => {
                     open.transaction.reads = vec![(open.keys[0], list)];
@@ -480,12 +487,12 @@ impl World {
                 Err(why) => return self.fail(why),
             },
             Err(Error::OutcomeUnknown(_)) if matches!(open.kind, Kind::Append) => End::Unknown,
-            Ok(_) | Err(_) => End::Refused,
+            Ok(_) | Err(_) => End::Rejected,
         };
         self.end_transaction(token, end);
     }
 
-    fn read_answered(&mut self, token: u64, found: Vec<Got>) {
+    fn on_read_response(&mut self, token: u64, found: Vec<Got>) {
         let Some(open) = self.ledger.open.get_mut(&token) else {
             return;
         };
@@ -499,7 +506,7 @@ impl World {
         self.end_transaction(token, End::Committed);
     }
 
-    /// All that was done can be explained, and nothing is left half done.
+    /// Checks that the history is serializable and that no intents remain.
     pub(super) fn check_ledger(&mut self) -> Result<(), String> {
         for (_, open) in std::mem::take(&mut self.ledger.open) {
             self.ledger.history.push(open.transaction);
@@ -512,8 +519,8 @@ impl World {
         };
         let mut lists: Vec<Option<Vec<u64>>> = vec![None; self.ledger.keys.len()];
         for node in &self.nodes {
-            for cell in &node.cells {
-                for (group, state) in cell.shard.inspect() {
+            for slot in &node.slots {
+                for (group, state) in slot.shard.inspect() {
                     if !group.is_leader() || state.table != table {
                         continue;
                     }
@@ -545,7 +552,7 @@ impl World {
             }
         }
         let lists: Option<Vec<Vec<u64>>> = lists.into_iter().collect();
-        let lists = lists.ok_or("a partition of the ledger has no leader in the end")?;
+        let lists = lists.ok_or("a partition of the ledger has no leader at the end of the run")?;
         serial::check(&self.ledger.history, &lists)
     }
 }

@@ -1,12 +1,23 @@
-//! The simulation: whole clusters of the real core on one thread, under a network, clocks, disks and crashes drawn from a seed.
+//! A deterministic simulator. It runs whole clusters of the real `kv-core` on one thread, with a
+//! network, clocks, disks and crashes that are derived from a seed.
 //!
 //! ```text
-//!   schedule ─ faults ─┐
-//!   workload ─ requests ┼─► world: a heap of events in true time ─► node: Shard::step ─► outputs ─► disk, network, clients
-//!   network, clock, disk ┘             │                                                   │
-//!                                  trace (replays byte for byte)        invariants at each step; checker at the end
+//! schedule ── faults ───┐
+//! workload ── requests ─┼─► event queue ─► Shard::step ─► outputs ─► disk, network, clients
+//! network, clock, disk ─┘        │              │                                      │
+//!                              trace        invariants                               checkers
 //! ```
-//! A run is a function of its seed. What it found is an [`Outcome`].
+//! A run is a function of its seed, and returns an [`Outcome`].
+//!
+//! - Event loop: [`World`], [`random`], [`trace`] and [`counts`].
+//! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
+//! - Faults: [`schedule`] plans them, and `faults` injects them.
+//! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
+//!   metadata reads.
+//! - Administration: `operator`, `permits`, `splits` and `topology`.
+//! - Checks: [`invariants`] during a run, and [`checker`] (linearizability of a [`history`]) and
+//!   [`serial`] (serializability) at its end.
+//! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
 
 mod backfill;
 mod barriers;
@@ -40,42 +51,45 @@ use std::panic::{UnwindSafe, catch_unwind};
 pub use counts::Counts;
 pub use world::World;
 
-/// True µs of a run.
+/// The length of a run, in simulated µs.
 pub const RUN_US: u64 = 60_000_000;
 
-/// What a run is made with.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     pub seed: u64,
-    /// Keep the text of the trace.
+    /// Whether to keep the text of the trace.
     pub with_text: bool,
 }
 
-/// What a run gave.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     pub seed: u64,
     pub counts: Counts,
-    /// Entries of indexes that were added to a live table, as found right at the end.
+    /// The number of verified entries, at the end of the run, in indexes that were added to a live
+    /// table.
     pub entries_built: u64,
-    /// Checksum and number of the trace's lines.
+    /// The checksum of the trace and its number of lines.
     pub digest: (u64, u64),
     pub text: Option<String>,
-    /// What was broken.
+    /// The first failure, if any.
     pub failure: Option<String>,
 }
 
-/// Runs one seed. A panic of the core counts as broken.
+/// Runs one seed. A panic counts as a failure.
 pub fn run(options: Options) -> Outcome {
     run_world(options, || World::new(options).run())
 }
 
-/// Runs one seed with gossip that calls nodes away at random, so that requests go astray at first.
+/// Runs one seed in which gossip suspects random nodes, so that first attempts go to the wrong
+/// replica.
 pub fn run_with_lying_gossip(options: Options) -> Outcome {
     run_world(options, || World::new(options).with_lying_gossip().run())
 }
 
-/// Runs one seed in which nothing goes wrong, and everything gets more copies while one partition is written to all the time.
+/// Runs one seed without faults that raises the replication factor under constant writes to one
+/// partition.
 pub fn run_with_growth(options: Options) -> Outcome {
     run_world(options, || World::growing(options).run())
 }
@@ -85,7 +99,8 @@ pub fn run_with_scale_out(options: Options) -> Outcome {
     run_world(options, || World::scaling_out(options).run())
 }
 
-/// Runs one seed in which, beside all else, global indexes come and go on a table that is written to.
+/// Runs one seed with the usual faults that also creates and deletes global indexes on a table that
+/// receives writes.
 pub fn run_with_backfill(options: Options) -> Outcome {
     run_world(options, || World::backfilling(options).run())
 }
@@ -97,11 +112,11 @@ pub fn run_with_contention(options: Options) -> Outcome {
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
     catch_unwind(run).unwrap_or_else(|panic| {
-        let words = panic
+        let message = panic
             .downcast_ref::<String>()
             .cloned()
             .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-        let failure = Some(format!("panic: {}", words.unwrap_or_default()));
+        let failure = Some(format!("panic: {}", message.unwrap_or_default()));
         Outcome {
             seed: options.seed,
             counts: Counts::default(),

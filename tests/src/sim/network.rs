@@ -1,24 +1,25 @@
-//! The network between nodes: delay, loss, duplication, reordering within the delays, and cuts of one direction.
+//! The network between nodes. It delays, drops, duplicates and reorders frames, and can cut a link
+//! in one direction.
 //!
-//! It carries the bytes that a real one would; what is lost is lost silently.
+//! It carries the same bytes as a real network, and drops frames silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Random;
 
-/// How the network behaves at present.
+/// The current loss, duplication and latency of the network.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
     pub loss_permille: u64,
     pub duplicates_permille: u64,
-    /// Frames that take up to `late_us` instead of `delay_us`.
+    /// The share of frames that take up to `late_us` instead of `delay_us`, per thousand.
     pub late_permille: u64,
     pub delay_us: u64,
     pub late_us: u64,
 }
 
 impl Weather {
-    pub const FAIR: Weather = Weather {
+    pub const NORMAL: Weather = Weather {
         loss_permille: 0,
         duplicates_permille: 0,
         late_permille: 2,
@@ -27,13 +28,13 @@ impl Weather {
     };
 }
 
-/// Links of all pairs.
+/// The links between all pairs of nodes.
 #[derive(Debug)]
 pub struct Network {
     pub weather: Weather,
-    /// (from, to) of the directions that are cut.
+    /// The links that are cut, as (from, to).
     cut: BTreeSet<(u64, u64)>,
-    /// Directions whose frames arrive only after a true moment.
+    /// The links that hold their frames back, and the simulated time at which they release them.
     held: BTreeMap<(u64, u64), u64>,
     pub lost: u64,
     pub duplicated: u64,
@@ -42,7 +43,7 @@ pub struct Network {
 impl Default for Network {
     fn default() -> Self {
         Network {
-            weather: Weather::FAIR,
+            weather: Weather::NORMAL,
             cut: BTreeSet::new(),
             held: BTreeMap::new(),
             lost: 0,
@@ -56,26 +57,27 @@ impl Network {
         self.cut.insert((from, to));
     }
 
-    pub fn mend(&mut self, from: u64, to: u64) {
+    pub fn restore(&mut self, from: u64, to: u64) {
         self.cut.remove(&(from, to));
     }
 
-    /// Frames of a direction wait until a true moment, as behind a full buffer.
+    /// Holds back the frames of a link until `until_us`, as a full buffer would.
     pub fn hold(&mut self, from: u64, to: u64, until_us: u64) {
         self.held.insert((from, to), until_us);
     }
 
-    pub fn mend_all(&mut self) {
+    pub fn restore_all(&mut self) {
         self.cut.clear();
         self.held.clear();
-        self.weather = Weather::FAIR;
+        self.weather = Weather::NORMAL;
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    /// After how many µs a frame arrives: not at all, once, or twice.
+    /// Returns the delays in µs after which a frame arrives: none if it is lost, and two if it is
+    /// duplicated.
     pub fn delays(
         &mut self,
         from: u64,
@@ -121,7 +123,7 @@ mod tests {
         network.cut(1, 2);
         assert_eq!(network.delays(1, 2, 0, &mut random), [None, None]);
         assert!(network.delays(2, 1, 0, &mut random)[0].is_some());
-        network.mend_all();
+        network.restore_all();
         assert!(network.delays(1, 2, 0, &mut random)[0].is_some());
         assert_eq!(network.lost, 1);
     }

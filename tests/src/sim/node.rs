@@ -1,4 +1,4 @@
-//! A node of the simulated cluster: shards of the real core over a simulated disk, with clocks of its own.
+//! A simulated node: real reactors with a simulated disk and clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -18,48 +18,52 @@ use super::disk::Disk;
 use super::random::Random;
 use super::schedule::Plan;
 
-/// Shards of a node.
-pub const SHARDS: u32 = 2;
+/// The number of reactors per node.
+pub const REACTORS: u32 = 2;
 /// Sizes of metadata pages, by node. They are small, so that snapshots and single revisions take
 /// several pages, and they differ, so that transfers resume on replicas with other page sizes.
 const META_PAGE_BYTES: [usize; 3] = [700, 1_500, 4_000];
-/// Bytes of a piece of a snapshot; small, so that a transfer has many.
-const PIECE_BYTES: usize = 3_000;
-/// A partition with so many requests a second may be too much for its node.
+/// The size of a snapshot chunk. It is small, so that a snapshot has many chunks.
+const CHUNK_BYTES: usize = 3_000;
+/// The requests per second from which a partition counts as hot.
 const HOT_REQUESTS: u32 = 4;
-/// So short that partitions move to even out what nodes hold between two faults.
+/// The steady period that rebalancing waits for. It is short enough to fit between two faults.
 const CALM_US: u64 = 1_500_000;
-/// So short that copies come again to a disk that was nearly full before a run ends, also after the longest pause.
+/// The time for which a node accepts no replicas after it was low on space. Even the longest
+/// backoff ends before the run does.
 const CROWDED_US: u64 = 600_000;
-/// Twice as long as a write of the feeder may be on its way, and short enough to see tombstones go.
+/// The lifetime of index tombstones. It is twice the maximum flight time of an index write, and
+/// short enough for tombstone GC to occur in a run.
 const TOMBSTONE_MS: u64 = 8_000;
-/// Streams show hardly more than a client looks back for, so that their logs are cut in a run.
+/// The retention of streams. It barely exceeds how far back a client reads, so that change logs are
+/// truncated in a run.
 const STREAM_MS: u64 = 5_000;
-/// Items that have expired are looked for often.
+/// The interval between TTL scans.
 const EXPIRE_US: u64 = 100_000;
-/// Long enough for a fault to fall into each.
+/// The phases of a vector index build. Each is long enough for a fault to occur in it.
 const VECTOR_PHASES: IndexPhases = IndexPhases {
     allocation_us: 200_000,
     filling_us: 400_000,
 };
 
-/// Whether a node runs.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
     Off,
     Running,
-    /// Stopped by a signal, or its machine is busy elsewhere: nothing happens in it, and its clocks go on.
+    /// The process is stopped by a signal or starved of CPU. It does nothing, but its clocks keep
+    /// running.
     Suspended,
-    /// Its identity is retired or lost: it never comes back.
+    /// The node's identity is retired or lost, so it never restarts.
     Gone,
 }
 
-/// One shard and what waits for it.
+/// A reactor with its pending inputs and outputs.
 #[derive(Debug)]
-pub struct Cell {
+pub struct ReactorSlot {
     pub shard: Shard,
     pub inbox: Vec<Input>,
-    /// What the last step asked for and is not done; it takes no other step before that.
+    /// The outputs of the last step that have not been executed. The next step waits for them.
     pub outputs: VecDeque<Output>,
     pub wake_at: Option<u64>,
     last_tick: u64,
@@ -69,39 +73,39 @@ pub struct Cell {
 struct Transfer {
     snapshot: Box<dyn Snapshot>,
     ranges: Vec<KeyRange>,
-    /// Range and key behind the last piece.
+    /// The index of the range and the key at which the next chunk starts.
     at: (usize, Bytes),
 }
 
-/// A node.
+/// A simulated node.
 pub struct Node {
     pub id: u64,
     pub disk: Disk,
     pub clock: Clock,
     pub process: Process,
-    /// Grows with each start and each end: what was meant for another life is dropped.
-    pub life: u64,
-    pub cells: Vec<Cell>,
-    /// As the front ends have it.
+    /// Increases at each start and crash. Events for another generation are dropped.
+    pub generation: u64,
+    pub slots: Vec<ReactorSlot>,
+    /// The metadata view that the front ends use.
     pub view: Arc<View>,
     transfers: BTreeMap<u64, Transfer>,
-    /// Outputs until it crashes between two of them.
+    /// The number of outputs after which the node crashes in the middle of a step.
     pub crash_after: Option<u64>,
-    /// It hands over all that it leads, and is to end.
-    pub is_ending: bool,
-    /// A bit of its log was flipped: its next start must refuse.
+    /// Whether the node is transferring its leaders in order to shut down.
+    pub is_stopping: bool,
+    /// Whether a bit of the log was flipped. If so, the next start must fail.
     pub flipped: bool,
     pub flush_log_bytes: usize,
     pub requests_max: usize,
     fill_bytes: u64,
-    /// How long a shard waits for a CPU whenever it wakes up, in microseconds.
+    /// How long a reactor waits for a CPU whenever it wakes up, in microseconds.
     pub cpu_wait_us: u64,
 }
 
-/// Why a node did not start.
+/// The reason why a node failed to start.
 #[derive(Debug)]
-pub enum Refused {
-    /// The log is not what was written.
+pub enum StartError {
+    /// The Raft log is corrupt.
     Corrupt(String),
     Core(RecoverError),
 }
@@ -113,12 +117,12 @@ impl Node {
             disk: Disk::default(),
             clock,
             process: Process::Off,
-            life: 0,
-            cells: Vec::new(),
+            generation: 0,
+            slots: Vec::new(),
             view: Arc::default(),
             transfers: BTreeMap::new(),
             crash_after: None,
-            is_ending: false,
+            is_stopping: false,
             flipped: false,
             flush_log_bytes: plan.flush_log_bytes,
             requests_max: plan.requests_max,
@@ -131,32 +135,33 @@ impl Node {
         self.process == Process::Running
     }
 
-    /// Starts the process on what the disk has, told of some nodes to ask first; returns the logs that were found.
+    /// Starts the process from its disk, with `seeds` as the nodes to contact first. Returns the
+    /// recovered logs.
     pub fn start(
         &mut self,
         seeds: RangeInclusive<u64>,
         at_us: u64,
         random: &mut Random,
-    ) -> Result<Vec<RecoveredLog>, Refused> {
+    ) -> Result<Vec<RecoveredLog>, StartError> {
         let logs = self
             .disk
             .log
             .recover()
-            .map_err(|error| Refused::Corrupt(error.to_string()))?;
+            .map_err(|error| StartError::Corrupt(error.to_string()))?;
         self.disk.begin_start(random);
-        self.life += 1;
-        self.is_ending = false;
+        self.generation += 1;
+        self.is_stopping = false;
         self.process = Process::Running;
         self.view = Arc::default();
         let now = self.clock.now(at_us);
-        let territory = Territory::recovered(&self.disk.store, &logs).map_err(Refused::Core)?;
+        let territory = Territory::recovered(&self.disk.store, &logs).map_err(StartError::Core)?;
         let territory = Arc::new(territory);
         let allowance = Arc::new(Allowance::default());
-        for shard in 0..SHARDS {
+        for shard in 0..REACTORS {
             let config = Config {
                 node: NodeId(self.id),
                 shard,
-                shards: SHARDS,
+                shards: REACTORS,
                 seed: random.next_u64(),
                 incarnation: self.disk.incarnation,
                 nonce: self.disk.nonce,
@@ -179,8 +184,8 @@ impl Node {
                 allowance: allowance.clone(),
             };
             let shard =
-                Shard::start(config, &self.disk.store, &logs, now).map_err(Refused::Core)?;
-            self.cells.push(Cell {
+                Shard::start(config, &self.disk.store, &logs, now).map_err(StartError::Core)?;
+            self.slots.push(ReactorSlot {
                 shard,
                 inbox: Vec::new(),
                 outputs: VecDeque::new(),
@@ -191,24 +196,25 @@ impl Node {
         Ok(logs)
     }
 
-    /// The process is gone, and what its disk had not synced.
+    /// Kills the process and discards unsynced data.
     pub fn crash(&mut self, random: &mut Random) {
-        self.life += 1;
+        self.generation += 1;
         self.process = Process::Off;
-        self.cells.clear();
+        self.slots.clear();
         self.transfers.clear();
         self.crash_after = None;
         self.view = Arc::default();
         self.disk.crash(random);
     }
 
-    /// What the shard is to be stepped with; a tick is among it if one is due. Ticks that were missed are not made up for.
+    /// Takes the inputs for a reactor's next step, including a tick if one is due. Missed ticks are
+    /// skipped.
     pub fn take_inputs(&mut self, shard: u32, at_us: u64) -> Vec<Input> {
         let mono_us = self.clock.mono_us(at_us);
-        let cell = &mut self.cells[shard as usize];
-        let mut inputs = std::mem::take(&mut cell.inbox);
-        if mono_us >= cell.last_tick + TICK_US {
-            cell.last_tick = mono_us;
+        let slot = &mut self.slots[shard as usize];
+        let mut inputs = std::mem::take(&mut slot.inbox);
+        if mono_us >= slot.last_tick + TICK_US {
+            slot.last_tick = mono_us;
             inputs.push(Input::Tick);
         }
         inputs
@@ -241,7 +247,7 @@ impl Node {
         self.transfers.remove(&transfer);
     }
 
-    /// The next piece of an open snapshot.
+    /// Reads the next chunk of an open snapshot.
     pub fn read_snapshot(
         &mut self,
         transfer: u64,
@@ -250,7 +256,7 @@ impl Node {
         let Some(open) = self.transfers.get_mut(&transfer) else {
             return Ok(None);
         };
-        let max_bytes = max_bytes.min(PIECE_BYTES);
+        let max_bytes = max_bytes.min(CHUNK_BYTES);
         let mut pairs: Vec<(Keyspace, Bytes, Bytes)> = Vec::new();
         let mut bytes = 0;
         let mut full = false;
@@ -270,7 +276,7 @@ impl Node {
                 !full
             })?;
             open.at = match pairs.last() {
-                // The least key behind the last one.
+                // Continue at the smallest key after the last one.
                 Some((_, key, _)) if full => (open.at.0, [key, &[0][..]].concat().into()),
                 _ => (open.at.0 + 1, Bytes::new()),
             };

@@ -1,11 +1,14 @@
-//! An operator of few lines: it keeps as many nodes as it is told, and as many copies, in the way of `operator/src/plan/life.rs`.
+//! A minimal operator. It maintains the desired number of nodes and replication factor, in the same
+//! way as `operator/src/plan/life.rs`.
 //!
 //! ```text
-//! come: ReserveNode ─► DescribeNode ─► its process starts and registers ─► ChangeRing gives it tokens: of one that is lost, or new ones
-//! go:   Drain, or Lose ─► ChangeRing takes its tokens ─► no group has a replica there ─► Remove ─► its process ends
+//! join:         ReserveNode ─► DescribeNode ─► the process starts and registers
+//!               ─► ChangeRing assigns new tokens or those of a lost node
+//! decommission: Drain or Lose ─► ChangeRing removes its tokens ─► its replicas move away
+//!               ─► Remove ─► the process stops
 //! ```
-//! Each look takes one step, by what some node says of the metadata at that moment alone. So a step that failed is taken again, and an order
-//! that comes half-way turns round what is there.
+//! Each reconcile takes one step, based only on one node's current view of the metadata. A failed
+//! step is therefore retried, and a new request reverses an operation that is in progress.
 
 use std::collections::BTreeSet;
 
@@ -21,36 +24,37 @@ use super::clock::Clock;
 use super::invariants::permits::Permit;
 use super::node::{self, Process};
 use super::random::Random;
-use super::schedule::{FAULTS_END_US, Fault, Order, Plan};
-use super::world::{What, World};
+use super::schedule::{FAULTS_END_US, Fault, OperatorRequest, Plan};
+use super::world::{Event, World};
 
 const SECOND: u64 = 1_000_000;
-/// When it first looks: the cluster is founded by then.
+/// The time of the first reconcile. The cluster has bootstrapped by then.
 pub const BEGINS_US: u64 = 4 * SECOND;
-/// From then on it lets things be, so that moves can end.
-const RESTS_US: u64 = FAULTS_END_US + 5 * SECOND;
+/// The time after which the operator makes no changes, so that moves can finish.
+const STOPS_US: u64 = FAULTS_END_US + 5 * SECOND;
 const TOKENS: usize = 32;
 
 #[derive(Debug)]
 pub struct Operator {
     random: Random,
-    /// Most runs have none.
-    pub is_there: bool,
-    /// Nodes and copies that are wanted.
+    /// Whether the run has an operator. Most runs do not.
+    pub is_enabled: bool,
+    /// The desired number of nodes.
     nodes: usize,
-    copies: u32,
-    /// Copies that partitions were last seen to have.
-    held: u32,
-    /// The newest metadata that it went by; what is older is over.
+    /// The desired replication factor.
+    replicas: u32,
+    /// The replication factor that partitions were last observed to have.
+    observed_replicas: u32,
+    /// The latest metadata revision that the operator has used. It ignores older views.
     revision: u64,
-    /// Decides who goes.
+    /// Randomizes which node is decommissioned.
     salt: u64,
-    /// Nodes that came later and have held data.
-    bore: BTreeSet<u64>,
-    /// Nodes that it has asked to remove.
-    dismissed: BTreeSet<u64>,
-    /// Nodes whose removal it has seen.
-    buried: BTreeSet<u64>,
+    /// The nodes that joined later and have held replicas.
+    held_replicas: BTreeSet<u64>,
+    /// The nodes whose removal the operator has requested.
+    removal_requested: BTreeSet<u64>,
+    /// The nodes whose removal the operator has observed.
+    removed: BTreeSet<u64>,
 }
 
 impl Operator {
@@ -58,28 +62,28 @@ impl Operator {
         let salt = random.next_u64();
         Operator {
             random,
-            is_there: !plan.orders.is_empty(),
+            is_enabled: !plan.operator_requests.is_empty(),
             nodes: plan.nodes as usize,
-            copies: REPLICAS as u32,
-            held: REPLICAS as u32,
+            replicas: REPLICAS as u32,
+            observed_replicas: REPLICAS as u32,
             revision: 0,
             salt,
-            bore: BTreeSet::new(),
-            dismissed: BTreeSet::new(),
-            buried: BTreeSet::new(),
+            held_replicas: BTreeSet::new(),
+            removal_requested: BTreeSet::new(),
+            removed: BTreeSet::new(),
         }
     }
 
-    pub fn obey(&mut self, order: Order) {
-        match order {
-            Order::Nodes(nodes) => self.nodes = nodes as usize,
-            Order::Copies(copies) => self.copies = copies,
+    pub fn set_desired(&mut self, request: OperatorRequest) {
+        match request {
+            OperatorRequest::Nodes(nodes) => self.nodes = nodes as usize,
+            OperatorRequest::Replicas(replicas) => self.replicas = replicas,
         }
     }
 
-    /// Whether a node may be told that it was removed.
-    pub fn has_dismissed(&self, node: u64) -> bool {
-        self.dismissed.contains(&node)
+    /// Returns whether the operator has requested the removal of `node`.
+    pub fn has_requested_removal(&self, node: u64) -> bool {
+        self.removal_requested.contains(&node)
     }
 
     fn tokens(&mut self) -> Vec<Bytes> {
@@ -91,10 +95,10 @@ impl Operator {
         (0..TOKENS).map(|_| token()).collect()
     }
 
-    /// Who goes where there are too many: rather one that bears no data yet. Nobody does while another is away, or while one that came
-    /// bears no data.
-    fn who_goes(&self, state: &MetaState, staying: &[&Node]) -> Option<u64> {
-        let may_go = |node: &Node| {
+    /// Picks the node to decommission, and prefers one without tokens. A node is eligible only if
+    /// all others are up. A node with tokens also waits until all others have tokens.
+    fn pick_node_to_remove(&self, state: &MetaState, staying: &[&Node]) -> Option<u64> {
+        let is_removable = |node: &Node| {
             let mut others = staying.iter().filter(|other| other.id != node.id);
             let is_settled = others.all(|other| {
                 other.state() == NodeState::Up
@@ -102,48 +106,49 @@ impl Operator {
             });
             is_settled && state.may_lose(node)
         };
-        let fit = staying.iter().filter(|node| may_go(node));
+        let eligible = staying.iter().filter(|node| is_removable(node));
         let order = |id: u64| Random::new(self.salt ^ id).next_u64();
-        fit.min_by_key(|node| (!node.tokens.is_empty(), order(node.id)))
+        eligible
+            .min_by_key(|node| (!node.tokens.is_empty(), order(node.id)))
             .map(|node| node.id)
     }
 }
 
 impl World {
-    /// Looks at the cluster, and comes again.
-    pub(super) fn tend_cluster(&mut self) {
+    /// Reconciles the cluster, and schedules the next reconcile.
+    pub(super) fn reconcile(&mut self) {
         let next = self.at_us + self.operator.random.between(SECOND / 4, SECOND);
-        self.push(next, What::Operator);
-        // The schedule starts only those again that it knows of.
+        self.push(next, Event::Operator);
+        // The fault schedule restarts only the initial nodes.
         for id in self.plan.nodes + 1..=self.nodes.len() as u64 {
             self.start(id);
         }
-        let asked = 1 + self.operator.random.below(self.nodes.len() as u64);
-        let view = self.node(asked).view.clone();
-        if !self.node(asked).is_running()
+        let contact = 1 + self.operator.random.below(self.nodes.len() as u64);
+        let view = self.node(contact).view.clone();
+        if !self.node(contact).is_running()
             || !view.state.is_known()
             || view.revision() < self.operator.revision
         {
             return;
         }
         self.operator.revision = view.revision();
-        self.keep_processes(&view.state);
+        self.reconcile_processes(&view.state);
         self.count_topology(&view.state);
-        self.trouble_newcomers();
-        if self.at_us > RESTS_US || !self.node(asked).is_running() {
+        self.inject_faults_into_new_nodes();
+        if self.at_us > STOPS_US || !self.node(contact).is_running() {
             return;
         }
         let Some(change) = self.next_change(&view.state) else {
             return;
         };
-        self.trace.note(self.at_us, &[90, asked], || {
-            format!("the operator asks node {asked}: {change:?}")
+        self.trace.note(self.at_us, &[90, contact], || {
+            format!("the operator asks node {contact}: {change:?}")
         });
-        self.ask_meta(asked, 0, change);
+        self.send_meta_request(contact, 0, change);
     }
 
-    /// A node that is described gets a machine, and one that was removed ends.
-    fn keep_processes(&mut self, state: &MetaState) {
+    /// Starts a process for a newly described node, and stops the processes of removed nodes.
+    fn reconcile_processes(&mut self, state: &MetaState) {
         let next = self.nodes.len() as u64 + 1;
         let node = state.nodes.get(&next);
         if node.is_some_and(|node| !node.zone.is_empty()) {
@@ -156,17 +161,18 @@ impl World {
         }
         let nodes = state.nodes.values();
         for node in nodes.filter(|node| node.state() == NodeState::Removed) {
-            self.bury(node);
+            self.on_node_removed(node);
         }
     }
 
-    fn bury(&mut self, node: &Node) {
-        if !self.operator.buried.insert(node.id) {
+    fn on_node_removed(&mut self, node: &Node) {
+        if !self.operator.removed.insert(node.id) {
             return;
         }
         self.retire(node.id);
-        let has_borne = node.id <= self.plan.nodes || self.operator.bore.contains(&node.id);
-        let count = match (node.lost, has_borne) {
+        let had_replicas =
+            node.id <= self.plan.nodes || self.operator.held_replicas.contains(&node.id);
+        let count = match (node.lost, had_replicas) {
             (true, _) => &mut self.counts.replaced,
             (false, true) => &mut self.counts.removed,
             (false, false) => &mut self.counts.joins_undone,
@@ -174,20 +180,21 @@ impl World {
         *count += 1;
     }
 
-    /// A process ends for good, as one that was told of its removal does.
+    /// Stops a process permanently, as a node does when it learns of its removal.
     pub(super) fn retire(&mut self, id: u64) {
         self.lose_disk(id);
-        self.void_permit(id);
+        self.release_restart_lock(id);
     }
 
-    /// Nobody waits for a node that is removed to start again.
-    fn void_permit(&mut self, node: u64) {
+    /// Releases the restart lock of a removed node, which will never restart.
+    fn release_restart_lock(&mut self, node: u64) {
         let incarnation = self.node(node).disk.incarnation;
         let permit = Permit { node, incarnation };
-        self.invariants.permits.on_returned(permit);
+        self.invariants.permits.on_released(permit);
     }
 
-    /// Counts newcomers that hold data, and changes of the number of copies that partitions have followed.
+    /// Counts the new nodes that hold replicas, and the changes of the replication factor that
+    /// partitions have applied.
     fn count_topology(&mut self, state: &MetaState) {
         let wanted = state.cluster.replication_factor;
         for group in state.groups.values().filter(|group| group.table > 0) {
@@ -195,18 +202,19 @@ impl World {
             let voters = members.filter(|member| member.role() == Role::Voter);
             let voters: Vec<u64> = voters.map(|member| member.node).collect();
             for node in voters.iter().filter(|node| **node > self.plan.nodes) {
-                self.counts.joined += u64::from(self.operator.bore.insert(*node));
+                self.counts.joined += u64::from(self.operator.held_replicas.insert(*node));
             }
-            if voters.len() == wanted as usize && self.operator.held != wanted {
-                self.operator.held = wanted;
-                self.counts.refactored += 1;
-                self.counts.left_alone += u64::from(wanted == 1);
+            if voters.len() == wanted as usize && self.operator.observed_replicas != wanted {
+                self.operator.observed_replicas = wanted;
+                self.counts.replication_factor_changes += 1;
+                self.counts.reductions_to_one_replica += u64::from(wanted == 1);
             }
         }
     }
 
-    /// The faults of the schedule know nothing of nodes that come later.
-    fn trouble_newcomers(&mut self) {
+    /// Injects faults into nodes that joined later, because the fault schedule covers only the
+    /// initial nodes.
+    fn inject_faults_into_new_nodes(&mut self) {
         let first = self.plan.nodes + 1;
         let random = &mut self.operator.random;
         if self.nodes.len() as u64 + 1 == first || !random.chance(150) {
@@ -214,18 +222,18 @@ impl World {
         }
         let node = random.between(first, self.nodes.len() as u64 + 1);
         let end = self.at_us + random.between(SECOND / 10, 3 * SECOND);
-        let (fault, remedy) = match random.below(4) {
+        let (fault, recovery) = match random.below(4) {
             0 => (Fault::Crash { node }, Fault::Start { node }),
             1 => (Fault::Isolate { node }, Fault::Join { node }),
             2 => (Fault::Suspend { node }, Fault::Resume { node }),
             _ => (Fault::SlowDisk { node }, Fault::UsualDisk { node }),
         };
-        self.push(self.at_us, What::Fault(fault));
-        self.push(end, What::Fault(remedy));
+        self.push(self.at_us, Event::Fault(fault));
+        self.push(end, Event::Fault(recovery));
     }
 
-    /// A node, or now and then one that came later, for a client to ask.
-    pub(super) fn or_newcomer(&mut self, node: u64) -> u64 {
+    /// Returns the node for a client to contact: `node`, or occasionally one that joined later.
+    pub(super) fn or_new_node(&mut self, node: u64) -> u64 {
         let (first, end) = (self.plan.nodes + 1, self.nodes.len() as u64 + 1);
         match first < end && self.operator.random.chance(300) {
             true => self.operator.random.between(first, end),
@@ -233,7 +241,7 @@ impl World {
         }
     }
 
-    /// The next step towards what is wanted.
+    /// Returns the next step toward the desired state.
     fn next_change(&mut self, state: &MetaState) -> Option<Change> {
         let last = self.nodes.len() as u64;
         let gone = self.nodes.iter().filter(|n| n.process == Process::Gone);
@@ -242,35 +250,36 @@ impl World {
         let members = members.filter(|n| n.state() != NodeState::Removed && n.id <= last);
         let (staying, leaving): (Vec<&Node>, Vec<&Node>) =
             members.partition(|n| n.state() != NodeState::Draining && !gone.contains(&n.id));
-        let (nodes, copies) = (self.operator.nodes, self.operator.copies);
+        let (nodes, replicas) = (self.operator.nodes, self.operator.replicas);
         if staying.len() < nodes {
-            let back = leaving.iter().find(|n| !n.lost && !gone.contains(&n.id));
-            let Some(back) = back else {
-                return Some(self.invite(state, &staying));
+            let reusable = leaving.iter().find(|n| !n.lost && !gone.contains(&n.id));
+            let Some(reusable) = reusable else {
+                return Some(self.add_node(state, &staying));
             };
             self.counts.drains_undone += 1;
-            return Some(self.event(back.id, NodeEvent::UndoDrain));
+            return Some(self.event(reusable.id, NodeEvent::UndoDrain));
         }
-        if state.cluster.replication_factor != copies && staying.len() >= copies as usize {
+        if state.cluster.replication_factor != replicas && staying.len() >= replicas as usize {
             return Some(Change::Configure(Configure {
-                replication_factor: copies,
+                replication_factor: replicas,
                 settings: state.cluster.settings.clone(),
             }));
         }
         if staying.len() > nodes && leaving.is_empty() {
-            let node = self.operator.who_goes(state, &staying)?;
+            let node = self.operator.pick_node_to_remove(state, &staying)?;
             self.counts.drains += 1;
             return Some(self.event(node, NodeEvent::Drain));
         }
         let is_ready = |n: &&&Node| n.state() == NodeState::Up && n.tokens.is_empty();
-        if let Some(heir) = staying.iter().find(is_ready) {
-            return Some(self.give_tokens(state, heir, &leaving));
+        if let Some(new_node) = staying.iter().find(is_ready) {
+            return Some(self.assign_tokens(state, new_node, &leaving));
         }
-        self.see_off(state, &leaving, &gone)
+        self.decommission(state, &leaving, &gone)
     }
 
-    /// Gets a node more: an id first, then its place, in the zone that has the fewest.
-    fn invite(&self, state: &MetaState, staying: &[&Node]) -> Change {
+    /// Adds a node. The first call reserves an ID, and the next places the node in the zone with
+    /// the fewest nodes.
+    fn add_node(&self, state: &MetaState, staying: &[&Node]) -> Change {
         let id = self.nodes.len() as u64 + 1;
         let name = format!("node-{id}");
         if !state.nodes.contains_key(&id) {
@@ -287,20 +296,21 @@ impl World {
         })
     }
 
-    /// Tokens of a node that leaves the same zone, if there is one.
-    fn give_tokens(&mut self, state: &MetaState, heir: &Node, leaving: &[&Node]) -> Change {
+    /// Assigns tokens to a new node. It takes over those of a leaving node in its zone, if there is
+    /// one.
+    fn assign_tokens(&mut self, state: &MetaState, new_node: &Node, leaving: &[&Node]) -> Change {
         let mut leaving = leaving.iter();
-        let old = leaving.find(|old| old.zone == heir.zone && !old.tokens.is_empty());
+        let old = leaving.find(|old| old.zone == new_node.zone && !old.tokens.is_empty());
         let given = match old {
             Some(old) => old.tokens.clone(),
             None => self.operator.tokens(),
         };
         let taken = old.map(|old| (old.id, Vec::new()));
-        change_ring(state, taken.into_iter().chain([(heir.id, given)]))
+        change_ring(state, taken.into_iter().chain([(new_node.id, given)]))
     }
 
-    /// Gives up who is lost, and removes who is empty.
-    fn see_off(
+    /// Marks lost nodes as failed, and removes drained nodes.
+    fn decommission(
         &mut self,
         state: &MetaState,
         leaving: &[&Node],
@@ -319,15 +329,16 @@ impl World {
         if replicas.any(|replica| replica.node == node.id) || !self.is_informed() {
             return None;
         }
-        self.operator.dismissed.insert(node.id);
-        self.void_permit(node.id);
+        self.operator.removal_requested.insert(node.id);
+        self.release_restart_lock(node.id);
         Some(self.event(node.id, NodeEvent::Remove))
     }
 
-    /// Whether the leader of the metadata has heard of all groups; before that its records may say less than there is.
+    /// Returns whether the metadata leader has received reports from all groups. Until then, its
+    /// records may omit replicas.
     fn is_informed(&self) -> bool {
-        let cells = self.nodes.iter().flat_map(|node| &node.cells);
-        let mut governed = cells.filter_map(|cell| cell.shard.governed());
+        let slots = self.nodes.iter().flat_map(|node| &node.slots);
+        let mut governed = slots.filter_map(|slot| slot.shard.governed());
         governed.any(|governed| governed.health.is_informed)
     }
 

@@ -1,6 +1,7 @@
-//! The one source of randomness of a run.
+//! The only source of randomness in a run.
 
-/// SplitMix64 (Steele, Lea, Flood 2014): tiny, fast, and its stream is fixed for ever by its seed.
+/// SplitMix64 (Steele, Lea and Flood, 2014). It is small and fast, and a seed always gives the same
+/// sequence.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -17,17 +18,17 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// In `0..n`; 0 for an `n` of 0.
+    /// Returns a number in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(n)) >> 64) as u64
     }
 
-    /// In `low..high`.
+    /// Returns a number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// True in `permille` of a thousand cases.
+    /// Returns true with a probability of `permille` / 1000.
     pub fn chance(&mut self, permille: u64) -> bool {
         self.below(1000) < permille
     }
@@ -36,7 +37,7 @@ impl Random {
         from.get(self.below(from.len() as u64) as usize)
     }
 
-    /// A generator of its own, so that what one part draws does not move another's draws.
+    /// Returns an independent generator, so that one component's draws do not affect another's.
     pub fn fork(&mut self) -> Random {
         Random::new(self.next_u64())
     }

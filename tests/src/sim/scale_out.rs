@@ -6,7 +6,7 @@ use kv_core::meta::records::NodeState;
 use kv_core::moves::plan;
 
 use super::invariants::Result;
-use super::schedule::{Fault, Order, Plan, Scenario};
+use super::schedule::{Fault, OperatorRequest, Plan, Scenario};
 use super::world::World;
 
 const SECOND: u64 = 1_000_000;
@@ -25,7 +25,7 @@ pub fn plan() -> Plan {
         ahead_ms: 0,
         drift_ppm: vec![0; NODES_BEFORE as usize],
         faults: vec![(0, Fault::Heal)],
-        orders: vec![(10 * SECOND, Order::Nodes(NODES_AFTER))],
+        operator_requests: vec![(10 * SECOND, OperatorRequest::Nodes(NODES_AFTER))],
     }
 }
 
@@ -43,7 +43,7 @@ impl World {
         }
         let mut running = self.nodes.iter().filter(|node| node.is_running());
         let Some((view, governed)) = running.find_map(|node| {
-            let governed = node.cells.iter().find_map(|cell| cell.shard.governed())?;
+            let governed = node.slots.iter().find_map(|slot| slot.shard.governed())?;
             Some((node.view.clone(), governed))
         }) else {
             return;

@@ -1,28 +1,31 @@
-//! What goes wrong and when: a plan drawn from the seed before the run begins.
+//! The fault schedule, which is generated from the seed before the run begins.
 //!
-//! Faults have an end of their own. When the plan ends everything is healed, and the cluster must make progress again. At most one
-//! node is lost for good, so that every group keeps a majority.
+//! Each fault has its own end. At the end of the schedule, all faults are healed and the cluster
+//! must make progress again. At most one node is lost permanently, so that every group keeps a
+//! majority.
 
 use super::network::Weather;
 use super::random::Random;
 
-/// True µs at which everything heals.
+/// The simulated time at which all faults are healed, in µs.
 pub const FAULTS_END_US: u64 = 44_000_000;
 const SECOND: u64 = 1_000_000;
-/// A wall clock that is off by so much makes deadlines that no partition takes, ms.
-const FAR_MS: i64 = 200_000;
-/// The cluster has more than its first node by then.
-const FOUNDED_US: u64 = 2 * SECOND;
-/// What nodes are waited for where they are given up at all, ms: longer than those are away that come back.
+/// A wall clock error so large that every partition rejects the resulting deadlines, in ms.
+const LARGE_SKEW_MS: i64 = 200_000;
+/// The time by which other nodes have joined the first one.
+const BOOTSTRAPPED_US: u64 = 2 * SECOND;
+/// The downtime after which a node is marked failed, in runs that enable this, in ms. Temporary
+/// outages are shorter.
 const REPAIR_AFTER_MS: u64 = 10_000;
 
-/// Something that goes wrong, or right again. A `pick` chooses among what there is at that moment.
+/// A fault, or the end of one. A `pick` is a random number that selects the target when the fault
+/// is injected.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
     Crash {
         node: u64,
     },
-    /// Between two outputs of one step, after so many more of them.
+    /// Crashes the node in the middle of a step, after `outputs` more outputs.
     CrashBetween {
         node: u64,
         outputs: u64,
@@ -31,15 +34,17 @@ pub enum Fault {
     Start {
         node: u64,
     },
-    /// The node's disk is gone, or a bit of its log flips; either way it never comes back.
+    /// The node loses its disk and never returns.
     LoseDisk {
         node: u64,
     },
+    /// A bit of the node's Raft log flips, and the node never returns.
     FlipBit {
         node: u64,
         choice: u64,
     },
-    /// A block of the engine is not as it was written: the node goes on until it reads that, and then never comes back.
+    /// A block of the engine becomes corrupt. The node runs until it reads the block, and then
+    /// never returns.
     SpoilBlock {
         node: u64,
         choice: u64,
@@ -79,13 +84,16 @@ pub enum Fault {
     UsualDisk {
         node: u64,
     },
-    /// Nearly full: writes are refused; or full: so are entries from leaders, and whatever is to be written waits for space.
+    /// The disk is low on space, so the node rejects client writes.
     NearlyFull {
         node: u64,
     },
+    /// The disk is full. The node also rejects entries from leaders, and all disk writes wait for
+    /// space.
     Full {
         node: u64,
     },
+    /// The disk has free space again.
     Roomy {
         node: u64,
     },
@@ -95,7 +103,8 @@ pub enum Fault {
     HandOver {
         node: u64,
     },
-    /// Gossip tells a node that others are away, whether they are or not: bit n stands for node n.
+    /// Gossip tells a node that others are down, whether or not that is true. Bit n of `suspects`
+    /// stands for node n.
     Gossip {
         node: u64,
         suspects: u64,
@@ -103,7 +112,8 @@ pub enum Fault {
     Transfer {
         pick: u64,
     },
-    /// A transfer whose last word arrives late, when it was given up already and the leader is cut off.
+    /// A leader transfer whose final message arrives after the transfer was aborted, while the
+    /// leader is cut off.
     LateTransfer {
         pick: u64,
         late_us: u64,
@@ -117,24 +127,25 @@ pub enum Fault {
         pick: u64,
         for_us: u64,
     },
-    /// A follower that keeps the leader's lease alive starts anew, while another has not heard the leader for a while. In a partition
-    /// that saw no writes meanwhile that one may be elected.
+    /// A follower that keeps the leader's lease alive restarts, while another has not heard from
+    /// the leader for a while. If the partition had no writes in that time, the second follower can
+    /// be elected.
     ForgetfulFollower {
         pick: u64,
         deaf_us: u64,
         for_us: u64,
     },
-    /// A leader whose disk hardly syncs any more is asked to split its partition.
+    /// Splits a partition while its leader's disk is stalled.
     StuckSplit {
         pick: u64,
         for_us: u64,
     },
-    /// So is one whose answers don't reach some node.
+    /// Splits a partition while its leader's responses do not reach one node.
     MuteSplit {
         pick: u64,
         for_us: u64,
     },
-    /// Or one of whose followers a node is away.
+    /// Splits a partition while one of its followers is unavailable.
     AbsentSplit {
         pick: u64,
         for_us: u64,
@@ -142,55 +153,57 @@ pub enum Fault {
     Heal,
 }
 
-/// What the operator of a run is told to have from then on.
+/// A change of the simulated operator's desired state.
 #[derive(Clone, Copy, Debug)]
-pub enum Order {
+pub enum OperatorRequest {
+    /// The number of nodes.
     Nodes(u64),
-    /// Of each partition.
-    Copies(u32),
+    /// The replication factor.
+    Replicas(u32),
 }
 
-/// What a run stresses.
+/// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     Mixed,
-    /// Leaders are cut off, stopped, transferred; clocks drift.
+    /// Leaders are isolated, suspended and transferred, and clocks drift.
     Leaders,
-    /// Small logs and long absences.
+    /// Small logs and long outages, which force snapshots.
     Snapshots,
     /// Crashes and slow disks.
     Crashes,
-    /// Nothing, but that copies are made of what is written to all the time ([`super::growth`]).
+    /// No faults, but replicas are added under constant writes (`growth`).
     Growth,
-    /// No faults, but clients compete with background work ([`super::contention`]).
+    /// No faults, but clients compete with background work (`contention`).
     Contention,
-    /// Three nodes become six ([`super::scale_out`]).
+    /// Three nodes become six (`scale_out`).
     ScaleOut,
 }
 
-/// A run's plan.
+/// The configuration and fault schedule of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub nodes: u64,
     pub scenario: Scenario,
     pub flush_log_bytes: usize,
-    /// Recent requests that a partition remembers at most; 0: more than there are.
+    /// The capacity of a partition's dedup table. 0 selects a capacity that a run never reaches.
     pub requests_max: usize,
-    /// Bytes of items that a new index is filled with at a time; 0: more than there are.
+    /// The size of a backfill page, in bytes. 0 selects a size that holds all items.
     pub fill_bytes: u64,
-    /// The guaranteed share of background work; 0: the default.
+    /// The guaranteed share of background work. 0 selects the default.
     pub background_share_percent: u32,
-    /// Who is down for so long is given up without an operator, ms; 0: nobody is in so short a time.
+    /// The downtime after which the metadata leader marks a node failed, in ms. 0 selects a time
+    /// that is longer than a run.
     pub repair_after_ms: u64,
-    /// All wall clocks are so far ahead at first.
+    /// The initial offset of all wall clocks, in ms.
     pub ahead_ms: i64,
     pub drift_ppm: Vec<i64>,
     pub faults: Vec<(u64, Fault)>,
-    /// Empty: there is no operator.
-    pub orders: Vec<(u64, Order)>,
+    /// The requests to the operator, with their times. If there are none, the run has no operator.
+    pub operator_requests: Vec<(u64, OperatorRequest)>,
 }
 
-/// Draws a plan.
+/// Generates the plan for a seed.
 pub fn plan(seed: u64, random: &mut Random) -> Plan {
     let nodes = if seed % 3 == 2 { 5 } else { 3 };
     let scenario = [
@@ -211,46 +224,47 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         false => random.below(200) as i64 - 100,
     };
     let drift_ppm = (0..nodes).map(|_| drift(random)).collect();
-    let mut drawing = Drawing {
+    let mut builder = ScheduleBuilder {
         nodes,
         random,
         faults: Vec::new(),
         lost: false,
     };
-    let mut at = if drawing.random.chance(200) {
+    let mut at = if builder.random.chance(200) {
         1_000
     } else {
         2 * SECOND
     };
     while at < FAULTS_END_US - SECOND {
-        drawing.draw(scenario, at);
-        at += drawing.random.between(100_000, 3 * SECOND);
+        builder.draw(scenario, at);
+        at += builder.random.between(100_000, 3 * SECOND);
     }
-    // A stream of its own: other draws stay as they were.
+    // A separate generator leaves the other draws unchanged.
     let mut more = Random::new(seed ^ 0x0063_6c6f_636b);
     let requests_max = match more.chance(150) {
         true => *more.pick(&[10, 20, 30]).unwrap_or(&0),
         false => 0,
     };
-    // Requests that come from a clock so far ahead are remembered for as long, and would take all of so few places.
+    // Requests from a clock that is this far ahead stay in the dedup table for as long, and would
+    // fill a small table.
     let ahead_ms = match more.chance(150) && requests_max == 0 {
-        true => *more.pick(&[30_000, FAR_MS]).unwrap_or(&0),
+        true => *more.pick(&[30_000, LARGE_SKEW_MS]).unwrap_or(&0),
         false => 0,
     };
-    let mut is_lost = drawing.lost;
-    let mut faults = drawing.faults;
+    let mut is_lost = builder.lost;
+    let mut faults = builder.faults;
     if !is_lost && more.chance(150) {
         is_lost = true;
         let node = 1 + more.below(nodes);
         let choice = more.next_u64();
-        let at = more.between(FOUNDED_US, FAULTS_END_US - SECOND);
+        let at = more.between(BOOTSTRAPPED_US, FAULTS_END_US - SECOND);
         faults.push((at, Fault::SpoilBlock { node, choice }));
     }
     if ahead_ms > 0 {
-        faults.extend(set_right(nodes, &mut more));
+        faults.extend(correct_clocks(nodes, &mut more));
     }
-    let orders = orders(seed, nodes, is_lost, &mut faults);
-    let repair_after_ms = match orders.is_empty() {
+    let operator_requests = operator_requests(seed, nodes, is_lost, &mut faults);
+    let repair_after_ms = match operator_requests.is_empty() {
         true => repair_after_ms(seed, nodes, is_lost, &mut faults),
         false => 0,
     };
@@ -268,24 +282,25 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         ahead_ms,
         drift_ppm,
         faults,
-        orders,
+        operator_requests,
     }
 }
 
-/// Draws what an operator is told, from a stream of its own; most runs have none. `is_lost`: the faults take a node away for good.
-fn orders(
+/// Generates the requests to the operator, using a separate generator. Most runs have none.
+/// `is_lost` says whether the faults already remove a node permanently.
+fn operator_requests(
     seed: u64,
     nodes: u64,
     is_lost: bool,
     faults: &mut Vec<(u64, Fault)>,
-) -> Vec<(u64, Order)> {
+) -> Vec<(u64, OperatorRequest)> {
     let mut random = Random::new(seed ^ 0x6f72_6465_7273);
     if !random.chance(300) {
         return Vec::new();
     }
     let begins = random.between(5 * SECOND, 10 * SECOND);
-    // Half-way, or when all is done.
-    let turns = begins
+    // The second request comes either during the first operation or after it.
+    let reverts = begins
         + match random.chance(500) {
             true => random.between(SECOND, 6 * SECOND),
             false => random.between(14 * SECOND, 22 * SECOND),
@@ -294,53 +309,63 @@ fn orders(
         0 if !is_lost => {
             let node = 1 + random.below(nodes);
             faults.push((begins, Fault::LoseDisk { node }));
-            vec![(begins, Order::Nodes(nodes))]
+            vec![(begins, OperatorRequest::Nodes(nodes))]
         }
-        0..2 if nodes == 5 => vec![(begins, Order::Copies(5)), (turns, Order::Copies(3))],
-        // A lone copy on a disk that is lost would be missed.
-        1 if !is_lost => vec![(begins, Order::Copies(1)), (turns, Order::Copies(3))],
-        2 if nodes == 5 => vec![(begins, Order::Nodes(4)), (turns, Order::Nodes(5))],
+        0..2 if nodes == 5 => vec![
+            (begins, OperatorRequest::Replicas(5)),
+            (reverts, OperatorRequest::Replicas(3)),
+        ],
+        // With replication factor 1, a lost disk would lose data.
+        1 if !is_lost => vec![
+            (begins, OperatorRequest::Replicas(1)),
+            (reverts, OperatorRequest::Replicas(3)),
+        ],
+        2 if nodes == 5 => vec![
+            (begins, OperatorRequest::Nodes(4)),
+            (reverts, OperatorRequest::Nodes(5)),
+        ],
         _ => vec![
-            (begins, Order::Nodes(nodes + 1)),
-            (turns, Order::Nodes(nodes)),
+            (begins, OperatorRequest::Nodes(nodes + 1)),
+            (reverts, OperatorRequest::Nodes(nodes)),
         ],
     }
 }
 
-/// Draws how soon nodes are given up by themselves, from a stream of its own; where others can take over, one is lost in time for that.
+/// Chooses the downtime after which nodes are marked failed, using a separate generator. If other
+/// nodes can take over, it also schedules the loss of a node early enough for that.
 fn repair_after_ms(seed: u64, nodes: u64, is_lost: bool, faults: &mut Vec<(u64, Fault)>) -> u64 {
     let mut random = Random::new(seed ^ 0x7265_7061_6972);
-    // By a wall clock that is set right whoever is away for a moment has been for minutes.
+    // After a wall clock correction, a brief outage can appear to have lasted minutes.
     let jumps = faults.iter().any(|(_, f)| matches!(f, Fault::Wall { .. }));
     if jumps || !random.chance(500) {
         return 0;
     }
     if nodes > 3 && !is_lost {
         let node = 1 + random.below(nodes);
-        let at = random.between(FOUNDED_US, FAULTS_END_US / 2);
+        let at = random.between(BOOTSTRAPPED_US, FAULTS_END_US / 2);
         faults.push((at, Fault::LoseDisk { node }));
     }
     REPAIR_AFTER_MS
 }
 
-/// The wall clocks are set right, one soon after the other.
-fn set_right(nodes: u64, random: &mut Random) -> Vec<(u64, Fault)> {
+/// Returns faults that correct all wall clocks in quick succession.
+fn correct_clocks(nodes: u64, random: &mut Random) -> Vec<(u64, Fault)> {
     let first = random.between(4 * SECOND, FAULTS_END_US - 4 * SECOND);
-    let right = |node| {
+    let correct = |node| {
         let at = first + random.below(3 * SECOND);
         (at, Fault::Wall { node, offset_ms: 0 })
     };
-    (1..=nodes).map(right).collect()
+    (1..=nodes).map(correct).collect()
 }
 
-struct Drawing<'a> {
+struct ScheduleBuilder<'a> {
     nodes: u64,
     random: &'a mut Random,
     faults: Vec<(u64, Fault)>,
     lost: bool,
 }
 
-impl Drawing<'_> {
+impl ScheduleBuilder<'_> {
     fn node(&mut self) -> u64 {
         1 + self.random.below(self.nodes)
     }
@@ -358,7 +383,7 @@ impl Drawing<'_> {
                 30..42 => self.leader(at),
                 42..55 => self.disk(at),
                 55..68 => self.clock(at),
-                68..75 => self.hand_over(at),
+                68..75 => self.graceful_restart(at),
                 75..83 => self.cut(at),
                 83..90 => self.suspend(at),
                 _ => self.split(at),
@@ -372,7 +397,7 @@ impl Drawing<'_> {
                 _ => self.clock(at),
             },
             Scenario::Snapshots => match kind {
-                0..42 => self.absence(at),
+                0..42 => self.long_outage(at),
                 42..50 => self.split(at),
                 50..60 => self.crash(at),
                 60..75 => self.cut(at),
@@ -385,7 +410,7 @@ impl Drawing<'_> {
                 54..70 => self.disk(at),
                 70..80 => self.network(at),
                 80..90 => self.leader(at),
-                _ => self.hand_over(at),
+                _ => self.graceful_restart(at),
             },
             Scenario::Growth | Scenario::Contention | Scenario::ScaleOut => {}
         }
@@ -393,7 +418,7 @@ impl Drawing<'_> {
 
     fn crash(&mut self, at: u64) {
         let node = self.node();
-        let back = at + self.random.between(20_000, 4 * SECOND);
+        let restart_at = at + self.random.between(20_000, 4 * SECOND);
         match self.random.below(20) {
             0..8 => self.push(at, Fault::Crash { node }),
             8..15 => {
@@ -403,8 +428,8 @@ impl Drawing<'_> {
             15..18 => {
                 self.push(at, Fault::CrashAll);
                 for node in 1..=self.nodes {
-                    let back = at + self.random.between(20_000, 3 * SECOND);
-                    self.push(back, Fault::Start { node });
+                    let restart_at = at + self.random.between(20_000, 3 * SECOND);
+                    self.push(restart_at, Fault::Start { node });
                 }
             }
             _ if !self.lost && self.random.chance(300) => {
@@ -415,11 +440,11 @@ impl Drawing<'_> {
                 } else {
                     Fault::FlipBit { node, choice }
                 };
-                // Before the others have joined all there is may be on the one disk.
-                let founded = at >= FOUNDED_US;
+                // Before other nodes have joined, this disk may hold the only replica.
+                let bootstrapped = at >= BOOTSTRAPPED_US;
                 self.push(
                     at,
-                    if founded {
+                    if bootstrapped {
                         fault
                     } else {
                         Fault::Crash { node }
@@ -428,19 +453,19 @@ impl Drawing<'_> {
             }
             _ => self.push(at, Fault::Crash { node }),
         }
-        self.push(back, Fault::Start { node });
+        self.push(restart_at, Fault::Start { node });
     }
 
-    /// Away for so long that the others have moved on.
-    fn absence(&mut self, at: u64) {
+    /// Schedules an outage that is long enough for the node to fall far behind.
+    fn long_outage(&mut self, at: u64) {
         let node = self.node();
-        let back = at + self.random.between(3 * SECOND, 10 * SECOND);
+        let restart_at = at + self.random.between(3 * SECOND, 10 * SECOND);
         if self.random.chance(500) {
             self.push(at, Fault::Crash { node });
-            self.push(back, Fault::Start { node });
+            self.push(restart_at, Fault::Start { node });
         } else {
             self.push(at, Fault::Isolate { node });
-            self.push(back, Fault::Join { node });
+            self.push(restart_at, Fault::Join { node });
         }
     }
 
@@ -448,13 +473,13 @@ impl Drawing<'_> {
         let weather = match self.random.below(3) {
             0 => Weather {
                 loss_permille: 20 + self.random.below(200),
-                ..Weather::FAIR
+                ..Weather::NORMAL
             },
             1 => Weather {
                 duplicates_permille: 100 + self.random.below(300),
                 late_permille: 100,
                 late_us: 2 * SECOND,
-                ..Weather::FAIR
+                ..Weather::NORMAL
             },
             _ => Weather {
                 loss_permille: 10,
@@ -466,7 +491,7 @@ impl Drawing<'_> {
         };
         self.push(at, Fault::Weather(weather));
         let end = at + self.random.between(SECOND, 5 * SECOND);
-        self.push(end, Fault::Weather(Weather::FAIR));
+        self.push(end, Fault::Weather(Weather::NORMAL));
     }
 
     fn cut(&mut self, at: u64) {
@@ -561,20 +586,20 @@ impl Drawing<'_> {
         }
         let offset_ms = *self
             .random
-            .pick(&[-FAR_MS, -30_000, -5_000, -700, 300, 900, 3_000])
+            .pick(&[-LARGE_SKEW_MS, -30_000, -5_000, -700, 300, 900, 3_000])
             .unwrap_or(&0);
         self.push(at, Fault::Wall { node, offset_ms });
         let end = at + self.random.between(SECOND, 6 * SECOND);
         self.push(end, Fault::Wall { node, offset_ms: 0 });
     }
 
-    /// A planned stop.
-    fn hand_over(&mut self, at: u64) {
+    /// Schedules a graceful restart.
+    fn graceful_restart(&mut self, at: u64) {
         let node = self.node();
         self.push(at, Fault::HandOver { node });
         let stop = at + self.random.between(100_000, SECOND);
         self.push(stop, Fault::Crash { node });
-        let back = stop + self.random.between(100_000, 2 * SECOND);
-        self.push(back, Fault::Start { node });
+        let restart_at = stop + self.random.between(100_000, 2 * SECOND);
+        self.push(restart_at, Fault::Start { node });
     }
 }

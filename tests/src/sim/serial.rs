@@ -1,30 +1,32 @@
-//! A checker of serializability for histories of transactions that append to lists, in the manner of Elle (Kingsbury and Alvaro, 2020).
+//! A serializability checker for transactions that append to lists, modeled on Elle (Kingsbury and
+//! Alvaro, 2020).
+//!
+//! Each transaction appends a unique number, so a list reveals its writers and their order. The
+//! history is serializable if and only if the graph with these edges has no cycle:
 //!
 //! ```text
-//!   each append is of a number of its own, so a list that was read tells who wrote it, in which order
 //!     ww: a ─► b   b's number follows a's in a list
 //!     wr: a ─► b   b has read a list that ends with a's number
 //!     rw: a ─► b   a has read a list without b's number, which follows
 //!     rt: a ─► b   a had returned before b was invoked
-//!   no order explains them all  ⇔  there is a cycle
 //! ```
-//! Lists only grow, so the longest one holds the order of all that were appended to it.
+//! Lists only grow, so the longest version of a list gives the order of all its appends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Committed,
-    /// Nothing of it was done.
-    Refused,
+    /// The transaction had no effect.
+    Rejected,
     Unknown,
 }
 
-/// A transaction as its client saw it. Of one that has not returned, `returned` is the greatest number.
+/// A transaction as its client observed it. If it never returned, `returned` is `u64::MAX`.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// What it appends, to each of `appends`; 0: nothing.
+    /// The number that it appends to each list in `appends`, or 0 if it appends nothing.
     pub id: u64,
     pub appends: Vec<usize>,
     pub reads: Vec<(usize, Vec<u64>)>,
@@ -33,10 +35,10 @@ pub struct Transaction {
     pub end: End,
 }
 
-/// Checks a history against the lists as they are in the end, by key.
+/// Checks a history against the final `lists`, which are indexed by key.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// Returns a description of the first anomaly.
 pub fn check(history: &[Transaction], lists: &[Vec<u64>]) -> Result<(), String> {
     let by_id: BTreeMap<u64, usize> = history
         .iter()
@@ -47,22 +49,28 @@ pub fn check(history: &[Transaction], lists: &[Vec<u64>]) -> Result<(), String> 
     for (key, list) in lists.iter().enumerate() {
         let distinct: BTreeSet<u64> = list.iter().copied().collect();
         if distinct.len() < list.len() {
-            return Err(format!("the list {key} has something twice: {list:?}"));
+            return Err(format!("the list {key} has a duplicate: {list:?}"));
         }
         for id in list {
             match by_id.get(id).map(|at| &history[*at]) {
-                None => return Err(format!("the list {key} has {id}, which nobody appended")),
-                Some(t) if t.end == End::Refused => {
-                    return Err(format!("the list {key} has {id}, which was refused"));
+                None => {
+                    return Err(format!(
+                        "the list {key} has {id}, which no transaction appended"
+                    ));
+                }
+                Some(t) if t.end == End::Rejected => {
+                    return Err(format!("the list {key} has {id}, which was rejected"));
                 }
                 Some(t) if !t.appends.contains(&key) => {
-                    return Err(format!("the list {key} has {id}, which was for others"));
+                    return Err(format!(
+                        "the list {key} has {id}, which was appended to other lists"
+                    ));
                 }
                 Some(_) => {}
             }
         }
     }
-    let mut there = BTreeSet::new();
+    let mut applied = BTreeSet::new();
     for transaction in history.iter().filter(|t| !t.appends.is_empty()) {
         let (id, appends) = (transaction.id, &transaction.appends);
         let held = appends
@@ -70,7 +78,7 @@ pub fn check(history: &[Transaction], lists: &[Vec<u64>]) -> Result<(), String> 
             .filter(|key| lists[**key].contains(&id))
             .count();
         if held > 0 && held < appends.len() {
-            return Err(format!("{id} is in {held} of the lists {appends:?} alone"));
+            return Err(format!("{id} is in only {held} of the lists {appends:?}"));
         }
         if held == 0 && transaction.end == End::Committed {
             return Err(format!(
@@ -78,7 +86,7 @@ pub fn check(history: &[Transaction], lists: &[Vec<u64>]) -> Result<(), String> 
             ));
         }
         if held > 0 {
-            there.insert(id);
+            applied.insert(id);
         }
     }
     for transaction in history {
@@ -86,26 +94,27 @@ pub fn check(history: &[Transaction], lists: &[Vec<u64>]) -> Result<(), String> 
             if !lists[*key].starts_with(read) {
                 let list = &lists[*key];
                 return Err(format!(
-                    "somebody read {read:?} of the list {key}, which became {list:?}"
+                    "a client read {read:?} of the list {key}, which became {list:?}"
                 ));
             }
         }
     }
-    acyclic(history, lists, &by_id, &there)
+    acyclic(history, lists, &by_id, &applied)
 }
 
 fn acyclic(
     history: &[Transaction],
     lists: &[Vec<u64>],
     by_id: &BTreeMap<u64, usize>,
-    there: &BTreeSet<u64>,
+    applied: &BTreeSet<u64>,
 ) -> Result<(), String> {
-    // Those whose effect is known to be there, or whose reads are.
-    let counts = |t: &Transaction| there.contains(&t.id) || t.end == End::Committed;
+    // Include the transactions whose appends are visible or whose reads are known.
+    let counts = |t: &Transaction| applied.contains(&t.id) || t.end == End::Committed;
     let nodes: Vec<usize> = (0..history.len())
         .filter(|at| counts(&history[*at]))
         .collect();
-    // Moments of return, in order, each after all before it: so real time needs an edge or two a transaction.
+    // Chain the return times in order, so that real-time order needs only one or two edges per
+    // transaction.
     let mut returns: Vec<usize> = nodes
         .iter()
         .copied()
@@ -133,7 +142,7 @@ fn acyclic(
     }
     for at in &nodes {
         for (key, read) in &history[*at].reads {
-            // What it has appended itself it has read as well.
+            // A transaction also reads its own appends.
             let own = |id: u64| by_id[&id] == *at;
             if let Some(last) = read.iter().rev().find(|id| !own(**id)) {
                 edges[by_id[last]].push(*at);
@@ -146,16 +155,16 @@ fn acyclic(
     }
     let cycle = find_cycle(&edges);
     cycle.map_or(Ok(()), |cycle| {
-        let words: Vec<String> = cycle
+        let descriptions: Vec<String> = cycle
             .iter()
             .filter(|at| **at < history.len())
             .map(|at| format!("{:?}", history[*at]))
             .collect();
-        Err(format!("no order explains these: {}", words.join(" → ")))
+        Err(format!("dependency cycle: {}", descriptions.join(" → ")))
     })
 }
 
-/// A cycle of a graph, if there is one.
+/// Returns a cycle of the graph, if there is one.
 fn find_cycle(edges: &[Vec<usize>]) -> Option<Vec<usize>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Mark {
@@ -224,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_some_order_explains_is_right() {
+    fn accepts_serializable_histories() {
         let history = [
             append(1, &[0, 1], 0, 10),
             append(2, &[0, 1], 1, 11),
@@ -238,18 +247,19 @@ mod tests {
     }
 
     #[test]
-    fn known_anomalies_are_found() {
+    fn detects_known_anomalies() {
         let both = || append(1, &[0, 1], 0, 10);
         let two = append(2, &[0, 1], 0, 10);
-        let refused = Transaction {
-            end: End::Refused,
+        let rejected = Transaction {
+            end: End::Rejected,
             ..append(3, &[0], 0, 10)
         };
-        // (history, lists): half done, lost, done though refused, twice, opposite orders, torn read, read of the past, write skew.
+        // Each case is a history and its final lists: partial commit, lost write, rejected but
+        // applied, applied twice, opposite orders, torn read, stale read, write skew.
         let wrong: &[(Vec<Transaction>, [Vec<u64>; 2])] = &[
             (vec![both()], [vec![1], vec![]]),
             (vec![both()], [vec![], vec![]]),
-            (vec![refused], [vec![3], vec![]]),
+            (vec![rejected], [vec![3], vec![]]),
             (vec![both()], [vec![1, 1], vec![1]]),
             (vec![both(), two], [vec![1, 2], vec![2, 1]]),
             (

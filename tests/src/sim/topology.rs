@@ -1,5 +1,5 @@
-//! Nodes are drained by somebody, and taken back half-way, in clusters without an operator; and some that are away for long are given up by the
-//! metadata leader alone.
+//! Topology changes in runs without an operator. An administrator drains nodes and cancels the
+//! drains, and the metadata leader marks nodes failed after a long outage.
 
 use std::collections::BTreeSet;
 
@@ -9,57 +9,60 @@ use kv_core::meta::wire::{Change, NodeChange, NodeEvent};
 use kv_core::shard::Input;
 
 use super::schedule::FAULTS_END_US;
-use super::world::{What, World};
+use super::world::{Event, World};
 
 const SECOND: u64 = 1_000_000;
 
-/// Nodes that were away for too long.
+/// The nodes that have been down for too long.
 #[derive(Debug, Default)]
-pub struct Missing {
-    /// Who comes back is refused, as long as nobody misses it.
-    pub given_up: BTreeSet<u64>,
-    /// They are waited for, since nobody can take over.
+pub struct DownNodes {
+    /// Nodes that are marked failed. They are rejected when they return, unless a group needs them
+    /// for its quorum.
+    pub marked_failed: BTreeSet<u64>,
+    /// Nodes that cannot be marked failed yet, because no other node can take over.
     overdue: BTreeSet<u64>,
 }
 
 impl World {
-    /// Counts who is given up, where there is no operator to do so.
-    pub(super) fn note_missing(&mut self, state: &MetaState) {
+    /// Counts the nodes that the metadata leader has marked failed or overdue.
+    pub(super) fn count_down_nodes(&mut self, state: &MetaState) {
         if self.plan.repair_after_ms == 0 {
             return;
         }
         for node in state.nodes.values() {
-            let is_new = node.lost && self.missing.given_up.insert(node.id);
-            self.counts.given_up += u64::from(is_new);
-            let is_new = node.overdue && self.missing.overdue.insert(node.id);
+            let is_new = node.lost && self.down_nodes.marked_failed.insert(node.id);
+            self.counts.marked_failed += u64::from(is_new);
+            let is_new = node.overdue && self.down_nodes.overdue.insert(node.id);
             self.counts.overdue += u64::from(is_new);
         }
     }
 
-    /// Who was given up and refused is started again and again, as an operator would do: it may be missed by now.
-    fn offer_given_up(&mut self) {
+    /// Restarts the failed nodes repeatedly, as an operator would, because a group may need them by
+    /// now.
+    fn restart_failed_nodes(&mut self) {
         if self.at_us > FAULTS_END_US + 10 * SECOND {
             return;
         }
-        for node in self.missing.given_up.clone() {
+        for node in self.down_nodes.marked_failed.clone() {
             self.start(node);
         }
     }
 
-    /// In larger clusters one node at a time drains for a while; in the end none does.
-    pub(super) fn tend_nodes(&mut self) {
+    /// Starts or cancels a drain, and schedules the next change. Only clusters of five nodes drain,
+    /// one node at a time, and the last drain is canceled once the faults end.
+    pub(super) fn change_drains(&mut self) {
         let next = self.at_us + self.random.between(SECOND / 2, 5 * SECOND);
-        self.push(next, What::Nodes);
-        self.offer_given_up();
-        let asked = 1 + self.random.below(self.plan.nodes);
+        self.push(next, Event::Nodes);
+        self.restart_failed_nodes();
+        let contact = 1 + self.random.below(self.plan.nodes);
         if self.plan.nodes < 5
-            || self.operator.is_there
+            || self.operator.is_enabled
             || !self.bootstrapped
-            || !self.node(asked).is_running()
+            || !self.node(contact).is_running()
         {
             return;
         }
-        let view = self.node(asked).view.clone();
+        let view = self.node(contact).view.clone();
         let draining = view
             .state
             .nodes
@@ -77,7 +80,7 @@ impl World {
             _ => self.counts.drains_undone += 1,
         }
         self.trace.note(self.at_us, &[60, node, event as u64], || {
-            format!("an operator asks node {asked}: {event:?} {node}")
+            format!("an operator asks node {contact}: {event:?} {node}")
         });
         let change = Change::NodeChange(NodeChange {
             node,
@@ -85,12 +88,12 @@ impl World {
             at_ms: self.at_us / 1000,
             leaves_zone: false,
         });
-        let deadline_us = self.nodes[asked as usize - 1].clock.mono_us(self.at_us) + 3 * SECOND;
+        let deadline_us = self.nodes[contact as usize - 1].clock.mono_us(self.at_us) + 3 * SECOND;
         let input = Input::Meta {
             token: 0,
             change,
             deadline_us,
         };
-        self.feed(asked, 0, input);
+        self.deliver(contact, 0, input);
     }
 }

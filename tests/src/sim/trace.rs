@@ -1,8 +1,8 @@
-//! What happened in a run: a checksum of all of it always, and its text when it is asked for.
+//! The trace of a run. Its checksum is always computed, and its text only on request.
 
 use std::fmt::Write as _;
 
-/// Lines and their checksum.
+/// The lines of a trace and their checksum.
 #[derive(Debug, Default)]
 pub struct Trace {
     hash: u64,
@@ -18,8 +18,9 @@ impl Trace {
         }
     }
 
-    /// Notes an event by numbers that say all about it, and by words that are only made when the text is wanted.
-    pub fn note(&mut self, at_us: u64, numbers: &[u64], words: impl FnOnce() -> String) {
+    /// Records an event. `numbers` identify it in the checksum. `describe` is called only if the
+    /// text is kept.
+    pub fn note(&mut self, at_us: u64, numbers: &[u64], describe: impl FnOnce() -> String) {
         self.lines += 1;
         for number in [at_us].iter().chain(numbers) {
             self.hash = (self.hash ^ number)
@@ -27,9 +28,9 @@ impl Trace {
                 .rotate_left(29);
         }
         if let Some(text) = &mut self.text {
-            let words = words();
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "{:>12.6} {words}", at_us as f64 / 1e6);
+            let line = describe();
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(text, "{:>12.6} {line}", at_us as f64 / 1e6);
         }
     }
 

@@ -1,10 +1,13 @@
-//! Clients: what they ask of which node, and what becomes of it.
+//! The single-item workload: the requests of clients and the recording of their results.
 //!
-//! Few items, so that they contend; every write is told what it met, so that the checker can follow. Each client has one operation
-//! under way. An operation whose node is gone, or whose deadline passed after it was proposed, stays open to the end of the history.
+//! There are few items, so that clients contend for them. Every write returns the old or new value,
+//! which the checker relies on. Each client has one operation in flight. If its node crashes, or
+//! its deadline passes after it was proposed, the operation stays open until the end of the
+//! history.
 //!
-//! Some clients stay at one node and only read, where that node may answer by itself: they stay with a leader that was cut off. And for
-//! some time a partition may see no writes, so that whoever missed a while of it misses nothing and may be elected.
+//! Some clients are pinned to one node and only issue reads that this node can serve locally, so
+//! they keep reading from a leader that is cut off. A partition may also receive no writes for a
+//! while, so that a follower that was disconnected misses no entries and can be elected.
 
 use std::collections::BTreeMap;
 
@@ -22,21 +25,21 @@ use super::history::{Call, Item, NEVER, Op, Outcome};
 use super::random::Random;
 use super::schedule::FAULTS_END_US;
 
-/// Partitions of the table that is checked.
+/// The initial number of partitions of the checked table.
 pub const PARTITIONS: u32 = 3;
 const KEYS_PER_PARTITION: usize = 2;
 pub const ACCOUNT: &str = "simulation";
 pub const TABLE: &str = "checked";
-/// Attribute by which items of the table that comes and goes expire.
+/// The TTL attribute of the churn table.
 pub const EXPIRY: &str = "at";
-/// A table that is made and deleted over and over.
+/// A table that is created and deleted repeatedly.
 pub const CHURN: &str = "churn";
 
-/// An item that clients fight for.
+/// An item that clients contend for.
 #[derive(Clone, Debug)]
 pub struct Key {
     pub name: String,
-    /// Row key without the table.
+    /// The row key without the table ID.
     tail: Bytes,
     pub partition: usize,
 }
@@ -47,18 +50,18 @@ impl Key {
     }
 }
 
-/// How an operation goes to the cluster.
+/// The path that an operation takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// A request to a gateway.
     Request,
-    /// A read under a ticket, without asking a shard.
-    Ticket,
-    /// A read that may be old.
+    /// A local read through the read delegate, which bypasses the reactor.
+    Local,
+    /// An eventually consistent read.
     Eventual,
 }
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Clone, Debug)]
 pub struct Open {
     pub client: usize,
@@ -69,19 +72,19 @@ pub struct Open {
     pub node: u64,
 }
 
-/// How many operations ended how.
+/// The number of operations with each outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub writes: u64,
-    pub refused: u64,
+    pub conditions_failed: u64,
     pub unknown: u64,
     pub unavailable: u64,
     pub reads: u64,
-    pub ticket_reads: u64,
+    pub local_reads: u64,
     pub eventual_reads: u64,
 }
 
-/// What an ended operation means for the invariants.
+/// The result of a completed operation, as the invariants need it.
 #[derive(Debug)]
 pub enum Ended {
     /// A write of this version was acknowledged.
@@ -93,7 +96,7 @@ pub enum Ended {
         key: usize,
     },
     Nothing,
-    /// An answer that no answer to this request may be.
+    /// The response is invalid for this request.
     Wrong(String),
 }
 
@@ -102,9 +105,9 @@ pub struct Workload {
     random: Random,
     pub keys: Vec<Key>,
     pub clients: usize,
-    /// The first clients stay at one node each.
+    /// The number of initial nodes. One client is pinned to each.
     nodes: u64,
-    /// By partition: nobody writes to it before `phase_ends_us`.
+    /// Whether each partition receives no writes until `phase_ends_us`.
     quiet: [bool; PARTITIONS as usize],
     phase_ends_us: u64,
     pub histories: Vec<Vec<Call>>,
@@ -112,10 +115,10 @@ pub struct Workload {
     pub open: BTreeMap<u64, Open>,
     next_token: u64,
     next_tag: u64,
-    /// By key: the tag that a client saw last, for conditions that sometimes hold.
+    /// The last tag that a client saw, by key. Conditions use it so that they sometimes hold.
     last_tag: Vec<u64>,
     pub tally: Tally,
-    /// By group: versions acknowledged, with their rows.
+    /// The acknowledged versions and their row keys, by group.
     pub acknowledged: BTreeMap<GroupId, BTreeMap<u64, Bytes>>,
 }
 
@@ -141,22 +144,22 @@ impl Workload {
         }
     }
 
-    /// The node at which a client stays, if it does.
-    pub fn home(&self, client: usize) -> Option<u64> {
+    /// Returns the node that a client is pinned to, if any.
+    pub fn pinned_node(&self, client: usize) -> Option<u64> {
         let node = client as u64 + 1;
         (node <= self.nodes).then_some(node)
     }
 
-    /// All items from a random one on.
-    pub fn keys_in_turn(&mut self) -> impl Iterator<Item = usize> + use<> {
+    /// Iterates over all keys, starting at a random one.
+    pub fn keys_from_random_start(&mut self) -> impl Iterator<Item = usize> + use<> {
         let keys = self.keys.len();
         let first = self.random.below(keys as u64) as usize;
         (first..keys).chain(0..first)
     }
 
-    /// A client that stays at a node begins to read an item under a ticket.
+    /// Begins a pinned client's local read, and returns its request token.
     pub fn begin_read(&mut self, client: usize, key: usize, node: u64, invoked: u64) -> u64 {
-        let (op, mode) = (Op::Read, Mode::Ticket);
+        let (op, mode) = (Op::Read, Mode::Local);
         self.next_token += 1;
         self.open.insert(
             self.next_token,
@@ -172,8 +175,8 @@ impl Workload {
         self.next_token
     }
 
-    /// Draws anew, every few seconds, which partitions see no writes.
-    pub fn pass_time(&mut self, at_us: u64) {
+    /// Chooses every few seconds which partitions receive no writes.
+    pub fn update_quiet_partitions(&mut self, at_us: u64) {
         if at_us < self.phase_ends_us {
             return;
         }
@@ -183,7 +186,7 @@ impl Workload {
         }
     }
 
-    /// A client begins an operation at a node.
+    /// Begins a random operation of a client on a node.
     pub fn begin(&mut self, client: usize, node: u64, invoked: u64) -> (u64, Open) {
         let key = self.random.below(self.keys.len() as u64) as usize;
         self.next_tag += 1;
@@ -205,7 +208,7 @@ impl Workload {
         let mode = match op {
             Op::Read => *self
                 .random
-                .pick(&[Mode::Request, Mode::Ticket, Mode::Ticket, Mode::Eventual])
+                .pick(&[Mode::Request, Mode::Local, Mode::Local, Mode::Eventual])
                 .unwrap_or(&Mode::Request),
             _ => Mode::Request,
         };
@@ -226,7 +229,7 @@ impl Workload {
         self.keys[key].row(table)
     }
 
-    /// The operation as it goes to a gateway.
+    /// Builds the request for a gateway.
     pub fn operation(&self, open: &Open, table: u64) -> Operation {
         let row = self.row(open.key, table);
         let name = AttributeValue::S(self.keys[open.key].name.clone());
@@ -293,8 +296,8 @@ impl Workload {
         })
     }
 
-    /// What a read under a ticket found.
-    pub fn on_ticket_read(&mut self, token: u64, found: Option<&[u8]>, now: u64) -> Ended {
+    /// Records the result of a local read.
+    pub fn on_local_read(&mut self, token: u64, found: Option<&[u8]>, now: u64) -> Ended {
         let Some(open) = self.open.remove(&token) else {
             return Ended::Nothing;
         };
@@ -304,7 +307,7 @@ impl Workload {
         }
     }
 
-    /// A gateway answers.
+    /// Records the response of a gateway.
     pub fn on_reply(
         &mut self,
         token: u64,
@@ -333,13 +336,16 @@ impl Workload {
             (
                 Err(Error::ConditionFailed { item }),
                 Op::PutIfAbsent { .. } | Op::PutIfTag { .. },
-            ) => seen(item).map(Outcome::Refused),
+            ) => seen(item).map(Outcome::ConditionFailed),
             (Err(Error::OutcomeUnknown(_)), op) if op != Op::Read => Ok(Outcome::Unknown),
             (Err(Error::Unavailable(_) | Error::Throttled(_) | Error::Pressed(_)), _) => {
                 self.tally.unavailable += 1;
                 return Ended::Nothing;
             }
-            _ => Err(format!("{:?} was answered {result:?}", open.op)),
+            _ => Err(format!(
+                "{:?} got the unexpected response {result:?}",
+                open.op
+            )),
         };
         let outcome = match outcome {
             Ok(outcome) => outcome,
@@ -372,7 +378,7 @@ impl Workload {
             return Ended::Nothing;
         }
         self.tally.reads += 1;
-        self.tally.ticket_reads += u64::from(open.mode == Mode::Ticket);
+        self.tally.local_reads += u64::from(open.mode == Mode::Local);
         self.histories[open.key].push(Call {
             op: Op::Read,
             outcome: Outcome::Before(seen),
@@ -390,8 +396,8 @@ impl Workload {
         };
         match outcome {
             Outcome::Unknown => self.tally.unknown += 1,
-            Outcome::Refused(item) => {
-                self.tally.refused += 1;
+            Outcome::ConditionFailed(item) => {
+                self.tally.conditions_failed += 1;
                 self.note_tag(open.key, item);
             }
             Outcome::After(item) => {
@@ -417,7 +423,7 @@ impl Workload {
         }
     }
 
-    /// Nobody will answer any more.
+    /// Abandons an operation that will get no response, and returns its client.
     pub fn abandon(&mut self, token: u64) -> Option<usize> {
         let open = self.open.remove(&token)?;
         if open.op != Op::Read {
@@ -426,13 +432,13 @@ impl Workload {
         Some(open.client)
     }
 
-    /// A write to the table that comes and goes; nobody checks what becomes of it.
-    /// An item that has expired; half of the time right behind it a new one in its place that never does.
+    /// Returns writes for the churn table, whose results are not checked. The first puts an expired
+    /// item. Half of the time, a second one replaces it with an item that never expires.
     pub fn churn_writes(&mut self, table: u64, now_s: u64) -> Vec<Operation> {
         self.next_tag += 1;
         let row = self.row(self.next_tag as usize % self.keys.len(), table);
         let pk = || ("pk", number(self.next_tag));
-        // Whatever any clock shows, its time has come.
+        // The item has expired according to every clock, however skewed.
         let expired = encode([pk(), (EXPIRY, number(now_s.saturating_sub(10_000)))]);
         let mut items = vec![expired];
         if self.next_tag.is_multiple_of(2) {
@@ -486,7 +492,7 @@ fn decode(bytes: Option<&[u8]>) -> Result<Item, String> {
     Ok(Some((count("tag1")?, count("count1")?)))
 }
 
-/// Names whose tokens fall into each of the partitions.
+/// Generates keys whose tokens are spread evenly over the partitions.
 pub fn keys() -> Vec<Key> {
     let mut keys: Vec<Key> = Vec::new();
     let mut n = 0;

@@ -1,26 +1,27 @@
-//! A replica applies only what is committed, and never goes back (Raft §5.3: `lastApplied ≤ commitIndex`), and State Machine Safety
-//! (§5.4.3): what is committed at an index is the same entry everywhere, for ever.
+//! A replica applies only committed entries, and its commit and applied indexes never decrease
+//! (Raft §5.3: `lastApplied ≤ commitIndex`). The entry committed at an index is the same on all
+//! replicas, forever (State Machine Safety, §5.4.3).
 
 use std::collections::BTreeMap;
 
 use kv_core::ids::{GroupId, ReplicaId};
 use raft::Storage as _;
 
-use super::{Result, Seen};
+use super::{Observation, Result};
 
 #[derive(Debug, Default)]
 pub struct AppliedWithinCommit {
-    /// By (group, index): the term of the entry committed there.
+    /// The term of each committed entry, by group and index.
     committed: BTreeMap<(GroupId, u64), u64>,
-    /// By replica and life: (commit index, applied index) as last seen.
+    /// The last observed commit index and applied index, by replica and node generation.
     last: BTreeMap<(ReplicaId, u64), (u64, u64)>,
 }
 
 impl AppliedWithinCommit {
-    pub fn check(&mut self, seen: Seen<'_>) -> Result {
-        let Seen {
+    pub fn check(&mut self, seen: Observation<'_>) -> Result {
+        let Observation {
             node,
-            life,
+            generation,
             group,
             state,
             ..
@@ -28,7 +29,7 @@ impl AppliedWithinCommit {
         let (id, commit, applied) = (group.id, group.committed(), state.applied_index);
         let (last_commit, last_applied) = self
             .last
-            .insert((group.replica, life), (commit, applied))
+            .insert((group.replica, generation), (commit, applied))
             .unwrap_or((0, 0));
         if (commit, applied) == (last_commit, last_applied) {
             return Ok(());
@@ -41,7 +42,7 @@ impl AppliedWithinCommit {
         }
         if commit < last_commit || applied < last_applied {
             return Err(format!(
-                "node {node} went back in group {id}: commit {last_commit} → {commit}, applied {last_applied} → {applied}"
+                "node {node} regressed in group {id}: commit {last_commit} → {commit}, applied {last_applied} → {applied}"
             ));
         }
         for index in last_commit.max(group.log().base().0) + 1..=commit {

@@ -1,31 +1,32 @@
-//! Everything that grows has a bound (DESIGN §10.6).
+//! The memory that a reactor uses for logs and requests is bounded.
 
 use kv_core::shard::Shard;
 
 use super::Result;
 
-/// Bytes of log in memory: flushes keep it at a fraction of this.
+/// The limit on Raft log bytes in memory. Flushes keep the actual size at a fraction of this.
 const LOG_BYTES_MAX: usize = 8 << 20;
-/// Requests under way and remembered: the workload's rate times the longest deadline is far below.
+/// The limit on requests in flight, and on entries of the dedup table. The workload's request rate
+/// times the longest timeout is far lower.
 const REQUESTS_MAX: usize = 20_000;
 
-/// The most that was seen.
+/// The highest values observed.
 #[derive(Debug, Default)]
 pub struct BoundedMemory {
-    most: (usize, usize, usize),
+    peak: (usize, usize, usize),
 }
 
 impl BoundedMemory {
     pub fn check(&mut self, shard: &Shard) -> Result {
-        let (log, remembered, load) = shard.memory();
-        self.most = (
-            self.most.0.max(log),
-            self.most.1.max(remembered),
-            self.most.2.max(load),
+        let (log, dedup_entries, in_flight) = shard.memory();
+        self.peak = (
+            self.peak.0.max(log),
+            self.peak.1.max(dedup_entries),
+            self.peak.2.max(in_flight),
         );
-        if log > LOG_BYTES_MAX || remembered > REQUESTS_MAX || load > REQUESTS_MAX {
+        if log > LOG_BYTES_MAX || dedup_entries > REQUESTS_MAX || in_flight > REQUESTS_MAX {
             return Err(format!(
-                "memory grows without bound: {log} bytes of log, {remembered} requests remembered, {load} under way"
+                "memory grows without bound: {log} bytes of log, {dedup_entries} dedup entries, {in_flight} requests in flight"
             ));
         }
         Ok(())

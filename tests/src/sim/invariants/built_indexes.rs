@@ -1,5 +1,6 @@
-//! A global index that was added to a live table equals its definition over the table, once faults have ended and the clients are quiet: whatever
-//! was written before, while or after it was filled (DESIGN §6, "GSI"; Rae et al., "Online, Asynchronous Schema Change in F1").
+//! A global index that was added to a live table matches its definition once faults and client
+//! writes have stopped. This covers items written before, during and after the backfill (Rae et
+//! al., "Online, Asynchronous Schema Change in F1").
 
 use std::collections::BTreeMap;
 
@@ -13,35 +14,38 @@ use kv_model::encoding::record::Record;
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// Compares what leaders hold of both; answers how many entries there are.
+/// Compares the index with its table, as stored on the leaders. Returns the number of index
+/// entries.
 pub fn check(
     shards: &[(&Shard, &MemoryStore)],
     table: &Table,
     index: &Index,
 ) -> Result<u64, String> {
-    let words = |error: kv_model::encoding::Error| error.to_string();
-    let (of_table, of_index) = (table.schema(), index.schema());
-    let mut due = Rows::new();
-    for (row, item) in led(shards, table.id)? {
-        let base = RowKey::parse(&row).map_err(words)?;
-        let entry = of_index.entry(&of_table, &base, &item).map_err(words)?;
-        due.extend(entry.map(|entry| (entry.row.into(), entry.item)));
+    let message = |error: kv_model::encoding::Error| error.to_string();
+    let (table_schema, index_schema) = (table.schema(), index.schema());
+    let mut expected = Rows::new();
+    for (row, item) in leader_rows(shards, table.id)? {
+        let base = RowKey::parse(&row).map_err(message)?;
+        let entry = index_schema
+            .entry(&table_schema, &base, &item)
+            .map_err(message)?;
+        expected.extend(entry.map(|entry| (entry.row.into(), entry.item)));
     }
-    let found = led(shards, index.id)?;
-    let mut rows = due.keys().chain(found.keys());
-    match rows.find(|row| due.get(*row) != found.get(*row)) {
+    let found = leader_rows(shards, index.id)?;
+    let mut rows = expected.keys().chain(found.keys());
+    match rows.find(|row| expected.get(*row) != found.get(*row)) {
         Some(row) => Err(format!(
-            "index {} has {:?} at {row:?}, its table makes that {:?}",
+            "index {} has {:?} at {row:?}, but its table implies {:?}",
             index.name,
             found.get(row),
-            due.get(row)
+            expected.get(row)
         )),
         None => Ok(found.len() as u64),
     }
 }
 
-/// The items or entries of a keyspace, by row.
-fn led(shards: &[(&Shard, &MemoryStore)], keyspace: u64) -> Result<Rows, String> {
+/// Returns the items of a table or the entries of an index that the leaders store, by row key.
+fn leader_rows(shards: &[(&Shard, &MemoryStore)], keyspace: u64) -> Result<Rows, String> {
     let mut records = Rows::new();
     for (shard, store) in shards {
         let replicas = shard.inspect();

@@ -1,6 +1,8 @@
-//! The change log holds each acknowledged change exactly once, in the order in which they were applied, and replayed from the
-//! beginning it gives the data (DESIGN §6, "Change log"). The beginning of a partition that was split off is its parent's log: so a table that
-//! was split holds what the same changes would have made of one that never was.
+//! The change log holds each acknowledged change exactly once, in apply order, and replaying it
+//! from the start reproduces the data.
+//!
+//! The log of a partition that a split created continues its parent's log. A table that was split
+//! therefore holds the same data as one that received the same changes without a split.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,24 +19,24 @@ use super::Result;
 
 type Pairs = Vec<(Bytes, Bytes)>;
 
-/// A replica with what its engine holds.
+/// A replica and the contents of its storage engine.
 #[derive(Debug)]
-struct Found {
+struct Replica {
     node: u64,
     state: ReplicaState,
-    leads: bool,
+    is_leader: bool,
     data: Pairs,
     changes: Vec<Change>,
 }
 
-/// What all replicas hold of logged tables.
+/// The data and change logs of all replicas of tables that have a change log consumer.
 #[derive(Debug, Default)]
 pub struct ChangeLogs {
-    found: Vec<Found>,
+    found: Vec<Replica>,
 }
 
 impl ChangeLogs {
-    /// Takes in the replicas of a shard.
+    /// Collects the replicas of a reactor.
     pub fn add(&mut self, node: u64, shard: &Shard, store: &MemoryStore) -> Result {
         for (group, state) in shard.inspect() {
             if group.is_installing() || state.consumers.is_empty() {
@@ -58,10 +60,10 @@ impl ChangeLogs {
                 read.map_err(|error| error.to_string())?;
             }
             let changes = changes.into_iter().collect::<std::result::Result<_, _>>();
-            self.found.push(Found {
+            self.found.push(Replica {
                 node,
                 state: state.clone(),
-                leads: group.is_leader(),
+                is_leader: group.is_leader(),
                 data,
                 changes: changes.map_err(|error| error.to_string())?,
             });
@@ -69,11 +71,12 @@ impl ChangeLogs {
         Ok(())
     }
 
-    /// Replays each log, from the beginning of the partition that it comes of; every acknowledged (version, row) must be among the changes.
+    /// Replays each log, starting with the logs of the partition's ancestors. Every `acknowledged`
+    /// pair of version and row must be among the changes.
     pub fn check<'a>(&self, acknowledged: impl Iterator<Item = (u64, &'a Bytes)>) -> Result {
         let acknowledged: Vec<(u64, &Bytes)> = acknowledged.collect();
-        // The fullest log of each group.
-        let mut logs: BTreeMap<GroupId, &Found> = BTreeMap::new();
+        // Find the most complete log of each group.
+        let mut logs: BTreeMap<GroupId, &Replica> = BTreeMap::new();
         for found in &self.found {
             let known = logs.entry(found.state.group()).or_insert(found);
             if known.state.applied_index < found.state.applied_index {
@@ -82,18 +85,18 @@ impl ChangeLogs {
         }
         for found in &self.found {
             let state = &found.state;
-            let mut lines = vec![found];
-            while let Some(parent) = lines.last().filter(|line| line.state.parent > 0) {
+            let mut lineage = vec![found];
+            while let Some(parent) = lineage.last().filter(|ancestor| ancestor.state.parent > 0) {
                 let parent = GroupId(parent.state.parent);
-                lines.push(logs.get(&parent).ok_or_else(|| {
-                    format!("group {} came of {parent}, which is nowhere", state.group)
+                lineage.push(logs.get(&parent).ok_or_else(|| {
+                    format!("parent {parent} of group {} was not found", state.group)
                 })?);
             }
-            let changes = lines.iter().rev().flat_map(|line| &line.changes);
+            let changes = lineage.iter().rev().flat_map(|ancestor| &ancestor.changes);
             let changes = changes.filter(|change| state.holds(&change.row));
             let wanted = acknowledged
                 .iter()
-                .filter(|(_, row)| found.leads && state.holds(row));
+                .filter(|(_, row)| found.is_leader && state.holds(row));
             replay(changes, &found.data, wanted).map_err(|why| {
                 format!(
                     "change log of group {} on node {}: {why}",
@@ -109,7 +112,8 @@ fn is_item(row: &[u8]) -> bool {
     RowKey::parse(row).is_ok_and(|row| row.index == ITEM_INDEX)
 }
 
-/// Replays changes and compares with the data; every write of `acknowledged` must be among them.
+/// Replays `changes` and compares the result with `data`. Every write in `acknowledged` must be
+/// among the changes.
 fn replay<'a>(
     changes: impl Iterator<Item = &'a Change>,
     data: &Pairs,
@@ -128,11 +132,11 @@ fn replay<'a>(
         }
         last = change.stamp;
         if !ids.insert(change.id) {
-            return Err(format!("request {:?} changed something twice", change.id));
+            return Err(format!("request {:?} was applied twice", change.id));
         }
         if rows.get(&change.row).copied() != change.old.as_ref() {
             return Err(format!(
-                "the change at {} has an old image that is not what was there",
+                "the change at {} has an old image that differs from the stored item",
                 change.stamp
             ));
         }
@@ -147,11 +151,11 @@ fn replay<'a>(
         .map(|(key, value)| (*key, *value))
         .eq(data.iter().map(|(key, value)| (key, value)))
     {
-        return Err("replayed, it does not give the data".to_owned());
+        return Err("replaying the log does not reproduce the data".to_owned());
     }
     match acknowledged.find(|(version, row)| stamps.get(version) != Some(row)) {
         Some((version, _)) => Err(format!(
-            "the acknowledged write of version {version} is not in it"
+            "the acknowledged write of version {version} is missing"
         )),
         None => Ok(()),
     }

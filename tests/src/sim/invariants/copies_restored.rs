@@ -1,5 +1,8 @@
-//! Copies that are missing are made again (node/core/DESIGN.md, "A move"): no partition that has fewer than are wanted on nodes that were not given up
-//! stays so while nothing is on its way anywhere, and all the nodes are up that the ring wants for it.
+//! Missing replicas are restored (node/core/DESIGN.md, "A move").
+//!
+//! A partition is under-replicated if it has too few replicas on nodes that are not marked failed.
+//! It must not stay so while no move is in progress and all nodes that the ring selects for it are
+//! up.
 
 use kv_core::meta::records::{Group, Member, NodeState, Role};
 use kv_core::meta::{MetaState, View};
@@ -8,34 +11,35 @@ use kv_core::moves::plan::desired;
 use super::Result;
 
 #[derive(Debug, Default)]
-pub struct CopiesRestored {
+pub struct ReplicasRestored {
     revision: u64,
-    /// A partition that is left like that, and since when there is always one, true µs.
-    neglected: Option<(u64, u64)>,
+    /// A partition that needs a repair, and the simulated time in µs since which there has always
+    /// been one.
+    unrepaired: Option<(u64, u64)>,
 }
 
-impl CopiesRestored {
+impl ReplicasRestored {
     pub fn on_view(&mut self, view: &View, at_us: u64) {
         if view.revision() <= self.revision {
             return;
         }
         self.revision = view.revision();
-        let since = self.neglected.map_or(at_us, |(_, since)| since);
-        self.neglected = neglected(&view.state).map(|group| (group, since));
+        let since = self.unrepaired.map_or(at_us, |(_, since)| since);
+        self.unrepaired = unrepaired(&view.state).map(|group| (group, since));
     }
 
-    /// At the end of a run: no copies are missing since before this true moment that nobody makes.
+    /// Checks at the end of a run that no repair has been outstanding since before `since_us`.
     pub fn check(&self, since_us: u64) -> Result {
-        match self.neglected {
+        match self.unrepaired {
             Some((group, at_us)) if at_us < since_us => Err(format!(
-                "group {group} has too few copies, and from {at_us} µs on none is made anywhere"
+                "group {group} is under-replicated, and no move has run since {at_us} µs"
             )),
             _ => Ok(()),
         }
     }
 }
 
-fn neglected(state: &MetaState) -> Option<u64> {
+fn unrepaired(state: &MetaState) -> Option<u64> {
     let groups = || state.groups.values().filter(|group| group.table > 0);
     if groups().any(|group| !group.target.is_empty()) {
         return None;
@@ -43,16 +47,16 @@ fn neglected(state: &MetaState) -> Option<u64> {
     let wanted = state.cluster.replication_factor as usize;
     let is_kept = |member: &&Member| {
         let node = state.nodes.get(&member.node);
-        let is_there = node.is_some_and(|n| !n.lost && n.state() != NodeState::Removed);
-        is_there && member.role() == Role::Voter
+        let is_available = node.is_some_and(|n| !n.lost && n.state() != NodeState::Removed);
+        is_available && member.role() == Role::Voter
     };
-    // One that is about to be split moves afterwards.
-    let is_short = |group: &&Group| {
+    // A partition with a pending split moves only after the split.
+    let is_under_replicated = |group: &&Group| {
         group.split.is_none() && group.members.iter().filter(is_kept).count() < wanted
     };
-    let mut short = groups().filter(is_short).peekable();
-    short.peek()?;
-    // To make it takes longer than all else here.
+    let mut under_replicated = groups().filter(is_under_replicated).peekable();
+    under_replicated.peek()?;
+    // Building the ring is the most expensive step, so it comes last.
     let ring = state.ring().ok()?;
     let is_up = |node: &u64| {
         let node = state.nodes.get(node);
@@ -62,7 +66,7 @@ fn neglected(state: &MetaState) -> Option<u64> {
         let nodes = desired(&ring, group, wanted);
         nodes.len() == wanted && nodes.iter().all(is_up)
     };
-    short.find(may_grow).map(|group| group.id)
+    under_replicated.find(may_grow).map(|group| group.id)
 }
 
 #[cfg(test)]
@@ -79,7 +83,8 @@ mod tests {
         }
     }
 
-    /// Four nodes, of which three are wanted, and a partition on some of them.
+    /// Returns metadata with four nodes, replication factor 3, and one partition with replicas on
+    /// the nodes `on`.
     fn state(revision: u64, on: &[u64]) -> MetaState {
         let mut state = MetaState::default();
         (state.cluster.revision, state.cluster.replication_factor) = (revision, 3);
@@ -106,44 +111,44 @@ mod tests {
         state
     }
 
-    fn see(copies: &mut CopiesRestored, state: MetaState, at_us: u64) {
-        copies.on_view(&View::default().next(state, None), at_us);
+    fn observe(replicas: &mut ReplicasRestored, state: MetaState, at_us: u64) {
+        replicas.on_view(&View::default().next(state, None), at_us);
     }
 
     #[test]
-    fn a_partition_that_nobody_gives_its_copies_is_caught() {
-        let mut copies = CopiesRestored::default();
-        see(&mut copies, state(1, &[1, 2, 3]), 100);
-        copies.check(900).unwrap();
-        see(&mut copies, state(2, &[1, 2]), 200);
-        see(&mut copies, state(3, &[1, 2]), 300);
-        copies.check(200).unwrap();
-        assert!(copies.check(201).is_err());
+    fn detects_unrepaired_partition() {
+        let mut replicas = ReplicasRestored::default();
+        observe(&mut replicas, state(1, &[1, 2, 3]), 100);
+        replicas.check(900).unwrap();
+        observe(&mut replicas, state(2, &[1, 2]), 200);
+        observe(&mut replicas, state(3, &[1, 2]), 300);
+        replicas.check(200).unwrap();
+        assert!(replicas.check(201).is_err());
         let mut moving = state(4, &[1, 2]);
         moving.groups.get_mut(&7).unwrap().target = [1, 2, 3].map(member).to_vec();
-        see(&mut copies, moving, 400);
-        copies.check(900).unwrap();
+        observe(&mut replicas, moving, 400);
+        replicas.check(900).unwrap();
     }
 
     #[test]
-    fn copies_on_a_node_that_was_given_up_are_none() {
+    fn replicas_on_failed_nodes_do_not_count() {
         for (lost, is_caught) in [(false, false), (true, true)] {
-            let (mut copies, mut state) = (CopiesRestored::default(), state(1, &[1, 2, 3]));
-            let away = state.nodes.get_mut(&3).unwrap();
-            away.set_state(NodeState::Draining);
-            away.lost = lost;
-            see(&mut copies, state, 100);
-            assert_eq!(copies.check(900).is_err(), is_caught);
+            let (mut replicas, mut state) = (ReplicasRestored::default(), state(1, &[1, 2, 3]));
+            let node = state.nodes.get_mut(&3).unwrap();
+            node.set_state(NodeState::Draining);
+            node.lost = lost;
+            observe(&mut replicas, state, 100);
+            assert_eq!(replicas.check(900).is_err(), is_caught);
         }
     }
 
     #[test]
-    fn what_has_to_wait_for_a_node_is_let_be() {
-        let (mut copies, mut state) = (CopiesRestored::default(), state(1, &[1, 2]));
+    fn allows_repair_to_wait_for_a_down_node() {
+        let (mut replicas, mut state) = (ReplicasRestored::default(), state(1, &[1, 2]));
         for node in state.nodes.values_mut().filter(|node| node.id > 2) {
             node.set_state(NodeState::Down);
         }
-        see(&mut copies, state, 100);
-        copies.check(900).unwrap();
+        observe(&mut replicas, state, 100);
+        replicas.check(900).unwrap();
     }
 }

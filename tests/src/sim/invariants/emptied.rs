@@ -1,5 +1,5 @@
-//! A partition of a deleted table keeps its stream and nothing else: no item is left, and none comes behind the stream's end, where no reader would
-//! hear of it (node/DESIGN.md, "Streams").
+//! A partition of a deleted table keeps only its stream. No item remains, and no change is logged
+//! after the end of the stream, where no reader would see it (node/DESIGN.md, "Streams").
 
 use kv_core::partition::feeds::FeedKind;
 use kv_core::shard::Shard;
@@ -25,13 +25,16 @@ pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
         });
         read.map_err(|error| error.to_string())?;
         if has_any {
-            return Err(format!("group {} was emptied, and has items", group.id));
+            return Err(format!(
+                "group {} was emptied but still has items",
+                group.id
+            ));
         }
         let mut streams = state.feeds.iter().filter(|f| f.kind() == FeedKind::Stream);
-        // One that a leader with old metadata has begun since is ended by the next.
+        // A leader with stale metadata may have started a stream since. The next leader ends it.
         if streams.any(|feed| feed.ended.is_empty() && feed.logged < state.logged) {
             return Err(format!(
-                "group {} was emptied, and its stream goes on",
+                "group {} was emptied but its stream is still open",
                 group.id
             ));
         }

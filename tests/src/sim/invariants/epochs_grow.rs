@@ -1,4 +1,5 @@
-//! Epochs only grow (node/core/DESIGN.md, "Invariants"): with the revision of the metadata that of the ring, and both versions of each group.
+//! The ring epoch and both versions of each group's epoch never decrease as the metadata revision
+//! grows (node/core/DESIGN.md, "Invariants").
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,12 @@ use kv_core::meta::View;
 
 use super::Result;
 
-/// Of the ring, or of a group: range and members.
+/// The range version and member version of a group, or the ring epoch and 0.
 type Epoch = [u64; 2];
 
 #[derive(Debug, Default)]
 pub struct EpochsGrow {
-    /// By group, 0 for the ring: the latest revision that was seen, and the epoch in it.
+    /// The latest observed revision and its epoch, by group. Key 0 is the ring.
     known: BTreeMap<u64, (u64, Epoch)>,
 }
 
@@ -24,7 +25,7 @@ impl EpochsGrow {
         let revision = view.revision();
         for (id, epoch) in groups.chain([ring]) {
             let known = self.known.entry(id).or_insert((revision, epoch));
-            // Nodes see revisions in their order, but not at the same time.
+            // Each node sees revisions in order, but one node may lag behind another.
             let (before, after) = match known.0 <= revision {
                 true => (known.1, epoch),
                 false => (epoch, known.1),
@@ -35,7 +36,7 @@ impl EpochsGrow {
                 .any(|(before, after)| before > after)
             {
                 return Err(format!(
-                    "the epoch of {id} (0: the ring) went back from {before:?} to {after:?} about revision {revision}"
+                    "the epoch of {id} (0: the ring) decreased from {before:?} to {after:?} near revision {revision}"
                 ));
             }
             if revision > known.0 {
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_goes_back_is_caught() {
+    fn detects_decreasing_epoch() {
         let mut epochs = EpochsGrow::default();
         for (revision, ring, members) in [(5, 2, 3), (3, 1, 3), (7, 2, 4), (5, 2, 3)] {
             epochs.check(&view(revision, ring, members)).unwrap();

@@ -1,4 +1,5 @@
-//! Expiry deletes only what has expired: the item that such a change took away had a time, and it had come (DESIGN §6, "Change log").
+//! TTL deletes only expired items: the old image of every TTL change has an expiry time that is not
+//! later than the change.
 
 use bytes::Bytes;
 use kv_core::partition::command::Change;
@@ -15,12 +16,12 @@ use prost::Message as _;
 use super::Result;
 use crate::sim::workload::EXPIRY;
 
-/// The cause of changes that expiry makes.
+/// The `cause` of a change that TTL made.
 const EXPIRED: u32 = 1;
 
 pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
     for (group, state) in shard.inspect() {
-        // The checked table's items have no times.
+        // The checked table's items have no expiry time.
         if group.is_installing() || state.feeds.is_empty() || !state.consumers.is_empty() {
             continue;
         }
@@ -29,13 +30,13 @@ pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
             start: key_at(group.id, &[]),
             end: log_end(group.id),
         };
-        let mut broken = Ok(());
+        let mut result = Ok(());
         let read = store.scan(&range, false, &mut |_, value| {
-            broken = check_change(value);
-            broken.is_ok()
+            result = check_change(value);
+            result.is_ok()
         });
         read.map_err(|error| error.to_string())?;
-        broken.map_err(|why| format!("change log of group {}: {why}", group.id))?;
+        result.map_err(|why| format!("change log of group {}: {why}", group.id))?;
     }
     Ok(())
 }
@@ -47,18 +48,18 @@ fn check_change(bytes: &[u8]) -> Result {
         return Ok(());
     }
     let old = change.old.unwrap_or_default();
-    let record =
-        Record::parse(&old).map_err(|error| format!("expiry took what was not there: {error}"))?;
+    let record = Record::parse(&old)
+        .map_err(|error| format!("TTL deleted an item that did not exist: {error}"))?;
     let time = item::get(record.payload, EXPIRY).map_err(|error| error.to_string())?;
-    let come = match &time {
+    let is_expired = match &time {
         Some(AttributeValue::N(at)) => at
             .to_string()
             .parse::<u64>()
             .is_ok_and(|at| at <= Hybrid(change.stamp).wall_ms() / 1000),
         _ => false,
     };
-    match come {
+    match is_expired {
         true => Ok(()),
-        false => Err(format!("expiry took an item whose time is {time:?}")),
+        false => Err(format!("TTL deleted an item whose expiry time is {time:?}")),
     }
 }

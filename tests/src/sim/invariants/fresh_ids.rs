@@ -1,4 +1,5 @@
-//! No id is ever given twice (DESIGN §2, §5): a node, table, group or replica that is gone stays gone, and a replica stays where it is.
+//! IDs are never reused. A removed node, table, group or replica never reappears, and a replica
+//! never changes its group or node.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +7,15 @@ use kv_core::meta::View;
 
 use super::Result;
 
-/// What an id stands for.
-type Meaning = (u64, u64, String);
+/// The immutable properties of the object that an ID names.
+type Identity = (u64, u64, String);
 
 #[derive(Debug, Default)]
 pub struct FreshIds {
-    /// By kind and id: what it is, and the revisions at which it was first and last seen to be gone or there.
-    known: BTreeMap<(char, u64), Meaning>,
-    /// By kind and id: a revision at which it was there, and a later one at which it was gone.
-    gone: BTreeMap<(char, u64), u64>,
+    /// The object that each ID names, by kind and ID.
+    known: BTreeMap<(char, u64), Identity>,
+    /// The first revision at which a known ID was missing, by kind and ID.
+    removed: BTreeMap<(char, u64), u64>,
     revision: u64,
 }
 
@@ -39,23 +40,21 @@ impl FreshIds {
                 .iter()
                 .map(|m| (('r', m.replica), (g.id, m.node, String::new())))
         });
-        let present: BTreeMap<(char, u64), Meaning> =
+        let present: BTreeMap<(char, u64), Identity> =
             nodes.chain(tables).chain(groups).chain(replicas).collect();
-        for (id, meaning) in &present {
-            let known = self.known.entry(*id).or_insert_with(|| meaning.clone());
-            if known != meaning {
-                return Err(format!(
-                    "id {id:?} stands for {known:?} and for {meaning:?}"
-                ));
+        for (id, identity) in &present {
+            let known = self.known.entry(*id).or_insert_with(|| identity.clone());
+            if known != identity {
+                return Err(format!("id {id:?} names both {known:?} and {identity:?}"));
             }
-            if self.gone.get(id).is_some_and(|at| *at < revision) {
-                return Err(format!("id {id:?} is back at revision {revision}"));
+            if self.removed.get(id).is_some_and(|at| *at < revision) {
+                return Err(format!("id {id:?} reappeared at revision {revision}"));
             }
         }
         if revision > self.revision {
             self.revision = revision;
             for id in self.known.keys().filter(|id| !present.contains_key(id)) {
-                self.gone.entry(*id).or_insert(revision);
+                self.removed.entry(*id).or_insert(revision);
             }
         }
         Ok(())

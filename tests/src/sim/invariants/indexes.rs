@@ -1,6 +1,6 @@
-//! After all faults have ended and the clients are quiet, every index equals its definition over the table: each item with the key has
-//! one entry, made of the item as it is, and there are no others (DESIGN §6, "GSI"; Bronson et al., "TAO", on what asynchronous
-//! indexes may not lose).
+//! Once faults and client writes have stopped, every index matches its definition. Each item that
+//! has the index key has exactly one up-to-date entry, and there are no other entries (Bronson et
+//! al., "TAO", on what asynchronous indexes must not lose).
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ use kv_model::value::AttributeValue;
 
 use super::Result;
 
-/// Name of an item, and the tag that it is indexed by.
+/// The name of an item and the tag that it is indexed by.
 type Key = (String, String);
 
-/// What the leaders of all partitions hold of a table and of its indexes.
+/// The contents of a table and its indexes, as stored on the partition leaders.
 #[derive(Debug, Default)]
 pub struct Indexes {
-    /// Items with a tag, by what their entries must be found under.
+    /// The items that have a tag, by their expected index key.
     items: BTreeMap<Key, Bytes>,
     global: BTreeMap<Key, Bytes>,
     local: BTreeMap<Key, Bytes>,
@@ -32,12 +32,12 @@ fn text(value: Option<&AttributeValue>) -> std::result::Result<String, String> {
     match value {
         Some(AttributeValue::S(text)) => Ok(text.clone()),
         Some(AttributeValue::N(number)) => Ok(number.to_string()),
-        other => Err(format!("{other:?} where a key was due")),
+        other => Err(format!("expected a key, found {other:?}")),
     }
 }
 
 impl Indexes {
-    /// Takes in what is led by a shard.
+    /// Collects the rows of the partitions that a reactor leads.
     pub fn add(&mut self, shard: &Shard, store: &MemoryStore, table: &Table) -> Result {
         let global = table.indexes.iter().find(|index| !index.local);
         for (group, state) in shard.inspect() {
@@ -64,20 +64,20 @@ impl Indexes {
     }
 
     fn add_row(&mut self, key: &[u8], value: &Bytes, is_index: bool) -> Result {
-        let words = |error: kv_model::encoding::Error| error.to_string();
-        let row = RowKey::parse(key).map_err(words)?;
-        let record = Record::parse(value).map_err(words)?;
+        let message = |error: kv_model::encoding::Error| error.to_string();
+        let row = RowKey::parse(key).map_err(message)?;
+        let record = Record::parse(value).map_err(message)?;
         if record.tombstone {
             return Ok(());
         }
         let payload = value.slice_ref(record.payload);
-        let hash = decode_tuple(row.partition_key).map_err(words)?;
-        let sort = decode_tuple(row.sort_key).map_err(words)?;
+        let hash = decode_tuple(row.partition_key).map_err(message)?;
+        let sort = decode_tuple(row.sort_key).map_err(message)?;
         if is_index {
             let key = (text(sort.first())?, text(hash.first())?);
             self.global.insert(key, payload);
         } else if row.index == ITEM_INDEX {
-            let whole = item::decode(&payload).map_err(words)?;
+            let whole = item::decode(&payload).map_err(message)?;
             if let Some(tag) = whole.get("tag1") {
                 let key = (text(hash.first())?, text(Some(tag))?);
                 self.items.insert(key, payload);
@@ -89,7 +89,7 @@ impl Indexes {
         Ok(())
     }
 
-    /// Compares.
+    /// Compares the collected index entries with the items.
     pub fn check(&self) -> Result {
         let keys = |of: &BTreeMap<Key, Bytes>| of.keys().cloned().collect::<Vec<_>>();
         if keys(&self.local) != keys(&self.items) {
@@ -112,7 +112,7 @@ impl Indexes {
             .find(|(key, entry)| self.items.get(key) != Some(entry));
         match old {
             Some((key, _)) => Err(format!(
-                "the entry {key:?} of a global index is not its item as it is"
+                "the entry {key:?} of a global index differs from its item"
             )),
             None => Ok(()),
         }

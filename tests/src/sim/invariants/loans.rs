@@ -1,5 +1,6 @@
-//! Nothing is committed behind a loan (`node/core/DESIGN.md`, "Loans"; Moraru et al., "Paxos Quorum Leases", 2014): at no true moment does a
-//! follower serve strong reads by itself while any replica knows of a committed entry that it lacks.
+//! A follower lease never hides a commit: no follower serves strong reads locally while any replica
+//! knows of a committed entry that the follower lacks (node/core/DESIGN.md, "Loans"; Moraru et al.,
+//! "Paxos Quorum Leases", 2014).
 
 use std::collections::BTreeMap;
 
@@ -8,39 +9,39 @@ use kv_core::ids::GroupId;
 use super::Result;
 
 #[derive(Debug, Default)]
-pub struct Loans {
-    groups: BTreeMap<GroupId, Known>,
+pub struct FollowerLeases {
+    groups: BTreeMap<GroupId, GroupLeases>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct GroupLeases {
     committed: u64,
-    /// By node: where its log ends, and the true moment at which its loan does.
-    loans: BTreeMap<u64, (u64, u64)>,
+    /// The last log index and the expiry of the follower lease in simulated time, by node.
+    leases: BTreeMap<u64, (u64, u64)>,
 }
 
-/// One replica at a true moment.
+/// The state of one replica at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stands {
+pub struct ReplicaStatus {
     pub group: GroupId,
     pub committed: u64,
     pub last_index: u64,
-    /// When its loan ends; 0: it has none.
+    /// The simulated time at which its follower lease expires, or 0 if it has none.
     pub until_us: u64,
 }
 
-impl Loans {
-    pub fn check(&mut self, node: u64, stands: Stands, at_us: u64) -> Result {
-        let known = self.groups.entry(stands.group).or_default();
-        known.committed = known.committed.max(stands.committed);
-        let loan = (stands.last_index, stands.until_us);
-        known.loans.insert(node, loan);
-        known.loans.retain(|_, (_, until_us)| at_us < *until_us);
-        let mut loans = known.loans.iter();
-        match loans.find(|(_, (index, _))| *index < known.committed) {
+impl FollowerLeases {
+    pub fn check(&mut self, node: u64, status: ReplicaStatus, at_us: u64) -> Result {
+        let known = self.groups.entry(status.group).or_default();
+        known.committed = known.committed.max(status.committed);
+        let lease = (status.last_index, status.until_us);
+        known.leases.insert(node, lease);
+        known.leases.retain(|_, (_, until_us)| at_us < *until_us);
+        let mut leases = known.leases.iter();
+        match leases.find(|(_, (index, _))| *index < known.committed) {
             Some((node, (index, until_us))) => Err(format!(
-                "node {node} reads group {} by a loan at index {index} for {} µs more, and {} is committed",
-                stands.group,
+                "node {node} reads group {} under a follower lease at index {index} for {} µs more, and {} is committed",
+                status.group,
                 until_us - at_us,
                 known.committed
             )),
@@ -48,9 +49,9 @@ impl Loans {
         }
     }
 
-    pub fn forget(&mut self, node: u64) {
+    pub fn remove_node(&mut self, node: u64) {
         for known in self.groups.values_mut() {
-            known.loans.remove(&node);
+            known.leases.remove(&node);
         }
     }
 }
@@ -60,19 +61,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_behind_a_loan_is_caught_and_one_after_its_end_is_not() {
-        let stands = |index, until_us| Stands {
+    fn detects_commit_during_follower_lease() {
+        let status = |index, until_us| ReplicaStatus {
             group: GroupId(2),
             committed: index,
             last_index: index,
             until_us,
         };
-        let mut loans = Loans::default();
-        loans.check(2, stands(7, 100), 0).unwrap();
-        loans.check(1, stands(8, 0), 100).unwrap();
-        loans.check(2, stands(8, 200), 100).unwrap();
-        assert!(loans.check(1, stands(9, 0), 199).is_err());
-        loans.forget(2);
-        assert!(loans.check(3, stands(8, 300), 199).is_err());
+        let mut leases = FollowerLeases::default();
+        leases.check(2, status(7, 100), 0).unwrap();
+        leases.check(1, status(8, 0), 100).unwrap();
+        leases.check(2, status(8, 200), 100).unwrap();
+        assert!(leases.check(1, status(9, 0), 199).is_err());
+        leases.remove_node(2);
+        assert!(leases.check(3, status(8, 300), 199).is_err());
     }
 }

@@ -1,5 +1,6 @@
-//! Log Matching (Ongaro, Ousterhout: *In Search of an Understandable Consensus Algorithm*, 2014, §5.3): two logs that have an entry
-//! of the same index and term have the same entry there, and the same entries before it.
+//! Log Matching: if two logs have an entry with the same index and term, then that entry and all
+//! earlier entries are identical (Ongaro and Ousterhout, *In Search of an Understandable Consensus
+//! Algorithm*, 2014, §5.3).
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use raft::eraftpb::Entry;
 
 use super::Result;
 
-/// By (group, index, term): a checksum of the entry, and the term of the one before where that is known.
+/// Stores the checksum of each entry and, if known, the term of the previous entry, by group, index
+/// and term.
 #[derive(Debug, Default)]
 pub struct LogMatching {
     entries: BTreeMap<(GroupId, u64, u64), (u32, Option<u64>)>,
@@ -32,7 +34,7 @@ impl LogMatching {
             match (known.1, before) {
                 (Some(a), Some(b)) if a != b => {
                     return Err(format!(
-                        "log matching: before entry {} of term {} of group {group} stand terms {a} and {b}",
+                        "log matching: entry {} of term {} of group {group} follows both terms {a} and {b}",
                         entry.index, entry.term
                     ));
                 }
@@ -59,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn other_content_and_another_past_are_caught() {
+    fn detects_different_entries_and_predecessors() {
         let mut logs = LogMatching::default();
         let group = GroupId(3);
         logs.check(group, &[entry(1, 1, "a"), entry(2, 2, "b")])

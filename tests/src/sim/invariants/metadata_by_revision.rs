@@ -1,5 +1,5 @@
-//! The metadata are a function of their revision (state machine replication; DESIGN §5): every node's view at a revision has the
-//! same rows.
+//! The metadata is a function of its revision: all nodes have the same rows at the same revision
+//! (state machine replication).
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ impl MetadataByRevision {
             Ok(())
         } else {
             Err(format!(
-                "two nodes have different metadata of revision {}",
+                "two nodes have different metadata at revision {}",
                 view.revision()
             ))
         }

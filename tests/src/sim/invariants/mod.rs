@@ -1,7 +1,19 @@
-//! What must hold at every moment of a run, one invariant a file, each with the paper or section that it is from.
+//! The invariants that a run must satisfy. Each file holds one invariant and cites its source.
 //!
-//! The world tells of every append, sync, step, view and acknowledgement; each invariant keeps what it needs of them and answers with
-//! words for whoever reads the failure.
+//! The simulator reports every append, sync, step, metadata view and acknowledgement. Each
+//! invariant keeps the state that it needs, and returns an error message if it is violated.
+//!
+//! - Raft: `applied_within_commit`, `durable_majority`, `log_matching`, `one_leader`, `same_state`
+//!   and `votes`.
+//! - Leases: `one_lease`, `one_epoch` and `loans`.
+//! - Membership: `copies_restored`, [`moves_end`], [`permits`], [`quorum_kept`],
+//!   `removed_are_silent`, `removed_nodes` and `safe_number`.
+//! - Metadata: [`coverage`], `epochs_grow`, `fresh_ids` and `metadata_by_revision`.
+//! - Change log, indexes and TTL: [`built_indexes`], [`change_log`], `emptied`, `expiry`,
+//!   [`indexes`], `stream_shards` and [`tombstones`].
+//! - Resources: `bounded_memory`, [`no_leftovers`] and `short_logs`.
+//!
+//! `steady` is a cache that skips the checks for replicas that have not changed.
 
 mod applied_within_commit;
 mod bounded_memory;
@@ -45,51 +57,51 @@ use kv_core::shard::Shard;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{LogWrite, RecoveredLog};
 
-use steady::{Signature, Steady};
+use steady::{CheckCache, Signature};
 
 use super::clock::Clock;
 
-/// A broken invariant, in words.
-pub type Broken = String;
-pub type Result = std::result::Result<(), Broken>;
+/// The description of a violated invariant.
+pub type Violation = String;
+pub type Result = std::result::Result<(), Violation>;
 
-/// One replica as a step left it.
+/// The state of one replica after a step.
 #[derive(Clone, Copy)]
-pub struct Seen<'a> {
-    /// Number of the node, from 1.
+pub struct Observation<'a> {
+    /// The node ID, starting at 1.
     pub node: u64,
-    /// Start of the node that this was.
-    pub life: u64,
+    /// The generation of the node's process.
+    pub generation: u64,
     pub group: &'a Group,
     pub state: &'a ReplicaState,
 }
 
-/// A shard of a node in one of its lives, and the clock that it reads.
+/// Identifies a reactor in one generation of its node, and holds the node's clock.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
-    /// Number of the node, from 1.
+pub struct ReactorContext<'a> {
+    /// The node ID, starting at 1.
     pub node: u64,
-    pub life: u64,
-    /// Number of the shard, from 0.
+    pub generation: u64,
+    /// The index of the reactor, starting at 0.
     pub shard: u32,
     pub clock: &'a Clock,
 }
 
-/// All of them.
+/// The state of all invariants.
 #[derive(Debug, Default)]
 pub struct Invariants {
-    steady: steady::Shards,
+    cache: steady::CheckCaches,
     groups: BTreeMap<ReplicaId, GroupId>,
     log_matching: log_matching::LogMatching,
     durable: durable_majority::DurableMajority,
     applied: applied_within_commit::AppliedWithinCommit,
     leaders: one_leader::OneLeader,
     leases: one_lease::OneLease,
-    loans: loans::Loans,
+    follower_leases: loans::FollowerLeases,
     epochs: one_epoch::OneEpoch,
-    safe_number: safe_number::SafeNumber,
+    safe_number: safe_number::VoterCount,
     votes: votes::Votes,
-    /// By group that was split off: its parent.
+    /// The parent of each group that a split created.
     parents: BTreeMap<GroupId, GroupId>,
     metadata: metadata_by_revision::MetadataByRevision,
     ids: fresh_ids::FreshIds,
@@ -100,31 +112,38 @@ pub struct Invariants {
     removed: removed_are_silent::RemovedAreSilent,
     removed_nodes: removed_nodes::RemovedNodes,
     pub moves: moves_end::MovesEnd,
-    pub copies: copies_restored::CopiesRestored,
+    pub replicas: copies_restored::ReplicasRestored,
     pub leftovers: no_leftovers::NoLeftovers,
-    pub permits: permits::Permits,
+    pub permits: permits::RestartLocks,
 }
 
 impl Invariants {
-    /// A shard of a node was stepped at this true moment.
-    pub fn on_step(&mut self, place: Place<'_>, shard: &Shard, at_us: u64) -> Result {
-        let mut steady = self.steady.take(place, shard, self.removed.count());
-        let result = self.check_groups(&mut steady, place, shard);
-        let result = result.and_then(|()| self.check_leases(&mut steady, place, shard, at_us));
-        self.steady.put(place, steady);
+    /// Checks a reactor after a step at the simulated time `at_us`.
+    pub fn on_step(&mut self, context: ReactorContext<'_>, shard: &Shard, at_us: u64) -> Result {
+        let mut cache = self.cache.take(context, shard, self.removed.count());
+        let result = self.check_groups(&mut cache, context, shard);
+        let result = result.and_then(|()| self.check_leases(&mut cache, context, shard, at_us));
+        self.cache.put(context, cache);
         result.and_then(|()| self.memory.check(shard))
     }
 
-    fn check_groups(&mut self, steady: &mut Steady, place: Place<'_>, shard: &Shard) -> Result {
+    fn check_groups(
+        &mut self,
+        cache: &mut CheckCache,
+        context: ReactorContext<'_>,
+        shard: &Shard,
+    ) -> Result {
         let is_ready = shard.is_ready();
         for (at, (group, state)) in shard.inspect().enumerate() {
-            let seen = Seen {
-                node: place.node,
-                life: place.life,
+            let seen = Observation {
+                node: context.node,
+                generation: context.generation,
                 group,
                 state,
             };
-            if !steady.groups.is_new(at, Signature::of(seen)) && !self.durable.is_wanting(group) {
+            if !cache.groups.is_new(at, Signature::of(seen))
+                && !self.durable.has_unproven_writes(group)
+            {
                 continue;
             }
             self.groups.insert(group.replica, group.id);
@@ -145,52 +164,54 @@ impl Invariants {
         Ok(())
     }
 
-    /// Until which true moments replicas hold leases and answer strong reads by themselves: what their tickets say, rather than what it should be.
+    /// Checks until when, in simulated time, each replica holds a lease and serves strong reads
+    /// locally. It uses the expiry that the read delegate publishes instead of computing the
+    /// correct one.
     fn check_leases(
         &mut self,
-        steady: &mut Steady,
-        place: Place<'_>,
+        cache: &mut CheckCache,
+        context: ReactorContext<'_>,
         shard: &Shard,
         at_us: u64,
     ) -> Result {
-        let mono_us = place.clock.mono_us(at_us);
+        let mono_us = context.clock.mono_us(at_us);
         let ends = |until: u64| match until > mono_us {
-            true => place.clock.when(until.min(mono_us + 10_000_000), at_us),
+            true => context.clock.when(until.min(mono_us + 10_000_000), at_us),
             false => 0,
         };
         let groups = shard.inspect().map(|(group, _)| group);
         for (at, group) in groups.filter(|group| group.id != GroupId::META).enumerate() {
             let until = ends(group.lease_until());
-            if steady.leases.is_new(at, (group.id, until)) {
-                self.leases.check(place.node, group.id, at_us, until)?;
+            if cache.leases.is_new(at, (group.id, until)) {
+                self.leases.check(context.node, group.id, at_us, until)?;
             }
-            let stands = loans::Stands {
+            let status = loans::ReplicaStatus {
                 group: group.id,
                 committed: group.committed(),
                 last_index: group.last_index(),
                 until_us: ends(group.borrowed_until()),
             };
-            if steady.loans.is_new(at, stands) {
-                self.loans.check(place.node, stands, at_us)?;
+            if cache.follower_leases.is_new(at, status) {
+                self.follower_leases.check(context.node, status, at_us)?;
             }
         }
         for (at, (state, until)) in shard.leases().enumerate() {
             let until = ends(until);
             let service = (state.group(), state.range_version, until);
-            if steady.services.is_new(at, service) {
-                self.epochs.check(place.node, state, at_us, until)?;
+            if cache.services.is_new(at, service) {
+                self.epochs.check(context.node, state, at_us, until)?;
             }
         }
         Ok(())
     }
 
-    /// Learns which replica is of which group before its entries are on their way.
+    /// Records the group of each replica. Call this before reporting the replica's appends.
     pub fn note_replicas(&mut self, shard: &Shard) {
         self.groups
             .extend(shard.inspect().map(|(group, _)| (group.replica, group.id)));
     }
 
-    /// The group that was there before all splits.
+    /// Returns the oldest ancestor of `group`, which no split created.
     fn root(&self, group: GroupId) -> GroupId {
         let mut root = group;
         while let Some(parent) = self.parents.get(&root) {
@@ -199,14 +220,14 @@ impl Invariants {
         root
     }
 
-    /// A node's leases are gone with it.
+    /// Drops the leases of a crashed node.
     pub fn on_crash(&mut self, node: u64) {
-        self.epochs.forget(node);
-        self.leases.forget(node);
-        self.loans.forget(node);
+        self.epochs.remove_node(node);
+        self.leases.remove_node(node);
+        self.follower_leases.remove_node(node);
     }
 
-    /// Entries are on their way to a log.
+    /// Checks entries that are being appended to a log.
     pub fn on_append(&mut self, writes: &[LogWrite]) -> Result {
         for write in writes {
             if let Some(group) = self.groups.get(&write.replica) {
@@ -217,7 +238,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// They are on stable storage.
+    /// Checks log writes that have reached stable storage.
     pub fn on_synced(&mut self, node: u64, writes: &[LogWrite]) -> Result {
         for write in writes {
             self.votes.on_synced(write)?;
@@ -229,7 +250,8 @@ impl Invariants {
         Ok(())
     }
 
-    /// A node starts on these logs; of what was not synced when it crashed a part may have survived, and is durable now.
+    /// Checks the logs that a node recovered at its start. Some writes that were unsynced at the
+    /// crash may have survived, and are now durable.
     pub fn on_recovered(&mut self, node: u64, logs: &[RecoveredLog]) -> Result {
         for log in logs {
             let whole = LogWrite {
@@ -244,29 +266,29 @@ impl Invariants {
         Ok(())
     }
 
-    /// A node has another picture of the metadata.
+    /// Checks a node's new view of the metadata.
     pub fn on_view(&mut self, view: &View, at_us: u64) -> Result {
         self.metadata.check(view)?;
         self.versions.check(view)?;
         self.removed_nodes.check(view)?;
         self.safe_number.on_view(view);
         self.moves.on_view(view, at_us);
-        self.copies.on_view(view, at_us);
+        self.replicas.on_view(view, at_us);
         self.ids.check(view)
     }
 
-    /// The newest metadata at the end of a run.
+    /// Checks the latest metadata at the end of a run.
     pub fn on_end(&self, view: &View) -> Result {
         self.removed_nodes.check_groups(view)
     }
 
-    /// A client was told that a write of this version is done.
+    /// Records that a client received the acknowledgement of the write with `version`.
     pub fn on_acknowledged(&mut self, group: GroupId, version: u64) -> Result {
         let root = self.root(group);
         self.durable.on_acknowledged(root, version)
     }
 
-    /// The engine of a node as its shards' outputs left it, at a true moment.
+    /// Checks the storage engine of a node. All outputs of the reactor must have been executed.
     pub fn sample(&mut self, shard: &Shard, store: &MemoryStore, at_us: u64) -> Result {
         emptied::check(shard, store)?;
         expiry::check(shard, store)?;

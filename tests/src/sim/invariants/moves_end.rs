@@ -1,5 +1,6 @@
-//! Moves end when faults do (node/core/DESIGN.md, "A move"): members that are wanted of a group are reached, or given up for others. Only a newcomer
-//! whose node is down may be waited for, longer than a run lasts.
+//! Moves finish once faults end: every group reaches its target replicas or gets a new target
+//! (node/core/DESIGN.md, "A move"). The exception is a learner on a node that is down, for which
+//! the scheduler may wait longer than a run lasts.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use super::Result;
 #[derive(Debug, Default)]
 pub struct MovesEnd {
     revision: u64,
-    /// By group with a target: the replicas that are wanted, and since when, true µs.
-    wanted: BTreeMap<u64, (Vec<u64>, u64)>,
+    /// The target replicas and the simulated time in µs at which they were set, by group.
+    targets: BTreeMap<u64, (Vec<u64>, u64)>,
 }
 
 impl MovesEnd {
@@ -21,7 +22,7 @@ impl MovesEnd {
             return;
         }
         self.revision = view.revision();
-        let mut before = std::mem::take(&mut self.wanted);
+        let mut before = std::mem::take(&mut self.targets);
         let groups = view.state.groups.values();
         let is_down = |id| {
             view.state
@@ -38,17 +39,17 @@ impl MovesEnd {
             let known = before
                 .remove(&group.id)
                 .filter(|(known, _)| *known == target);
-            self.wanted
+            self.targets
                 .insert(group.id, known.unwrap_or((target, at_us)));
         }
     }
 
-    /// At the end of a run: nothing is wanted any more that was wanted at this true moment.
+    /// Checks at the end of a run that no target has been pending since before `since_us`.
     pub fn check(&self, since_us: u64) -> Result {
-        let mut wanted = self.wanted.iter();
-        match wanted.find(|(_, (_, at_us))| *at_us < since_us) {
+        let mut targets = self.targets.iter();
+        match targets.find(|(_, (_, at_us))| *at_us < since_us) {
             Some((group, (target, at_us))) => Err(format!(
-                "group {group} was to have the replicas {target:?} at {at_us} µs, and still is"
+                "group {group} has not reached the target replicas {target:?}, which were set at {at_us} µs"
             )),
             None => Ok(()),
         }
@@ -79,13 +80,13 @@ mod tests {
     }
 
     #[test]
-    fn a_move_that_does_not_end_is_caught() {
+    fn detects_stuck_move() {
         let mut moves = MovesEnd::default();
         moves.on_view(&view(2, &[1, 2, 4]), 100);
         moves.on_view(&view(3, &[1, 2, 4]), 200);
         assert!(moves.check(150).is_err());
         moves.check(100).unwrap();
-        // Another one, and an old picture.
+        // A new target, followed by a stale view.
         moves.on_view(&view(4, &[1, 2, 5]), 300);
         moves.on_view(&view(3, &[1, 2, 4]), 400);
         moves.check(300).unwrap();

@@ -1,5 +1,6 @@
-//! What a replica held goes with it (node/core/DESIGN.md, "A move", 5): once things are quiet, a node's engine has rows of the replicas that are there,
-//! and no others for longer than it takes to delete them.
+//! A removed replica's data is deleted (node/core/DESIGN.md, "A move", step 5). In a steady
+//! cluster, a row that belongs to no local replica stays in the storage engine only for as long as
+//! its deletion takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,10 @@ use kv_core::store::{KeyRange, Keyspace, Reader};
 
 use super::Result;
 
-/// Far longer than the log takes to go, which does first, µs.
+/// The time allowed for the deletion, in µs. It is far longer than the deletion of the Raft log,
+/// which comes first.
 const WITHIN_US: u64 = 5_000_000;
-/// Behind all keys.
+/// A key that sorts after all others.
 static END: Bytes = Bytes::from_static(&[0xff; 32]);
 
 type Row = (Keyspace, Bytes);
@@ -21,12 +23,13 @@ type Rows = BTreeSet<Row>;
 
 #[derive(Debug, Default)]
 pub struct NoLeftovers {
-    /// By node: the rows that are nobody's, each with since when it was so at every look, true µs.
+    /// The orphaned rows of each node, with the simulated time in µs since which every check has
+    /// found them.
     left: BTreeMap<u64, BTreeMap<Row, u64>>,
 }
 
 impl NoLeftovers {
-    /// Looks at the engine of a node, of which its replicas own these ranges.
+    /// Checks the storage engine of a node whose replicas own the ranges `owned`.
     pub fn check(
         &mut self,
         node: u64,
@@ -34,15 +37,15 @@ impl NoLeftovers {
         store: &MemoryStore,
         at_us: u64,
     ) -> Result {
-        let strays = strays(&owned, store)?;
+        let orphans = orphans(&owned, store)?;
         let left = self.left.entry(node).or_default();
-        left.retain(|row, _| strays.contains(row));
-        for row in strays {
+        left.retain(|row, _| orphans.contains(row));
+        for row in orphans {
             left.entry(row).or_insert(at_us);
         }
         match left.iter().find(|(_, since)| at_us >= **since + WITHIN_US) {
             Some(((keyspace, row), _)) => Err(format!(
-                "{} rows are of no replica that is here, the first of them {row:?} in {keyspace:?}",
+                "{} rows belong to no local replica, the first is {row:?} in {keyspace:?}",
                 left.len()
             )),
             _ => Ok(()),
@@ -50,7 +53,7 @@ impl NoLeftovers {
     }
 }
 
-/// What the replicas of a shard own of their node's engine.
+/// Returns the key ranges that the replicas of a reactor own.
 pub fn owned(shard: &Shard) -> Vec<KeyRange> {
     let mut owned = Vec::new();
     let mut own = |start: Bytes, end: Bytes| {
@@ -65,21 +68,21 @@ pub fn owned(shard: &Shard) -> Vec<KeyRange> {
         let key = replica_key(group.id, group.replica);
         let next = [&key[..], &[0]].concat();
         own(key, next.into());
-        // What its leader keeps for a copy that is on its way (`tails.rs` of the core's shards).
+        // A leader also owns the snapshot catch-up log.
         if group.is_leader() {
             let tail = |id: u64| Bytes::from([&b"t"[..], &id.to_be_bytes()].concat());
             own(tail(group.id.0), tail(group.id.0 + 1));
         }
     }
-    // One that was told nothing yet has no range.
-    let told = shard.inspect().filter(|(_, state)| state.applied_index > 0);
-    owned.extend(told.flat_map(|(_, state)| content(state)));
+    // An uninitialized replica has no range.
+    let initialized = shard.inspect().filter(|(_, state)| state.applied_index > 0);
+    owned.extend(initialized.flat_map(|(_, state)| content(state)));
     owned
 }
 
-/// The rows between all ranges.
-fn strays(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows, String> {
-    let mut strays = Rows::new();
+/// Returns the rows that lie outside all `owned` ranges.
+fn orphans(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows, String> {
+    let mut orphans = Rows::new();
     for keyspace in Keyspace::ALL {
         let here = owned.iter().filter(|range| range.keyspace == keyspace);
         let mut ranges: Vec<(&Bytes, &Bytes)> = here
@@ -99,7 +102,7 @@ fn strays(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows, 
                     end: start.clone(),
                 };
                 let read = store.scan(&between, false, &mut |key, _| {
-                    strays.insert((keyspace, Bytes::copy_from_slice(key)));
+                    orphans.insert((keyspace, Bytes::copy_from_slice(key)));
                     true
                 });
                 read.map_err(|error| error.to_string())?;
@@ -107,7 +110,7 @@ fn strays(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows, 
             at = at.max(end.clone());
         }
     }
-    Ok(strays)
+    Ok(orphans)
 }
 
 #[cfg(test)]
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_nobody_that_stay_are_caught() {
+    fn detects_lasting_orphaned_rows() {
         let store = MemoryStore::default();
         let mut batch = Batch::default();
         for key in ["b", "d", "m", "x"] {
@@ -133,14 +136,14 @@ mod tests {
         }
         store.write(&batch).unwrap();
         let mut leftovers = NoLeftovers::default();
-        let mut look = |owned, at_us| leftovers.check(1, owned, &store, at_us);
+        let mut check = |owned, at_us| leftovers.check(1, owned, &store, at_us);
         let all = || vec![range("m", ""), range("a", "c"), range("b", "n")];
-        look(vec![range("a", "n")], 0).unwrap();
-        look(vec![range("a", "n")], WITHIN_US - 1).unwrap();
-        assert!(look(vec![range("a", "n")], WITHIN_US).is_err());
-        look(all(), WITHIN_US).unwrap();
-        // It was somebody's meanwhile, who has just gone.
-        look(vec![range("a", "n")], 2 * WITHIN_US).unwrap();
-        assert!(look(vec![range("a", "n")], 3 * WITHIN_US).is_err());
+        check(vec![range("a", "n")], 0).unwrap();
+        check(vec![range("a", "n")], WITHIN_US - 1).unwrap();
+        assert!(check(vec![range("a", "n")], WITHIN_US).is_err());
+        check(all(), WITHIN_US).unwrap();
+        // The row had an owner in between, so its time starts again.
+        check(vec![range("a", "n")], 2 * WITHIN_US).unwrap();
+        assert!(check(vec![range("a", "n")], 3 * WITHIN_US).is_err());
     }
 }

@@ -1,5 +1,6 @@
-//! No key is served by two epochs (DESIGN §10.3): at no true moment may two replicas answer strong reads of the same row by themselves,
-//! whichever groups they are of, and whatever the ranges of these were before a split.
+//! No row is served by two epochs: two replicas never serve strong reads of the same row locally at
+//! the same time, regardless of their groups and of their ranges before a split
+//! (node/core/DESIGN.md, "Invariants").
 
 use std::collections::BTreeMap;
 
@@ -10,18 +11,18 @@ use kv_core::partition::command::ReplicaState;
 use super::Result;
 
 #[derive(Debug, Clone)]
-struct Held {
+struct LeasedRange {
     start: Bytes,
     end: Bytes,
     range_version: u64,
-    /// True µs.
+    /// The expiry of the lease, in simulated µs.
     until: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct OneEpoch {
-    /// By keyspace, then by node and group: what is served there under a lease.
-    held: BTreeMap<u64, BTreeMap<(u64, GroupId), Held>>,
+    /// The ranges that are served under a lease, by keyspace and then by node and group.
+    held: BTreeMap<u64, BTreeMap<(u64, GroupId), LeasedRange>>,
 }
 
 impl OneEpoch {
@@ -35,30 +36,30 @@ impl OneEpoch {
         if let Some(known) = keyspace.get_mut(&id)
             && known.range_version == state.range_version
         {
-            // The same rows: whoever else takes them is looked at when it does.
+            // The range is unchanged. An overlapping lease is detected when it is acquired.
             known.until = until_us;
             return Ok(());
         }
-        let mine = Held {
+        let new = LeasedRange {
             start: state.start.clone(),
             end: state.end.clone(),
             range_version: state.range_version,
             until: until_us,
         };
-        let clash = keyspace.iter().find(|(other, held)| {
-            **other != id && held.until > at_us && held.start < mine.end && mine.start < held.end
+        let overlap = keyspace.iter().find(|(other, held)| {
+            **other != id && held.until > at_us && held.start < new.end && new.start < held.end
         });
-        if let Some(((other, group), held)) = clash {
+        if let Some(((other, group), held)) = overlap {
             return Err(format!(
                 "rows are served twice: by node {other} in group {group} at range version {}, and by node {node} in group {} at range version {}",
                 held.range_version, state.group, state.range_version
             ));
         }
-        keyspace.insert(id, mine);
+        keyspace.insert(id, new);
         Ok(())
     }
 
-    pub fn forget(&mut self, node: u64) {
+    pub fn remove_node(&mut self, node: u64) {
         for keyspace in self.held.values_mut() {
             keyspace.retain(|(of, _), _| *of != node);
         }
@@ -79,13 +80,13 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_that_goes_on_serving_is_caught() {
+    fn detects_parent_serving_after_split() {
         let mut epochs = OneEpoch::default();
         epochs.check(1, &state(5, "a", "m"), 0, 100).unwrap();
         epochs.check(2, &state(6, "m", "z"), 0, 100).unwrap();
         assert!(epochs.check(3, &state(7, "l", "n"), 50, 100).is_err());
         epochs.check(3, &state(7, "l", "n"), 100, 200).unwrap();
-        epochs.forget(3);
+        epochs.remove_node(3);
         epochs.check(1, &state(5, "a", "z"), 150, 200).unwrap();
     }
 }

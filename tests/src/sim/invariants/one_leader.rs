@@ -1,10 +1,10 @@
-//! Election Safety (Raft §5.2): at most one leader a term and group.
+//! Election Safety: a group has at most one leader per term (Raft §5.2).
 
 use std::collections::BTreeMap;
 
 use kv_core::ids::{GroupId, ReplicaId};
 
-use super::{Result, Seen};
+use super::{Observation, Result};
 
 #[derive(Debug, Default)]
 pub struct OneLeader {
@@ -12,8 +12,8 @@ pub struct OneLeader {
 }
 
 impl OneLeader {
-    pub fn check(&mut self, seen: Seen<'_>) -> Result {
-        let Seen { group, .. } = seen;
+    pub fn check(&mut self, seen: Observation<'_>) -> Result {
+        let Observation { group, .. } = seen;
         if !group.is_leader() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Leases exclude each other (Ongaro's thesis, §6.4.1; DESIGN §6): at no true moment do two nodes serve strong reads of one group by
-//! themselves, whatever their clocks show.
+//! Leader leases are mutually exclusive: two nodes never hold the lease of one group at the same
+//! simulated time, whatever their clocks show (Ongaro's thesis, §6.4.1; node/DESIGN.md, "Leases").
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::Result;
 
 #[derive(Debug, Default)]
 pub struct OneLease {
-    /// By group and node: the true moment at which the lease ends.
+    /// The simulated time at which each lease expires, by group and node.
     held: BTreeMap<GroupId, BTreeMap<u64, u64>>,
 }
 
@@ -37,7 +37,7 @@ impl OneLease {
         }
     }
 
-    pub fn forget(&mut self, node: u64) {
+    pub fn remove_node(&mut self, node: u64) {
         for held in self.held.values_mut() {
             held.remove(&node);
         }
@@ -49,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_at_once_are_caught_and_one_after_the_other_is_not() {
+    fn detects_overlapping_leases() {
         let mut leases = OneLease::default();
         leases.check(1, GroupId(2), 0, 100).unwrap();
         leases.check(2, GroupId(3), 50, 150).unwrap();
         leases.check(2, GroupId(2), 100, 200).unwrap();
         assert!(leases.check(3, GroupId(2), 199, 300).is_err());
-        leases.forget(2);
+        leases.remove_node(2);
         leases.check(3, GroupId(2), 199, 300).unwrap();
     }
 }

@@ -1,90 +1,98 @@
-//! At most one permit to restart is out, and none is given while a group would be without its quorum (DESIGN §5, "Restart permits").
+//! At most one restart lock is held, and none is granted if a group would lose its quorum
+//! (node/core/DESIGN.md, "Permits").
 //!
-//! The metadata leader knows of a replica that is away only after a while, so only those count as away that have long been.
+//! The metadata leader learns of an unavailable replica only after a delay, so a node counts as
+//! unavailable only once it has been down for longer than that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Result;
 
-/// A replica counts as alive to its leader for 2 s, and the leader's word to the metadata leader for 3.5 s; clocks are slow by up to 5 %.
-const LONG_US: u64 = 7_000_000;
+/// The downtime after which a node counts as unavailable. A leader considers a replica alive for 2
+/// s, the metadata leader trusts the leader's report for 3.5 s, and clocks run up to 5% slow.
+const UNAVAILABLE_AFTER_US: u64 = 7_000_000;
 
-/// A group as its leader has it.
+/// The voters of a group, according to its leader.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     pub group: u64,
-    /// Nodes of its voters.
+    /// The nodes of the voters.
     pub nodes: Vec<u64>,
 }
 
-/// A permit whose owner was told so.
+/// A restart lock whose grant has reached the requester.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Permit {
     pub node: u64,
-    /// The start of the node that may end.
+    /// The incarnation of the node that may stop.
     pub incarnation: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct Permits {
-    /// By node: the true moment since which it is down.
+pub struct RestartLocks {
+    /// The simulated time since which each node has been down.
     down: BTreeMap<u64, u64>,
-    /// By node: its last start.
+    /// The latest incarnation of each node.
     started: BTreeMap<u64, u64>,
-    out: Option<Permit>,
-    /// Given back once: a word of that may arrive late, and end one that is given anew.
-    returned: BTreeSet<Permit>,
+    held: Option<Permit>,
+    /// Locks that have been released before. The release may arrive late and end a new grant of the
+    /// same lock.
+    released: BTreeSet<Permit>,
 }
 
-impl Permits {
+impl RestartLocks {
     pub fn on_down(&mut self, node: u64, at_us: u64) {
         self.down.entry(node).or_insert(at_us);
     }
 
-    /// A node runs; its start ends the permit that an earlier one had.
+    /// Records that a node is running. A restart releases the lock of an earlier incarnation.
     pub fn on_up(&mut self, node: u64, incarnation: u64) {
         self.down.remove(&node);
         self.started.insert(node, incarnation);
-        let is_over = |out: &Permit| out.node == node && out.incarnation < incarnation;
-        self.out = self.out.filter(|out| !is_over(out));
+        let is_over = |held: &Permit| held.node == node && held.incarnation < incarnation;
+        self.held = self.held.filter(|held| !is_over(held));
     }
 
-    /// Somebody gives a permit back, or asks for one that soon runs out.
-    pub fn on_returned(&mut self, permit: Permit) {
-        self.returned.insert(permit);
-        self.out = self.out.filter(|out| *out != permit);
+    /// Records that a lock is released, or is requested with a short TTL.
+    pub fn on_released(&mut self, permit: Permit) {
+        self.released.insert(permit);
+        self.held = self.held.filter(|held| *held != permit);
     }
 
-    /// Somebody who had asked at `asked_us` is told that a node may go; `lasts`: until it has started again or somebody gives it back.
+    /// Checks the grant of a lock that was requested at `requested_us`. If `lasts` is true, the
+    /// lock is held until the node restarts or the lock is released.
     pub fn on_granted(
         &mut self,
         permit: Permit,
-        asked_us: u64,
+        requested_us: u64,
         lasts: bool,
         groups: &[Quorum],
     ) -> Result {
-        if let Some(out) = self.out.filter(|out| *out != permit) {
-            return Err(format!("{permit:?} is given while {out:?} is out"));
+        if let Some(held) = self.held.filter(|held| *held != permit) {
+            return Err(format!("{permit:?} was granted while {held:?} is held"));
         }
-        let is_away = |node: &u64| {
+        let is_unavailable = |node: &u64| {
             self.down
                 .get(node)
-                .is_some_and(|since| since + LONG_US < asked_us)
+                .is_some_and(|since| since + UNAVAILABLE_AFTER_US < requested_us)
         };
         for Quorum { group, nodes } in groups {
             let (quorum, stays) = (nodes.len() / 2 + 1, |node: &&u64| **node != permit.node);
-            let left = nodes.iter().filter(stays).filter(|node| !is_away(node));
+            let left = nodes
+                .iter()
+                .filter(stays)
+                .filter(|node| !is_unavailable(node));
             let left = left.count();
             if nodes.contains(&permit.node) && left < quorum {
                 return Err(format!(
-                    "{permit:?} is given though group {group} is left with {left} of {nodes:?}"
+                    "{permit:?} was granted although it leaves group {group} with {left} of {nodes:?}"
                 ));
             }
         }
-        // It may have started again while the answer was on its way.
+        // The node may have restarted while the response was in flight.
         let is_over = (self.started.get(&permit.node)).is_some_and(|at| *at > permit.incarnation);
-        if lasts && !is_over && !self.returned.contains(&permit) {
-            self.out = Some(permit);
+        if lasts && !is_over && !self.released.contains(&permit) {
+            self.held = Some(permit);
         }
         Ok(())
     }
@@ -109,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn two_at_once_are_caught_and_one_after_the_other_is_not() {
-        let mut permits = Permits::default();
+    fn detects_two_concurrent_locks() {
+        let mut permits = RestartLocks::default();
         permits.on_granted(permit(1), 0, true, &group()).unwrap();
         permits.on_granted(permit(1), 0, true, &group()).unwrap();
         assert!(permits.on_granted(permit(2), 5, true, &group()).is_err());
         permits.on_up(1, 2);
         permits.on_granted(permit(2), 9, true, &group()).unwrap();
-        permits.on_returned(permit(2));
+        permits.on_released(permit(2));
         permits.on_granted(permit(3), 9, true, &group()).unwrap();
         permits.on_up(3, 2);
         permits.on_granted(permit(3), 9, true, &group()).unwrap();
@@ -124,21 +132,22 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_its_quorum_is_caught_once_that_is_known() {
-        let mut permits = Permits::default();
+    fn detects_grant_that_breaks_quorum() {
+        let mut permits = RestartLocks::default();
         permits.on_down(3, 1_000);
-        let early = permits.on_granted(permit(1), LONG_US, false, &group());
+        let early = permits.on_granted(permit(1), UNAVAILABLE_AFTER_US, false, &group());
         early.unwrap();
-        let late = permits.on_granted(permit(1), LONG_US + 2_000, false, &group());
+        let late = permits.on_granted(permit(1), UNAVAILABLE_AFTER_US + 2_000, false, &group());
         assert!(late.is_err());
         let elsewhere = Quorum {
             group: 8,
             nodes: vec![2, 3, 4],
         };
-        let other = permits.on_granted(permit(1), LONG_US + 2_000, false, &[elsewhere]);
+        let other =
+            permits.on_granted(permit(1), UNAVAILABLE_AFTER_US + 2_000, false, &[elsewhere]);
         other.unwrap();
         permits.on_up(3, 2);
-        let again = permits.on_granted(permit(1), LONG_US + 2_000, false, &group());
+        let again = permits.on_granted(permit(1), UNAVAILABLE_AFTER_US + 2_000, false, &group());
         again.unwrap();
     }
 }

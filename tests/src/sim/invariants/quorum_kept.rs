@@ -1,7 +1,9 @@
-//! No change of members takes a group's quorum (node/core/DESIGN.md, "A move", 3). A run loses one node for good at most, and none while there are
-//! lone copies; so a group that finds no leader once all others are up was left to nodes that are dead.
+//! No membership change costs a group its quorum (node/core/DESIGN.md, "A move", step 3). A run
+//! permanently loses at most one node, and none while the replication factor is 1. So if a group
+//! has no leader once all other nodes are up, a change must have made it depend on dead nodes.
 //!
-//! Asked at the end and not of each change: a leader knows who lived a moment ago, and its change may be committed by others long after that.
+//! This is checked at the end of a run and not for each change. A leader knows only which nodes
+//! were alive recently, and other replicas may commit its change much later.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +12,7 @@ use kv_core::meta::MetaState;
 
 use super::Result;
 
-/// `led`: groups that have a leader now.
+/// Checks that every group is in `led`, the set of groups that have a leader.
 pub fn check(state: &MetaState, led: &BTreeSet<GroupId>) -> Result {
     let mut groups = state.groups.values();
     match groups.find(|group| !led.contains(&group.group())) {
@@ -32,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_that_finds_no_leader_is_caught() {
+    fn detects_leaderless_group() {
         let mut state = MetaState::default();
         for id in [1, 4] {
             let group = Group {

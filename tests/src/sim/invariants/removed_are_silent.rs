@@ -1,8 +1,10 @@
-//! Who was removed never speaks again (DESIGN §5, §7: ids are never used again, and a retired identity never votes): once a node's disk
-//! has forgotten a replica, or keeps no more of it than that it has left, no replica of that id takes part or votes anywhere.
+//! A removed replica never participates again, because IDs are never reused and a retired identity
+//! never votes. Once a node's disk has deleted a replica or holds only its tombstone, no replica
+//! with that ID participates or votes anywhere.
 //!
-//! One that was split off here may come back without a word: a crash takes its end from the engine and the split along, and its parent's log
-//! makes it anew. It is gone again before its node takes part.
+//! A replica that a local split created may reappear without sending anything. A crash can lose
+//! both its removal and the split from the engine, and replaying the parent's log then recreates
+//! it. It is removed again before its node participates.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +23,11 @@ impl RemovedAreSilent {
         self.removed.len()
     }
 
-    /// A replica takes part.
+    /// Checks that a participating replica has not been removed.
     pub fn check(&self, replica: ReplicaId) -> Result {
         match self.removed.contains(&replica) {
             true => Err(format!(
-                "replica {replica} was removed, and takes part again"
+                "replica {replica} was removed but participates again"
             )),
             false => Ok(()),
         }
@@ -36,9 +38,10 @@ impl RemovedAreSilent {
             self.removed.insert(write.replica);
             return Ok(());
         }
-        // What a replica says it has written before: votes, terms, entries. One that begins has not said anything.
-        let says = write.hard_state.is_some() || !write.entries.is_empty();
-        match says && write.reset.is_none() {
+        // A replica persists votes, terms and entries before it sends them. A write that only
+        // initializes the log does not count as participation.
+        let participates = write.hard_state.is_some() || !write.entries.is_empty();
+        match participates && write.reset.is_none() {
             true => self.check(write.replica),
             false => Ok(()),
         }
@@ -50,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_in_the_name_of_one_that_was_removed_is_caught() {
+    fn detects_vote_of_removed_replica() {
         let write = |remove: bool| LogWrite {
             replica: ReplicaId(4),
             hard_state: (!remove).then(raft::eraftpb::HardState::default),
@@ -60,11 +63,11 @@ mod tests {
         let mut removed = RemovedAreSilent::default();
         removed.on_synced(&write(false)).unwrap();
         removed.on_synced(&write(true)).unwrap();
-        let anew = LogWrite {
+        let recreated = LogWrite {
             reset: Some((7, 1)),
             ..write(false)
         };
-        removed.on_synced(&anew).unwrap();
+        removed.on_synced(&recreated).unwrap();
         assert!(removed.on_synced(&write(false)).is_err());
         assert!(removed.check(ReplicaId(4)).is_err());
         removed.check(ReplicaId(5)).unwrap();

@@ -1,5 +1,5 @@
-//! A node that was removed stays removed (DESIGN §5: its id is never used again): it is back in no later metadata, has no place on the ring,
-//! and once moves have ended no group has a replica there.
+//! A removed node stays removed, because its ID is never reused. It does not return in later
+//! metadata, owns no tokens, and holds no replica once all moves have finished.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::Result;
 
 #[derive(Debug, Default)]
 pub struct RemovedNodes {
-    /// By node: the first revision at which it was seen to be removed.
+    /// The first revision at which each node was seen as removed.
     removed: BTreeMap<u64, u64>,
 }
 
@@ -35,7 +35,7 @@ impl RemovedNodes {
         Ok(())
     }
 
-    /// At the end of a run: nobody counts on a node that is no more.
+    /// Checks at the end of a run that no group has a member or target on a removed node.
     pub fn check_groups(&self, view: &View) -> Result {
         for group in view.state.groups.values() {
             let mut replicas = group.members.iter().chain(&group.target);
@@ -80,17 +80,17 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_node_that_is_back_or_counted_on_is_caught() {
+    fn detects_removed_node_that_returns_or_has_replicas() {
         let mut removed = RemovedNodes::default();
         removed.check(&view(5, NodeState::Draining, 2)).unwrap();
         removed.check(&view(7, NodeState::Removed, 1)).unwrap();
-        // Somebody who has not heard of it yet.
+        // A stale view from before the removal.
         removed.check(&view(6, NodeState::Draining, 1)).unwrap();
         assert!(removed.check(&view(8, NodeState::Up, 1)).is_err());
         removed
             .check_groups(&view(8, NodeState::Removed, 1))
             .unwrap();
-        let counted_on = view(8, NodeState::Removed, 2);
-        assert!(removed.check_groups(&counted_on).is_err());
+        let with_replica = view(8, NodeState::Removed, 2);
+        assert!(removed.check_groups(&with_replica).is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! Replicas that have applied the same index hold the same state (state machine replication, Schneider 1990): data, change log and
-//! remembered requests, byte for byte.
+//! Replicas at the same applied index hold byte-identical data, change logs and dedup tables (state
+//! machine replication; Schneider, 1990).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::Result;
 
 #[derive(Debug, Default)]
 pub struct SameState {
-    /// By group and applied index: (a checksum, the node that was seen with it).
+    /// The checksum of the state, by group and applied index.
     sums: BTreeMap<(GroupId, u64), u32>,
 }
 
@@ -24,7 +24,7 @@ impl SameState {
             if group.is_installing() || !group.is_initialised() || state.applied_index <= 1 {
                 continue;
             }
-            // The engine must hold what the shard believes that it has applied.
+            // The engine must hold the state that the reactor considers applied.
             let row = store
                 .get(Keyspace::State, &replica_key(group.id, group.replica))
                 .map_err(|e| e.to_string())?;
@@ -32,7 +32,7 @@ impl SameState {
             if stored.as_ref() != Some(state) {
                 let stored = stored.map(|s| s.applied_index);
                 return Err(format!(
-                    "replica {} of group {} has applied {}, and its engine {stored:?}",
+                    "replica {} of group {} has applied {}, but its engine has {stored:?}",
                     group.replica, group.id, state.applied_index
                 ));
             }

@@ -1,5 +1,5 @@
-//! Changes that all readers of a log are done with leave the disk soon, however seldom the readers move: they are old and new images of items,
-//! which nobody expects to be kept (DESIGN §6, "Change log").
+//! Changes that all consumers have processed are deleted soon, however rarely the checkpoints
+//! advance. They contain old and new images of items, which users do not expect to be retained.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,15 @@ use kv_core::store::{KeyRange, Keyspace, Reader};
 use super::Result;
 use crate::sim::schedule::FAULTS_END_US;
 
-/// Twice the time between two cuts, and some more for clocks that drift, µs.
+/// The time allowed for the deletion, in µs: twice the truncation interval, plus a margin for clock
+/// drift.
 const WITHIN_US: u64 = 12_000_000;
 
-/// Where the slowest reader of a log was.
+/// The checkpoint of a log's slowest consumer at one point in time.
 #[derive(Debug)]
 struct Mark {
-    /// Term and range version: another leader, and another range, begin to count anew.
-    reign: (u64, u64),
+    /// The term and range version. A new leader or range restarts the timer.
+    epoch: (u64, u64),
     since_us: u64,
     at: Bytes,
 }
@@ -36,13 +37,13 @@ impl ShortLogs {
             return Ok(());
         }
         for (group, state) in shard.inspect() {
-            let least = state.feeds.iter().map(|feed| &feed.at).min();
-            let Some(least) = least.filter(|_| group.is_leader() && state.consumers.is_empty())
+            let slowest = state.feeds.iter().map(|feed| &feed.at).min();
+            let Some(slowest) = slowest.filter(|_| group.is_leader() && state.consumers.is_empty())
             else {
                 continue;
             };
-            let reign = (group.term(), state.range_version);
-            if let Some(mark) = self.marks.get(&group.id).filter(|mark| mark.reign == reign) {
+            let epoch = (group.term(), state.range_version);
+            if let Some(mark) = self.marks.get(&group.id).filter(|mark| mark.epoch == epoch) {
                 if at_us < mark.since_us + WITHIN_US {
                     continue;
                 }
@@ -59,15 +60,15 @@ impl ShortLogs {
                 read.map_err(|error| error.to_string())?;
                 if left > 0 {
                     return Err(format!(
-                        "the log of group {} still holds {left} changes that nobody has needed for {WITHIN_US} µs",
+                        "the log of group {} still holds {left} changes that no consumer has needed for {WITHIN_US} µs",
                         group.id
                     ));
                 }
             }
             let mark = Mark {
-                reign,
+                epoch,
                 since_us: at_us,
-                at: least.clone(),
+                at: slowest.clone(),
             };
             self.marks.insert(group.id, mark);
         }

@@ -1,15 +1,15 @@
-//! What shards were like when they were last looked at. A step changes one group of many as a rule, and only what has changed can break
-//! what held before.
+//! A cache of each reactor's state at its last check. A step usually changes only one of many
+//! groups, and only a changed group can violate an invariant that held before.
 
 use std::collections::BTreeMap;
 
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::shard::Shard;
 
-use super::loans::Stands;
-use super::{Place, Seen};
+use super::loans::ReplicaStatus;
+use super::{Observation, ReactorContext};
 
-/// All that the invariants of a group look at changes with one of these.
+/// A summary of a replica that changes whenever any input of the per-group invariants changes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Signature {
     replica: ReplicaId,
@@ -21,7 +21,7 @@ pub struct Signature {
 }
 
 impl Signature {
-    pub fn of(seen: Seen<'_>) -> Signature {
+    pub fn of(seen: Observation<'_>) -> Signature {
         Signature {
             replica: seen.group.replica,
             term: seen.group.term(),
@@ -33,18 +33,18 @@ impl Signature {
     }
 }
 
-/// What was seen at each place of a list.
+/// The last value observed at each index of a list.
 #[derive(Debug)]
-pub struct Known<T>(Vec<T>);
+pub struct LastSeen<T>(Vec<T>);
 
-impl<T> Default for Known<T> {
+impl<T> Default for LastSeen<T> {
     fn default() -> Self {
-        Known(Vec::new())
+        LastSeen(Vec::new())
     }
 }
 
-impl<T: PartialEq> Known<T> {
-    /// Whether anything else was there before; it is known from now on.
+impl<T: PartialEq> LastSeen<T> {
+    /// Stores `now` at index `at`, and returns whether it differs from the previous value.
     pub fn is_new(&mut self, at: usize, now: T) -> bool {
         match self.0.get_mut(at) {
             Some(known) if *known == now => false,
@@ -60,40 +60,51 @@ impl<T: PartialEq> Known<T> {
     }
 }
 
-/// One shard in one life of its node.
+/// The cached state of one reactor in one generation of its node.
 #[derive(Debug, Default)]
-pub struct Steady {
-    /// (life, whether the shard takes part, replicas that were removed anywhere, groups here): with any other of these all is looked at anew.
-    scene: (u64, bool, usize, usize),
-    pub groups: Known<Signature>,
-    /// With the true moment at which each ends, 0 for none.
-    pub leases: Known<(GroupId, u64)>,
-    pub loans: Known<Stands>,
-    /// With the range's version and the true moment at which each ends.
-    pub services: Known<(GroupId, u64, u64)>,
+pub struct CheckCache {
+    /// The node generation, whether the reactor is ready, the number of removed replicas in the
+    /// cluster, and the number of local groups. A change in any of them invalidates the cache.
+    validity: (u64, bool, usize, usize),
+    pub groups: LastSeen<Signature>,
+    /// Each group and the simulated time at which its leader lease expires, or 0 if it has none.
+    pub leases: LastSeen<(GroupId, u64)>,
+    pub follower_leases: LastSeen<ReplicaStatus>,
+    /// Each group that serves reads, with its range version and the simulated time at which its
+    /// lease expires.
+    pub services: LastSeen<(GroupId, u64, u64)>,
 }
 
-/// By node and shard.
+/// The cached states, by node and reactor.
 #[derive(Debug, Default)]
-pub struct Shards(BTreeMap<(u64, u32), Option<Box<Steady>>>);
+pub struct CheckCaches(BTreeMap<(u64, u32), Option<Box<CheckCache>>>);
 
-impl Shards {
-    /// What was known of a shard, if it still counts.
-    pub fn take(&mut self, place: Place<'_>, shard: &Shard, removed: usize) -> Box<Steady> {
+impl CheckCaches {
+    /// Takes the cached state of a reactor, or returns an empty one if the cache is invalid.
+    pub fn take(
+        &mut self,
+        context: ReactorContext<'_>,
+        shard: &Shard,
+        removed: usize,
+    ) -> Box<CheckCache> {
         let groups = shard.inspect().count();
-        let scene = (place.life, shard.is_ready(), removed, groups);
-        let known = self.0.entry((place.node, place.shard)).or_default().take();
+        let validity = (context.generation, shard.is_ready(), removed, groups);
+        let known = self
+            .0
+            .entry((context.node, context.shard))
+            .or_default()
+            .take();
         known
-            .filter(|known| known.scene == scene)
+            .filter(|known| known.validity == validity)
             .unwrap_or_else(|| {
-                Box::new(Steady {
-                    scene,
-                    ..Steady::default()
+                Box::new(CheckCache {
+                    validity,
+                    ..CheckCache::default()
                 })
             })
     }
 
-    pub fn put(&mut self, place: Place<'_>, steady: Box<Steady>) {
-        self.0.insert((place.node, place.shard), Some(steady));
+    pub fn put(&mut self, context: ReactorContext<'_>, cache: Box<CheckCache>) {
+        self.0.insert((context.node, context.shard), Some(cache));
     }
 }

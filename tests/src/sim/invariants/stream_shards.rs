@@ -1,4 +1,5 @@
-//! A shard of a stream closes behind its last change: whoever reads it up to the end that he is told has all of it (DESIGN §6, "Streams").
+//! A stream shard closes after its last change, so a client that reads up to the reported end has
+//! seen every change (node/DESIGN.md, "Streams").
 
 use kv_core::partition::feeds::{FeedKind, key_after, key_at, position};
 use kv_core::shard::Shard;
@@ -27,7 +28,7 @@ pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
             read.map_err(|error| error.to_string())?;
             if late > 0 {
                 return Err(format!(
-                    "the stream's shard of group {} at range version {} closed before {late} of its changes",
+                    "the stream shard of group {} at range version {} closed before {late} of its changes",
                     group.id, closed.range_version
                 ));
             }

@@ -1,5 +1,7 @@
-//! No tombstone of a global index stays for ever: the change that made it is still in a log of the table
-//! (DESIGN §6, "GSI": versioned tombstones stay until the lineage's cursors have passed). A change that the sweep has passed wrongly shows once it is cut.
+//! Every tombstone of a global index is eventually collected: the change that created it is still
+//! in one of the table's change logs. Tombstones stay until the checkpoints of the partition and
+//! its ancestors have passed them. If tombstone GC wrongly skips a change, the check fails once
+//! that change is truncated.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +16,18 @@ use prost::Message as _;
 
 use super::Result;
 
-/// Of what leaders hold, once faults have ended and the clients are quiet.
+/// Checks the data on the leaders. Call this after faults and client writes have stopped.
 pub fn check(shards: &[(&Shard, &MemoryStore)], table: &Table) -> Result {
     let mut logged = BTreeSet::new();
-    for change in led(shards, table.id, Keyspace::ChangeLog)? {
+    for change in leader_values(shards, table.id, Keyspace::ChangeLog)? {
         logged.insert(Change::decode(change).map_err(|e| e.to_string())?.stamp);
     }
     for index in table.indexes.iter().filter(|index| !index.local) {
-        for record in led(shards, index.id, Keyspace::Data)? {
+        for record in leader_values(shards, index.id, Keyspace::Data)? {
             let record = Record::parse(&record).map_err(|e| e.to_string())?;
             if record.tombstone && !logged.contains(&record.clock) {
                 return Err(format!(
-                    "index {} has a tombstone of version {} that nobody will purge",
+                    "index {} has a tombstone of version {} that GC will never remove",
                     index.name, record.clock
                 ));
             }
@@ -34,8 +36,8 @@ pub fn check(shards: &[(&Shard, &MemoryStore)], table: &Table) -> Result {
     Ok(())
 }
 
-/// The values that the partitions of a table or an index have in one keyspace of the engine.
-fn led(
+/// Returns the values that the leaders of a table or index store in one column family.
+fn leader_values(
     shards: &[(&Shard, &MemoryStore)],
     table: u64,
     keyspace: Keyspace,

@@ -1,5 +1,5 @@
-//! What a replica has promised on stable storage it never takes back (Raft §5.1, §5.2: `currentTerm` and `votedFor` are persistent): its
-//! term does not go back, and within a term it votes once.
+//! A replica never revokes its persisted term or vote: the term never decreases, and the replica
+//! votes at most once per term (Raft §5.1 and §5.2: `currentTerm` and `votedFor` are persistent).
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,27 @@ use super::Result;
 
 #[derive(Debug, Default)]
 pub struct Votes {
-    /// By replica: (term, vote).
-    promised: BTreeMap<ReplicaId, (u64, u64)>,
+    /// The term and vote of each replica.
+    persisted: BTreeMap<ReplicaId, (u64, u64)>,
 }
 
 impl Votes {
     pub fn on_synced(&mut self, write: &LogWrite) -> Result {
         if write.remove || write.reset == Some(LEFT) {
-            self.promised.remove(&write.replica);
+            self.persisted.remove(&write.replica);
             return Ok(());
         }
         let Some(state) = &write.hard_state else {
             return Ok(());
         };
         let now = (state.term, state.vote);
-        let before = self.promised.insert(write.replica, now).unwrap_or_default();
+        let before = self
+            .persisted
+            .insert(write.replica, now)
+            .unwrap_or_default();
         if now.0 < before.0 || now.0 == before.0 && before.1 != 0 && now.1 != before.1 {
             return Err(format!(
-                "replica {} had (term, vote) {before:?} on its disk, and has {now:?}",
+                "replica {} had (term, vote) {before:?} on disk, and now has {now:?}",
                 write.replica
             ));
         }
@@ -54,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_and_votes_stay() {
+    fn detects_revoked_terms_and_votes() {
         let mut votes = Votes::default();
         for (term, vote) in [(1, 0), (1, 7), (1, 7), (2, 0), (2, 8)] {
             votes.on_synced(&write(term, vote)).unwrap();

@@ -1,44 +1,50 @@
-//! What will happen, by when and, at one moment, in the order in which it was planned.
+//! The event queue. Events are ordered by time, and events at the same time by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-pub struct Agenda<T> {
-    /// (true µs, number in the order of planning, place in `things`): small, for a heap moves its entries about.
+pub struct EventQueue<T> {
+    /// A heap of (simulated µs, insertion number, index into `events`). The events are stored
+    /// separately, because a heap moves its entries often.
     order: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    things: Vec<Option<T>>,
-    /// Places of `things` that hold nothing.
+    events: Vec<Option<T>>,
+    /// The unused indexes of `events`.
     free: Vec<usize>,
-    planned: u64,
+    inserted: u64,
 }
 
-impl<T> Default for Agenda<T> {
+impl<T> Default for EventQueue<T> {
     fn default() -> Self {
-        Agenda {
+        EventQueue {
             order: BinaryHeap::new(),
-            things: Vec::new(),
+            events: Vec::new(),
             free: Vec::new(),
-            planned: 0,
+            inserted: 0,
         }
     }
 }
 
-impl<T> Agenda<T> {
-    pub fn push(&mut self, at_us: u64, thing: T) {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.things.push(None);
-            self.things.len() - 1
+impl<T> EventQueue<T> {
+    pub fn push(&mut self, at_us: u64, event: T) {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
         });
-        self.things[place] = Some(thing);
-        self.planned += 1;
-        self.order.push(Reverse((at_us, self.planned, place)));
+        self.events[slot] = Some(event);
+        self.inserted += 1;
+        self.order.push(Reverse((at_us, self.inserted, slot)));
     }
 
-    /// What is next, with its moment.
+    /// Removes the next event, and returns it with its time.
     pub fn pop(&mut self) -> Option<(u64, T)> {
-        let Reverse((at_us, _, place)) = self.order.pop()?;
-        self.free.push(place);
-        Some((at_us, self.things[place].take().expect("it was planned")))
+        let Reverse((at_us, _, slot)) = self.order.pop()?;
+        self.free.push(slot);
+        Some((
+            at_us,
+            self.events[slot]
+                .take()
+                .expect("a queued slot holds an event"),
+        ))
     }
 }
 
@@ -47,14 +53,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn at_one_moment_what_was_planned_first_is_first_wherever_it_is_kept() {
-        let mut agenda = Agenda::default();
-        agenda.push(1, 'a');
-        agenda.push(5, 'c');
-        assert_eq!(agenda.pop(), Some((1, 'a')));
-        agenda.push(5, 'd');
-        agenda.push(2, 'b');
-        let rest: Vec<_> = std::iter::from_fn(|| agenda.pop()).collect();
+    fn orders_by_time_and_then_by_insertion() {
+        let mut queue = EventQueue::default();
+        queue.push(1, 'a');
+        queue.push(5, 'c');
+        assert_eq!(queue.pop(), Some((1, 'a')));
+        queue.push(5, 'd');
+        queue.push(2, 'b');
+        let rest: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
         assert_eq!(rest, [(2, 'b'), (5, 'c'), (5, 'd')]);
     }
 }

@@ -1,15 +1,15 @@
-//! Clients: what they ask, how long they wait, what they were told.
+//! Drives the clients of the single-item workload: requests, timeouts and responses.
 
-use super::CLIENT_PATIENCE_US;
+use super::CLIENT_TIMEOUT_US;
 use super::Event;
+use super::LocalEvent;
 use super::MILLISECOND;
 use super::QUIET_US;
-use super::What;
 use super::World;
-use super::words::brief;
+use super::words::abbreviate;
 use crate::sim::RUN_US;
 use crate::sim::ledger::Ledger;
-use crate::sim::node::SHARDS;
+use crate::sim::node::REACTORS;
 use crate::sim::workload::ACCOUNT;
 use crate::sim::workload::CHURN;
 use crate::sim::workload::Ended;
@@ -27,31 +27,31 @@ use kv_core::ticket::Pass;
 use kv_model::encoding::record::Record;
 
 impl World {
-    pub(super) fn think(&mut self, client: usize) {
+    pub(super) fn schedule_client(&mut self, client: usize) {
         let after = 2 * MILLISECOND + self.random.below(80 * MILLISECOND);
-        self.push(self.at_us + after, What::Client(client));
+        self.push(self.at_us + after, Event::Client(client));
     }
 
     pub(super) fn begin_operation(&mut self, client: usize) {
         if self.at_us > RUN_US - QUIET_US {
             return;
         }
-        self.workload.pass_time(self.at_us);
-        if let Some(node) = self.workload.home(client) {
+        self.workload.update_quiet_partitions(self.at_us);
+        if let Some(node) = self.workload.pinned_node(client) {
             return self.begin_local_read(client, node);
         }
         let node = 1 + self.random.below(self.plan.nodes);
-        let node = self.or_newcomer(node);
+        let node = self.or_new_node(node);
         let view = self.node(node).view.clone();
         let table = view.state.table_named(ACCOUNT, TABLE).map(|t| t.id);
         let Some(table) = table.filter(|_| self.node(node).is_running()) else {
-            return self.think(client);
+            return self.schedule_client(client);
         };
         if self.random.chance(20) {
             self.churn_write(node, &view, CHURN);
         }
         let (token, open) = self.workload.begin(client, node, self.sequence);
-        self.push(self.at_us + CLIENT_PATIENCE_US, What::Patience(token));
+        self.push(self.at_us + CLIENT_TIMEOUT_US, Event::ClientTimeout(token));
         self.trace
             .note(self.at_us, &[8, client as u64, node, token], || {
                 format!(
@@ -59,7 +59,7 @@ impl World {
                     open.op, open.key
                 )
             });
-        if open.mode == Mode::Ticket {
+        if open.mode == Mode::Local {
             let row = self.workload.row(open.key, table);
             let now = self.nodes[node as usize - 1].clock.now(self.at_us);
             if let Some((group, pass)) = view.route(&row).and_then(|r| {
@@ -72,7 +72,7 @@ impl World {
                 return self.push_at(
                     after,
                     node,
-                    Event::TicketRead {
+                    LocalEvent::LocalRead {
                         token,
                         group,
                         row,
@@ -84,15 +84,16 @@ impl World {
         self.request(token, &open, table);
     }
 
-    /// A client that stays at a node reads an item that the node may answer for by itself, or waits until there is one.
+    /// Makes a pinned client read an item that its node can serve locally. If there is none, the
+    /// client tries again later.
     pub(super) fn begin_local_read(&mut self, client: usize, node: u64) {
         let view = self.node(node).view.clone();
         let table = view.state.table_named(ACCOUNT, TABLE).map(|t| t.id);
         let Some(table) = table.filter(|_| self.node(node).is_running()) else {
-            return self.think(client);
+            return self.schedule_client(client);
         };
         let now = self.nodes[node as usize - 1].clock.now(self.at_us);
-        for key in self.workload.keys_in_turn() {
+        for key in self.workload.keys_from_random_start() {
             let row = self.workload.row(key, table);
             let pass = view.route(&row).and_then(|r| {
                 Some((
@@ -102,13 +103,13 @@ impl World {
             });
             if let Some((group, pass)) = pass {
                 let token = self.workload.begin_read(client, key, node, self.sequence);
-                self.push(self.at_us + CLIENT_PATIENCE_US, What::Patience(token));
+                self.push(self.at_us + CLIENT_TIMEOUT_US, Event::ClientTimeout(token));
                 self.trace
                     .note(self.at_us, &[11, client as u64, node, token], || {
                         format!("client {client} reads item {key} at node {node} ({token})")
                     });
                 let after = self.pause();
-                let event = Event::TicketRead {
+                let event = LocalEvent::LocalRead {
                     token,
                     group,
                     row,
@@ -117,28 +118,28 @@ impl World {
                 return self.push_at(after, node, event);
             }
         }
-        self.think(client);
+        self.schedule_client(client);
     }
 
     pub(super) fn request(&mut self, token: u64, open: &Open, table: u64) {
         let operation = self.workload.operation(open, table);
-        let patience = match self.workload.home(open.client) {
+        let timeout_us = match self.workload.pinned_node(open.client) {
             Some(_) => 100 * MILLISECOND,
             None => 200 * MILLISECOND + self.random.below(3_500 * MILLISECOND),
         };
         let at = self.at_us;
-        let shard = self.random.below(u64::from(SHARDS)) as u32;
-        let deadline_us = self.node(open.node).clock.mono_us(at) + patience;
+        let shard = self.random.below(u64::from(REACTORS)) as u32;
+        let deadline_us = self.node(open.node).clock.mono_us(at) + timeout_us;
         let request = Request {
             token,
             caller: caller(),
             operation,
             deadline_us,
         };
-        self.feed(open.node, shard, Input::Request(request));
+        self.deliver(open.node, shard, Input::Request(request));
     }
 
-    pub(super) fn ticket_check(
+    pub(super) fn validate_local_read(
         &mut self,
         node: u64,
         token: u64,
@@ -159,12 +160,12 @@ impl World {
                 .as_ref()
                 .and_then(|record| Record::parse(record).ok())
                 .map(|r| r.payload);
-            let ended = self.workload.on_ticket_read(token, payload, self.sequence);
+            let ended = self.workload.on_local_read(token, payload, self.sequence);
             return self.ended(open.client, ended);
         }
         match view.state.table_named(ACCOUNT, TABLE).map(|t| t.id) {
             Some(table) => self.request(token, &open, table),
-            None => self.fail(format!("node {node} has forgotten the table")),
+            None => self.fail(format!("node {node} no longer knows the table")),
         }
     }
 
@@ -178,7 +179,7 @@ impl World {
         self.trace.note(self.at_us, &[9, node, token], || {
             format!(
                 "node {node} answers {token}: {}",
-                brief(&format!("{result:?}"))
+                abbreviate(&format!("{result:?}"))
             )
         });
         let view = self.node(node).view.clone();
@@ -210,6 +211,6 @@ impl World {
             Ended::Nothing => {}
             Ended::Wrong(why) => self.fail(why),
         }
-        self.think(client);
+        self.schedule_client(client);
     }
 }

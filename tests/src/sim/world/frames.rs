@@ -1,9 +1,9 @@
-//! Frames between nodes, and what the network makes of them.
+//! Sends frames between nodes through the simulated network.
 
-use super::Event;
+use super::LocalEvent;
 use super::World;
-use super::words::words_of;
-use crate::sim::node::SHARDS;
+use super::words::describe_frame;
+use crate::sim::node::REACTORS;
 use bytes::Bytes;
 use kv_core::ids::GroupId;
 use kv_core::ids::NodeId;
@@ -16,19 +16,19 @@ impl World {
         let sum = crc32fast::hash(&frame);
         self.trace
             .note(self.at_us, &[7, from, to.0, u64::from(sum)], || {
-                format!("node {from} to {to}: {}", words_of(&frame))
+                format!("node {from} to {to}: {}", describe_frame(&frame))
             });
         if to.0 == from {
             let after = 5 + self.random.below(30);
-            return self.push_at(after, from, Event::Frame { from, frame });
+            return self.push_at(after, from, LocalEvent::Frame { from, frame });
         }
         if !self.ids().contains(&to.0) {
             return self.fail(format!(
-                "node {from} sends to node {to}, which there is not"
+                "node {from} sends to node {to}, which does not exist"
             ));
         }
         if self.random.chance(2) {
-            self.send_by_old_route(from, to.0, &frame);
+            self.send_with_stale_route(from, to.0, &frame);
         }
         let (at, random) = (self.at_us, &mut self.random);
         for after in self
@@ -40,7 +40,7 @@ impl World {
             self.push_at(
                 after,
                 to.0,
-                Event::Frame {
+                LocalEvent::Frame {
                     from,
                     frame: frame.clone(),
                 },
@@ -48,8 +48,9 @@ impl World {
         }
     }
 
-    /// The same request from a gateway whose map is older than the last change of the partition's range.
-    pub(super) fn send_by_old_route(&mut self, from: u64, to: u64, frame: &Bytes) {
+    /// Sends a duplicate of a forwarded request, as if from a gateway whose route predates the last
+    /// change of the partition's range.
+    pub(super) fn send_with_stale_route(&mut self, from: u64, to: u64, frame: &Bytes) {
         let Ok(wire::Frame::One {
             wall_ms,
             kind: wire::Kind::Forward(forward),
@@ -65,14 +66,14 @@ impl World {
         let old = wire::Forward {
             id,
             range_version: forward.range_version - 1,
-            // A sender of its own, whose numbers nobody else uses.
+            // Use a distinct sender, so that its sequence numbers collide with no other sender's.
             reply_shard: u32::MAX,
             ..forward
         };
         self.push_at(
             500,
             to,
-            Event::Frame {
+            LocalEvent::Frame {
                 from,
                 frame: wire::encode(version::FIRST, target, wall_ms, wire::Kind::Forward(old)),
             },
@@ -83,11 +84,11 @@ impl World {
         if !self.node(node).is_running() {
             return;
         }
-        let Ok(receivers) = wire::receivers(&frame, SHARDS) else {
-            return self.fail(format!("node {from} sent a frame that can't be read"));
+        let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
+            return self.fail(format!("node {from} sent an undecodable frame"));
         };
         for shard in receivers {
-            self.feed(node, shard, Input::Frame(NodeId(from), frame.clone()));
+            self.deliver(node, shard, Input::Frame(NodeId(from), frame.clone()));
         }
     }
 }

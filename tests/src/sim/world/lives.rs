@@ -1,14 +1,14 @@
-//! The lives of nodes: they start, crash, are suspended and woken, and step.
+//! The lifecycle of nodes: starting, crashing, waking and stepping.
 
-use super::Event;
+use super::LocalEvent;
 use super::MILLISECOND;
 use super::World;
-use super::words::input_words;
+use super::words::describe_input;
 use crate::sim::disk::RETRY_US;
-use crate::sim::invariants::Place;
+use crate::sim::invariants::ReactorContext;
 use crate::sim::node::Process;
-use crate::sim::node::Refused;
-use crate::sim::node::SHARDS;
+use crate::sim::node::REACTORS;
+use crate::sim::node::StartError;
 use kv_core::shard::Input;
 use kv_core::shard::Output;
 use kv_core::shard::RecoverError;
@@ -30,26 +30,26 @@ impl World {
                 let result = self.invariants.on_recovered(id, &logs);
                 self.check(result);
             }
-            Err(Refused::Corrupt(_)) if node.flipped => {
+            Err(StartError::Corrupt(_)) if node.flipped => {
                 node.process = Process::Gone;
-                self.counts.bits_flipped_and_refused += 1;
+                self.counts.bit_flips_detected += 1;
                 return;
             }
-            Err(Refused::Core(RecoverError::Store(error))) if node.disk.is_spoilt => {
-                return self.end_by(id, &error);
+            Err(StartError::Core(RecoverError::Store(error))) if node.disk.is_corrupt => {
+                return self.stop_on_error(id, &error);
             }
-            Err(why) => return self.fail(format!("node {id} does not start: {why:?}")),
+            Err(why) => return self.fail(format!("node {id} failed to start: {why:?}")),
         }
         self.note_process(id);
-        if self.node(id).life > 1 {
+        if self.node(id).generation > 1 {
             self.counts.restarts += 1;
         }
         self.trace
             .note(at, &[2, id], || format!("node {id} starts"));
-        for shard in 0..SHARDS {
+        for shard in 0..REACTORS {
             if id == 1 && shard == 0 && !self.bootstrapped {
                 let state = Box::new(self.first_metadata());
-                self.node(id).cells[0].inbox.push(Input::Bootstrap(state));
+                self.node(id).slots[0].inbox.push(Input::Bootstrap(state));
             }
             self.wake(id, shard, 0);
         }
@@ -63,7 +63,7 @@ impl World {
         self.trace
             .note(at, &[3, id], || format!("node {id} crashes"));
         self.counts.crashes += 1;
-        let cores: Vec<_> = self.node(id).cells.iter().map(|c| c.shard.counts).collect();
+        let cores: Vec<_> = self.node(id).slots.iter().map(|c| c.shard.counts).collect();
         cores.iter().for_each(|core| self.counts.add_core(core));
         let mut random = self.random.fork();
         self.node(id).crash(&mut random);
@@ -84,26 +84,26 @@ impl World {
             .collect();
         for token in lost {
             if let Some(client) = self.workload.abandon(token) {
-                self.think(client);
+                self.schedule_client(client);
             }
         }
         self.abandon_transactions(id);
     }
 
-    /// The node is no more, and so is what it had.
+    /// Removes a node and its data permanently.
     pub(in crate::sim) fn lose_disk(&mut self, id: u64) {
         self.crash(id);
         self.node(id).process = Process::Gone;
     }
 
-    /// Its disk did not do what it was asked: the process ends, for good if the engine is not as it was written.
-    pub(in crate::sim) fn end_by(&mut self, id: u64, error: &Error) {
+    /// Stops a node after a storage error. If the engine is corrupt, the node never restarts.
+    pub(in crate::sim) fn stop_on_error(&mut self, id: u64, error: &Error) {
         match error {
-            Error::Corrupt { .. } if self.node(id).disk.is_spoilt => {
+            Error::Corrupt { .. } if self.node(id).disk.is_corrupt => {
                 self.lose_disk(id);
-                self.counts.blocks_spoilt_and_met += 1;
+                self.counts.corrupt_blocks_detected += 1;
             }
-            // No disk that is only full or spoilt says that.
+            // A disk that is merely full or corrupt never returns this error.
             Error::Failed(why) => self.fail(format!("node {id}: {why}")),
             _ => self.crash(id),
         }
@@ -112,16 +112,17 @@ impl World {
     pub(in crate::sim) fn wake(&mut self, node: u64, shard: u32, after_us: u64) {
         let after_us = after_us + self.node(node).cpu_wait_us;
         let at = self.at_us + after_us;
-        let cell = &mut self.node(node).cells[shard as usize];
-        if cell.wake_at.is_none_or(|wake| at < wake) {
-            cell.wake_at = Some(at);
-            self.push_at(after_us, node, Event::Wake { shard });
+        let slot = &mut self.node(node).slots[shard as usize];
+        if slot.wake_at.is_none_or(|wake| at < wake) {
+            slot.wake_at = Some(at);
+            self.push_at(after_us, node, LocalEvent::Wake { shard });
         }
     }
 
-    /// Gives a shard an input; it is stepped a moment later, with whatever else has come by then.
-    pub(in crate::sim) fn feed(&mut self, node: u64, shard: u32, input: Input) {
-        self.node(node).cells[shard as usize].inbox.push(input);
+    /// Queues an input for a reactor. The reactor steps shortly afterwards, with all inputs that
+    /// have arrived by then.
+    pub(in crate::sim) fn deliver(&mut self, node: u64, shard: u32, input: Input) {
+        self.node(node).slots[shard as usize].inbox.push(input);
         let most = if self.random.chance(10) {
             3 * MILLISECOND
         } else {
@@ -133,7 +134,7 @@ impl World {
 
     pub(super) fn step(&mut self, id: u64, shard: u32) {
         let at = self.at_us;
-        let waits = !self.node(id).cells[shard as usize].outputs.is_empty();
+        let waits = !self.node(id).slots[shard as usize].outputs.is_empty();
         if waits && !self.execute_all(id, shard) {
             return;
         }
@@ -144,27 +145,28 @@ impl World {
         let words = self
             .trace
             .has_text()
-            .then(|| inputs.iter().map(input_words).collect::<Vec<_>>());
-        let cell = &mut self.node(id).cells[shard as usize];
-        cell.outputs = cell.shard.step(inputs, now).into();
+            .then(|| inputs.iter().map(describe_input).collect::<Vec<_>>());
+        let slot = &mut self.node(id).slots[shard as usize];
+        slot.outputs = slot.shard.step(inputs, now).into();
         self.trace.note(at, &numbers, || {
             format!("node {id}.{shard} steps on {words:?}")
         });
         if !self.execute_all(id, shard) {
             return;
         }
-        let cell = &self.node(id).cells[shard as usize];
-        let next = cell.shard.next_time();
+        let slot = &self.node(id).slots[shard as usize];
+        let next = slot.shard.next_time();
         let due = self.node(id).clock.when(next, at);
         self.wake(id, shard, due.max(at + 1) - at);
     }
 
-    /// Does what the last step asked for, in its order; false if the node ends meanwhile, or the shard waits for space on its disk.
+    /// Executes the outputs of the last step in order. Returns false if the node stops or the
+    /// reactor has to wait for disk space.
     fn execute_all(&mut self, id: u64, shard: u32) -> bool {
-        let life = self.node(id).life;
-        while self.node(id).life == life {
+        let generation = self.node(id).generation;
+        while self.node(id).generation == generation {
             let node = self.node(id);
-            let outputs = &mut node.cells[shard as usize].outputs;
+            let outputs = &mut node.slots[shard as usize].outputs;
             if node.disk.is_full() && outputs.front().is_some_and(needs_space) {
                 self.counts.waits_for_space += 1;
                 self.wake(id, shard, RETRY_US);
@@ -189,19 +191,19 @@ impl World {
 
     pub(super) fn observe(&mut self, id: u64, shard: u32) {
         let node = &self.nodes[id as usize - 1];
-        let place = Place {
+        let context = ReactorContext {
             node: id,
-            life: node.life,
+            generation: node.generation,
             shard,
             clock: &node.clock,
         };
-        let cell = &node.cells[shard as usize];
-        let result = self.invariants.on_step(place, &cell.shard, self.at_us);
+        let slot = &node.slots[shard as usize];
+        let result = self.invariants.on_step(context, &slot.shard, self.at_us);
         self.check(result);
     }
 }
 
-/// What a shard's own thread writes: it does nothing else before that is done.
+/// Returns whether the output is a write that blocks the reactor until it completes.
 fn needs_space(output: &Output) -> bool {
     matches!(output, Output::Write(_) | Output::Stage { .. })
 }

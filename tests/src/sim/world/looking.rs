@@ -1,4 +1,4 @@
-//! What is looked at along the way and at the end.
+//! The periodic checks during a run, and the final checks.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +22,10 @@ use kv_core::store::memory::MemoryStore;
 
 impl World {
     pub(super) fn sample(&mut self) {
-        for node in self.nodes.iter().filter(|node| !node.disk.is_spoilt) {
-            // The engine lacks what a shard waits to write.
-            for cell in node.cells.iter().filter(|c| c.outputs.is_empty()) {
-                let (shard, store) = (&cell.shard, &node.disk.store);
+        for node in self.nodes.iter().filter(|node| !node.disk.is_corrupt) {
+            // Skip reactors with pending outputs, because the engine lacks their writes.
+            for slot in node.slots.iter().filter(|c| c.outputs.is_empty()) {
+                let (shard, store) = (&slot.shard, &node.disk.store);
                 let emptied = shard.inspect().filter(|(_, state)| state.emptied);
                 self.counts.seen_emptied += emptied.count() as u64;
                 if let Err(why) = self.invariants.sample(shard, store, self.at_us) {
@@ -33,18 +33,18 @@ impl World {
                 }
             }
         }
-        let left = self.nothing_is_left();
+        let left = self.check_no_leftovers();
         self.check(left);
     }
 
-    /// What replicas held that are gone, once faults have ended.
-    fn nothing_is_left(&mut self) -> Result<(), String> {
+    /// Checks that removed replicas have left no data behind, once the faults have ended.
+    fn check_no_leftovers(&mut self) -> Result<(), String> {
         let running = self.nodes.iter().filter(|node| node.is_running());
         for node in running.filter(|_| self.at_us > FAULTS_END_US + RECOVERY_US) {
-            let shards = || node.cells.iter().map(|cell| &cell.shard);
-            // Who has not registered yet may have replicas of the past.
-            let waits = node.cells.iter().any(|cell| !cell.outputs.is_empty());
-            if waits || node.disk.is_spoilt || !shards().all(|shard| shard.is_ready()) {
+            let shards = || node.slots.iter().map(|slot| &slot.shard);
+            // A node that has not registered yet may still have obsolete replicas.
+            let waits = node.slots.iter().any(|slot| !slot.outputs.is_empty());
+            if waits || node.disk.is_corrupt || !shards().all(|shard| shard.is_ready()) {
                 continue;
             }
             let owned = shards().flat_map(no_leftovers::owned).collect();
@@ -55,17 +55,18 @@ impl World {
         Ok(())
     }
 
-    /// All of them, each with its node's engine.
+    /// Returns all reactors, each with its node's storage engine.
     pub(in crate::sim) fn shards(&self) -> Vec<(&Shard, &MemoryStore)> {
         let shards = self.nodes.iter().flat_map(|node| {
-            let cells = node.cells.iter();
-            cells.map(|cell| (&cell.shard, &node.disk.store))
+            let slots = node.slots.iter();
+            slots.map(|slot| (&slot.shard, &node.disk.store))
         });
         shards.collect()
     }
 
-    /// What leaders hold of the checked table's indexes against what they hold of the table.
-    pub(super) fn indexes_match(&self) -> Result<(), String> {
+    /// Compares the indexes of the checked table and the ledger table with their items, as stored
+    /// on the leaders.
+    pub(super) fn check_indexes(&self) -> Result<(), String> {
         let views = self.nodes.iter().map(|node| &node.view);
         let Some(view) = views.max_by_key(|view| view.revision()) else {
             return Ok(());
@@ -87,44 +88,46 @@ impl World {
         Ok(())
     }
 
-    /// The change logs of all replicas against their data and what was acknowledged.
-    pub(super) fn logs_match(&self) -> Result<(), String> {
+    /// Compares the change logs of all replicas with their data and with the acknowledged writes.
+    pub(super) fn check_change_logs(&self) -> Result<(), String> {
         let mut logs = ChangeLogs::default();
         for node in &self.nodes {
-            for cell in &node.cells {
-                logs.add(node.id, &cell.shard, &node.disk.store)?;
+            for slot in &node.slots {
+                logs.add(node.id, &slot.shard, &node.disk.store)?;
             }
         }
         let acknowledged = self.workload.acknowledged.values().flatten();
         logs.check(acknowledged.map(|(version, row)| (*version, row)))
     }
 
-    /// Whether all groups are led. Leaders are moved for balance at any time, also just before the end.
-    pub(super) fn is_led(&self) -> bool {
-        self.quorums_are_kept().is_ok()
+    /// Returns whether every group has a leader. Leader transfers for balance can occur at any
+    /// time, even just before the end of a run.
+    pub(super) fn all_groups_have_leaders(&self) -> bool {
+        self.check_quorums().is_ok()
     }
 
-    fn quorums_are_kept(&self) -> Result<(), String> {
+    fn check_quorums(&self) -> Result<(), String> {
         let views = self.nodes.iter().map(|node| &node.view);
         let Some(view) = views.max_by_key(|view| view.revision()) else {
             return Ok(());
         };
-        let cells = self.nodes.iter().flat_map(|node| &node.cells);
-        let groups = cells.flat_map(|cell| cell.shard.inspect().map(|(group, _)| group));
+        let slots = self.nodes.iter().flat_map(|node| &node.slots);
+        let groups = slots.flat_map(|slot| slot.shard.inspect().map(|(group, _)| group));
         let led: BTreeSet<GroupId> = groups.filter(|g| g.is_leader()).map(|g| g.id).collect();
         quorum_kept::check(&view.state, &led)
     }
 
-    /// Who leads the metadata says so: others ask nodes who does.
-    fn leader_is_told(&self) -> Result<(), String> {
+    /// Checks that the metadata leader's own view names it as the leader, because clients ask nodes
+    /// who leads.
+    fn check_reported_leader(&self) -> Result<(), String> {
         for node in &self.nodes {
-            let cells = node.cells.iter().filter(|cell| cell.outputs.is_empty());
-            let mut groups = cells.flat_map(|cell| cell.shard.inspect());
+            let slots = node.slots.iter().filter(|slot| slot.outputs.is_empty());
+            let mut groups = slots.flat_map(|slot| slot.shard.inspect());
             let leads = groups.any(|(group, _)| group.id == GroupId::META && group.is_leader());
-            let told = node.view.meta_leader.map(|leader| leader.0);
-            if leads && told != Some(node.id) {
+            let reported = node.view.meta_leader.map(|leader| leader.0);
+            if leads && reported != Some(node.id) {
                 return Err(format!(
-                    "node {} leads the metadata, and says that {told:?} does",
+                    "node {} is the metadata leader, but reports {reported:?} as the leader",
                     node.id
                 ));
             }
@@ -132,15 +135,16 @@ impl World {
         Ok(())
     }
 
-    /// Nobody counts on nodes that are no more.
-    fn members_match(&self) -> Result<(), String> {
+    /// Checks that no group has a replica on a removed node.
+    fn check_members(&self) -> Result<(), String> {
         let views = self.nodes.iter().map(|node| &node.view);
         let newest = views.max_by_key(|view| view.revision());
         newest.map_or(Ok(()), |view| self.invariants.on_end(view))
     }
 
-    /// The partitions of the checked table and its index, as led and as recorded.
-    pub(super) fn ranges_match(&self) -> Result<(), String> {
+    /// Checks the ranges of the checked table and its global index, both on the leaders and in the
+    /// metadata.
+    pub(super) fn check_ranges(&self) -> Result<(), String> {
         let views = self.nodes.iter().map(|node| &node.view);
         let Some(view) = views.max_by_key(|view| view.revision()) else {
             return Ok(());
@@ -153,8 +157,8 @@ impl World {
             let recorded = view.state.groups_of(keyspace);
             let recorded = recorded.map(|g| (g.start.clone(), g.end.clone()));
             coverage::check(keyspace, recorded.collect(), "the metadata")?;
-            let shards = self.nodes.iter().flat_map(|node| &node.cells);
-            let replicas = shards.flat_map(|cell| cell.shard.inspect());
+            let shards = self.nodes.iter().flat_map(|node| &node.slots);
+            let replicas = shards.flat_map(|slot| slot.shard.inspect());
             let led = replicas.filter(|(g, state)| g.is_leader() && state.table == keyspace);
             let led = led.map(|(_, state)| (state.start.clone(), state.end.clone()));
             coverage::check(keyspace, led.collect(), "their leaders")?;
@@ -174,21 +178,21 @@ impl World {
             self.workload.abandon(token);
         }
         let moves = self.invariants.moves.check(FAULTS_END_US + RECOVERY_US);
-        let copies = || self.invariants.copies.check(FAULTS_END_US + RECOVERY_US);
+        let replicas = || self.invariants.replicas.check(FAULTS_END_US + RECOVERY_US);
         if let Err(why) = moves
-            .and_then(|()| copies())
-            .and_then(|()| self.quorums_are_kept())
-            .and_then(|()| self.logs_match())
-            .and_then(|()| self.ranges_match())
-            .and_then(|()| self.members_match())
-            .and_then(|()| self.leader_is_told())
+            .and_then(|()| replicas())
+            .and_then(|()| self.check_quorums())
+            .and_then(|()| self.check_change_logs())
+            .and_then(|()| self.check_ranges())
+            .and_then(|()| self.check_members())
+            .and_then(|()| self.check_reported_leader())
         {
             return self.fail(why);
         }
         if let Err(why) = self.check_ledger() {
             return self.fail(why);
         }
-        if let Err(why) = self.indexes_match().and_then(|()| self.backfills_match()) {
+        if let Err(why) = self.check_indexes().and_then(|()| self.check_backfills()) {
             return self.fail(why);
         }
         for (key, calls) in self.workload.histories.iter().enumerate() {
@@ -199,16 +203,16 @@ impl World {
                 }
                 Verdict::Undecided => {
                     return self.fail(format!(
-                        "item {key}: the search for an order of {} operations was given up",
+                        "item {key}: the search for an order of {} operations reached its step limit",
                         calls.len()
                     ));
                 }
             }
         }
         for (key, seen, at) in &self.workload.eventual {
-            if !checker::eventual_read_is_founded(&self.workload.histories[*key], *seen, *at) {
+            if !checker::is_valid_eventual_read(&self.workload.histories[*key], *seen, *at) {
                 return self.fail(format!(
-                    "item {key}: an eventual read saw {seen:?}, which nobody wrote"
+                    "item {key}: an eventual read saw {seen:?}, which no client wrote"
                 ));
             }
         }

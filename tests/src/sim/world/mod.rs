@@ -1,4 +1,13 @@
-//! The world of a run: nodes, network, clients, and the events that move true time on.
+//! The state of a run (nodes, network and clients) and the event loop that advances simulated time.
+//!
+//! - `agenda`: the event queue.
+//! - `clients`: requests and responses of the single-item workload.
+//! - `frames`: delivery of frames between nodes.
+//! - `lives`: starting, crashing and stepping nodes.
+//! - `looking`: periodic and final checks.
+//! - `outputs`: execution of reactor outputs.
+//! - `tables`: creation and deletion of tables.
+//! - `words`: formatting for the trace.
 
 mod agenda;
 mod clients;
@@ -31,13 +40,13 @@ use crate::sim::permits::Restarts;
 use crate::sim::random::Random;
 use crate::sim::scale_out;
 use crate::sim::schedule::Fault;
-use crate::sim::schedule::Order;
+use crate::sim::schedule::OperatorRequest;
 use crate::sim::schedule::Scenario;
-use crate::sim::topology::Missing;
+use crate::sim::topology::DownNodes;
 use crate::sim::trace::Trace;
 use crate::sim::workload::PARTITIONS;
 use crate::sim::workload::Workload;
-use agenda::Agenda;
+use agenda::EventQueue;
 use bytes::Bytes;
 use kv_core::api::Operation;
 use kv_core::ids::GroupId;
@@ -52,30 +61,31 @@ use kv_core::ticket::Pass;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// After the faults have ended, every partition must have served a write and a strong read that began this much later, µs.
+/// The recovery time after the faults end, in µs. Every partition must serve a write and a strong
+/// read after it has passed.
 const RECOVERY_US: u64 = 8_000_000;
-/// A client stops waiting for an answer after this long, µs.
-const CLIENT_PATIENCE_US: u64 = 12_000_000;
+/// The time after which a client stops waiting for a response, in µs.
+const CLIENT_TIMEOUT_US: u64 = 12_000_000;
 const MILLISECOND: u64 = 1_000;
-/// How often a lie changes, µs.
+/// The interval at which wrong gossip changes, in µs.
 const LIE_EVERY_US: usize = 250_000;
-/// How long a run may go on beyond its end until every group is led, µs.
-const LED_WITHIN_US: u64 = 5_000_000;
-/// Clients are quiet at the end, so that indexes can catch up, µs.
+/// The maximum time by which a run is extended until every group has a leader, in µs.
+const ELECTION_GRACE_US: u64 = 5_000_000;
+/// The period at the end of a run in which clients are idle so that indexes can catch up, in µs.
 pub(super) const QUIET_US: u64 = 3_000_000;
 
-/// Something that happens at a moment of true time.
+/// An event on one node.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(super) enum LocalEvent {
     Frame {
         from: u64,
         frame: Bytes,
     },
-    /// A shard has something to do, or its time has come.
+    /// A reactor has inputs, or its timer is due.
     Wake {
         shard: u32,
     },
-    /// The running sync of the log ends.
+    /// The current sync of the log completes.
     Synced,
     Read {
         shard: u32,
@@ -95,19 +105,19 @@ pub(super) enum Event {
         clear: Vec<KeyRange>,
         batch: Batch,
     },
-    /// A flush that a full disk refused is tried again.
+    /// Retries a flush that failed on a full disk.
     Flush {
         shard: u32,
         number: u64,
     },
-    /// A front end reads under a ticket, and shows it again.
-    TicketRead {
+    /// A front end reads through the read delegate. It validates the lease again in a second event.
+    LocalRead {
         token: u64,
         group: GroupId,
         row: Bytes,
         pass: Pass,
     },
-    TicketCheck {
+    ValidateLocalRead {
         token: u64,
         group: GroupId,
         pass: Pass,
@@ -115,54 +125,58 @@ pub(super) enum Event {
     },
 }
 
+/// An entry of the event queue.
 #[derive(Debug)]
-pub(super) enum What {
-    /// In one life of a node.
+pub(super) enum Event {
+    /// An event on a node. It is dropped if the node's generation has changed.
     At {
         node: u64,
-        life: u64,
-        event: Event,
+        generation: u64,
+        event: LocalEvent,
     },
     Client(usize),
-    Patience(u64),
-    Transactor(usize),
-    TransactorPatience(u64),
+    ClientTimeout(u64),
+    TransactionClient(usize),
+    TransactionTimeout(u64),
     Fault(Fault),
     Tables,
     Nodes,
     Splits,
     Growth,
-    /// To the table whose indexes come and go; a change of those.
+    /// A write to the table of the backfill scenario.
     BackfillWrite,
+    /// A change of that table's indexes.
     BackfillIndexes,
     SplitOf(GroupId),
     Restarts,
-    /// The operator is told something, or looks at the cluster.
-    Order(Order),
+    /// The operator's desired state changes.
+    OperatorRequest(OperatorRequest),
+    /// The operator reconciles.
     Operator,
-    /// By a permit that was given.
+    /// A node restarts under a granted restart lock.
     Restart(Permit),
     /// [`World::run_until`] returns.
     Pause,
     Sample,
 }
 
+/// A simulated cluster with its clients, faults and invariants.
 pub struct World {
     pub(super) seed: u64,
     pub(super) random: Random,
     pub(super) at_us: u64,
     pub(super) sequence: u64,
-    agenda: Agenda<What>,
+    queue: EventQueue<Event>,
     pub(super) nodes: Vec<Node>,
-    /// Events of suspended nodes.
-    parked: BTreeMap<u64, Vec<Event>>,
+    /// The deferred events of suspended nodes.
+    parked: BTreeMap<u64, Vec<LocalEvent>>,
     pub(super) network: Network,
     pub(super) workload: Workload,
     pub(super) ledger: Ledger,
     pub(super) invariants: Invariants,
     pub(super) restarts: Restarts,
     pub(super) operator: Operator,
-    pub(super) missing: Missing,
+    pub(super) down_nodes: DownNodes,
     pub(super) plan: Plan,
     pub(super) trace: Trace,
     pub(super) counts: Counts,
@@ -170,12 +184,12 @@ pub struct World {
     pub(super) bootstrapped: bool,
     pub(super) healed: bool,
     pub(super) entries_built: u64,
-    /// The highest metadata revision that any request has been told.
+    /// The highest metadata revision that any response has contained.
     pub(super) acknowledged_revision: u64,
     /// The status has reported a complete scale-out.
     pub(super) was_balanced: bool,
     next_uuid: u64,
-    /// By partition: when a write and a strong read last succeeded.
+    /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
 }
 
@@ -186,7 +200,7 @@ impl World {
         World::planned(options, plan, random)
     }
 
-    /// One that grows, and nothing else.
+    /// Creates a world for the growth scenario.
     pub fn growing(options: Options) -> World {
         World::with_plan(options, growth::plan())
     }
@@ -195,12 +209,12 @@ impl World {
         World::planned(options, plan, Random::new(options.seed))
     }
 
-    /// One in which three nodes become six.
+    /// Creates a world in which three nodes become six.
     pub fn scaling_out(options: Options) -> World {
         World::planned(options, scale_out::plan(), Random::new(options.seed))
     }
 
-    /// One with the faults of [`World::new`], in which indexes are built too.
+    /// Creates a world with the faults of [`World::new`] that also builds indexes.
     pub fn backfilling(options: Options) -> World {
         let mut random = Random::new(options.seed);
         let plan = Plan {
@@ -208,8 +222,8 @@ impl World {
             ..plan(options.seed, &mut random.fork())
         };
         let mut world = World::planned(options, plan, random);
-        world.push(backfill::BEGINS_US, What::BackfillWrite);
-        world.push(backfill::BEGINS_US, What::BackfillIndexes);
+        world.push(backfill::BEGINS_US, Event::BackfillWrite);
+        world.push(backfill::BEGINS_US, Event::BackfillIndexes);
         world
     }
 
@@ -233,17 +247,17 @@ impl World {
             random,
             at_us: 0,
             sequence: 0,
-            agenda: Agenda::default(),
+            queue: EventQueue::default(),
             nodes,
             parked: BTreeMap::new(),
             network: Network::default(),
             workload,
             ledger,
             invariants: Invariants::default(),
-            // A stream of its own: other draws stay as they were.
+            // Separate generators leave the other draws unchanged.
             restarts: Restarts::new(Random::new(seed ^ 0x7065_726d)),
             operator: Operator::new(Random::new(seed ^ 0x6f70_6572), &plan),
-            missing: Missing::default(),
+            down_nodes: DownNodes::default(),
             plan,
             trace: Trace::new(with_text),
             counts: Counts::default(),
@@ -262,73 +276,74 @@ impl World {
 
     fn begin(&mut self) {
         for (at, fault) in std::mem::take(&mut self.plan.faults) {
-            self.push(at, What::Fault(fault));
+            self.push(at, Event::Fault(fault));
         }
         for client in 0..self.workload.clients {
             let at = self.random.below(100 * MILLISECOND);
-            self.push(at, What::Client(client));
+            self.push(at, Event::Client(client));
         }
-        // Transactions are remembered for long: with so few places there would be hardly any, and their ends would wait.
+        // Transactions stay in the dedup table for a long time. A small table would admit few of
+        // them, and would block them from finishing.
         if self.plan.requests_max == 0 {
             self.begin_ledger();
         }
-        self.push(50 * MILLISECOND, What::Tables);
+        self.push(50 * MILLISECOND, Event::Tables);
         let is_disturbed = self.plan.scenario != Scenario::Contention;
         if is_disturbed {
-            self.push(3_000 * MILLISECOND, What::Nodes);
+            self.push(3_000 * MILLISECOND, Event::Nodes);
         }
         if self.is_growth() {
-            self.push(growth::BEGINS_US, What::Growth);
+            self.push(growth::BEGINS_US, Event::Growth);
         } else if is_disturbed && self.plan.scenario != Scenario::ScaleOut {
-            self.push(2_000 * MILLISECOND, What::Splits);
-            self.push(4_000 * MILLISECOND, What::Restarts);
+            self.push(2_000 * MILLISECOND, Event::Splits);
+            self.push(4_000 * MILLISECOND, Event::Restarts);
         }
-        self.push(700 * MILLISECOND, What::Sample);
-        for (at, order) in std::mem::take(&mut self.plan.orders) {
-            self.push(at, What::Order(order));
+        self.push(700 * MILLISECOND, Event::Sample);
+        for (at, request) in std::mem::take(&mut self.plan.operator_requests) {
+            self.push(at, Event::OperatorRequest(request));
         }
-        if self.operator.is_there {
-            self.push(BEGINS_US, What::Operator);
+        if self.operator.is_enabled {
+            self.push(BEGINS_US, Event::Operator);
         }
         for node in 1..=self.plan.nodes {
             self.start(node);
         }
     }
 
-    /// Gossip lies from now on, also after everything else has healed.
+    /// Makes gossip report wrong suspects, even after all other faults are healed.
     pub fn with_lying_gossip(mut self) -> World {
         let mut random = Random::new(!self.seed);
-        // A lie is a fault: what must have caught up once clients are quiet is not slowed down by more of them. Until then a lie may cost a
-        // detour to a node that is dead, a second each.
+        // Wrong gossip is a fault, so it stops when the clients do and does not slow down the final
+        // catch-up. Until then, each wrong report can cost a one-second detour to a dead node.
         let quiet_at = RUN_US - QUIET_US;
         for at in (0..=quiet_at).step_by(LIE_EVERY_US) {
             let is_truth = at + LIE_EVERY_US as u64 > quiet_at;
             for node in 1..=self.plan.nodes {
                 let suspects = if is_truth { 0 } else { random.next_u64() };
-                self.push(at, What::Fault(Fault::Gossip { node, suspects }));
+                self.push(at, Event::Fault(Fault::Gossip { node, suspects }));
             }
         }
         self
     }
 
-    /// Runs to the end, or to the first thing that is broken.
+    /// Runs to the end or to the first failure.
     pub fn run(mut self) -> Outcome {
         while self.failure.is_none() {
-            let Some((at, what)) = self.agenda.pop() else {
+            let Some((at, event)) = self.queue.pop() else {
                 break;
             };
-            if at > RUN_US && (at > RUN_US + LED_WITHIN_US || self.is_led()) {
+            if at > RUN_US && (at > RUN_US + ELECTION_GRACE_US || self.all_groups_have_leaders()) {
                 break;
             }
             self.at_us = at;
             self.sequence += 1;
             self.counts.events += 1;
-            self.happen(what);
+            self.dispatch(event);
         }
         if self.failure.is_none() {
             self.finish();
             if self.plan.scenario == Scenario::ScaleOut && !self.was_balanced {
-                self.fail("the scale-out never ended");
+                self.fail("the scale-out never finished");
             }
         }
         self.outcome()
@@ -336,21 +351,21 @@ impl World {
 
     /// Runs until the given time. The invariants of each step are checked, but not the final ones.
     pub(super) fn run_until(&mut self, until_us: u64) {
-        self.push(until_us, What::Pause);
-        while let Some((at, what)) = self.agenda.pop() {
+        self.push(until_us, Event::Pause);
+        while let Some((at, event)) = self.queue.pop() {
             self.at_us = at;
             self.sequence += 1;
-            if matches!(what, What::Pause) {
+            if matches!(event, Event::Pause) {
                 return;
             }
-            self.happen(what);
+            self.dispatch(event);
         }
     }
 
     pub(super) fn outcome(mut self) -> Outcome {
         for node in &mut self.nodes {
-            for cell in &node.cells {
-                self.counts.add_core(&cell.shard.counts);
+            for slot in &node.slots {
+                self.counts.add_core(&slot.shard.counts);
             }
             self.counts.torn_tails += kv_core::store::memory::MemoryLog::torn_tails(&node.disk.log);
         }
@@ -373,17 +388,24 @@ impl World {
         }
     }
 
-    pub(super) fn push(&mut self, at: u64, what: What) {
-        self.agenda.push(at, what);
+    pub(super) fn push(&mut self, at: u64, event: Event) {
+        self.queue.push(at, event);
     }
 
-    /// In the present life of a node.
-    fn push_at(&mut self, after_us: u64, node: u64, event: Event) {
-        let life = self.nodes[node as usize - 1].life;
-        self.push(self.at_us + after_us, What::At { node, life, event });
+    /// Schedules an event for the current generation of a node.
+    fn push_at(&mut self, after_us: u64, node: u64, event: LocalEvent) {
+        let generation = self.nodes[node as usize - 1].generation;
+        self.push(
+            self.at_us + after_us,
+            Event::At {
+                node,
+                generation,
+                event,
+            },
+        );
     }
 
-    /// Of all nodes that there ever were, whatever became of them.
+    /// Returns the IDs of all nodes, including lost and removed ones.
     pub(super) fn ids(&self) -> RangeInclusive<u64> {
         1..=self.nodes.len() as u64
     }
@@ -404,63 +426,67 @@ impl World {
         }
     }
 
-    fn happen(&mut self, what: What) {
-        match what {
-            What::At { node, life, event } => {
+    fn dispatch(&mut self, event: Event) {
+        match event {
+            Event::At {
+                node,
+                generation,
+                event,
+            } => {
                 let target = self.node(node);
-                if target.life != life {
+                if target.generation != generation {
                     return;
                 }
                 if target.process == Process::Suspended {
                     self.parked.entry(node).or_default().push(event);
                 } else {
-                    self.happen_at(node, event);
+                    self.dispatch_local(node, event);
                 }
             }
-            What::Client(client) => self.begin_operation(client),
-            What::Patience(token) => {
+            Event::Client(client) => self.begin_operation(client),
+            Event::ClientTimeout(token) => {
                 if let Some(client) = self.workload.abandon(token) {
-                    self.think(client);
+                    self.schedule_client(client);
                 }
             }
-            What::Transactor(client) => self.begin_transaction(client),
-            What::TransactorPatience(token) => self.abandon_transaction(token),
-            What::Fault(fault) => self.strike(fault),
-            What::Tables => self.tend_tables(),
-            What::Nodes => self.tend_nodes(),
-            What::Splits => self.tend_splits(),
-            What::Growth => self.tend_growth(),
-            What::BackfillWrite => self.write_beside_backfill(),
-            What::BackfillIndexes => self.tend_backfill(),
-            What::SplitOf(group) => self.split_of(group),
-            What::Restarts => self.tend_restarts(),
-            What::Order(order) => self.operator.obey(order),
-            What::Operator => self.tend_cluster(),
-            What::Restart(permit) => self.restart_by_permit(permit),
-            What::Pause => {}
-            What::Sample => {
+            Event::TransactionClient(client) => self.begin_transaction(client),
+            Event::TransactionTimeout(token) => self.abandon_transaction(token),
+            Event::Fault(fault) => self.inject(fault),
+            Event::Tables => self.change_tables(),
+            Event::Nodes => self.change_drains(),
+            Event::Splits => self.request_random_split(),
+            Event::Growth => self.write_growth_table(),
+            Event::BackfillWrite => self.write_backfill_table(),
+            Event::BackfillIndexes => self.change_backfill_indexes(),
+            Event::SplitOf(group) => self.split_of(group),
+            Event::Restarts => self.request_restart(),
+            Event::OperatorRequest(request) => self.operator.set_desired(request),
+            Event::Operator => self.reconcile(),
+            Event::Restart(permit) => self.restart_under_lock(permit),
+            Event::Pause => {}
+            Event::Sample => {
                 self.sample();
-                self.ask_barriers();
+                self.request_barriers();
                 self.check_scale_out();
                 let next = self.at_us + 300 * MILLISECOND + self.random.below(400 * MILLISECOND);
-                self.push(next, What::Sample);
+                self.push(next, Event::Sample);
             }
         }
     }
 
-    fn happen_at(&mut self, node: u64, event: Event) {
+    fn dispatch_local(&mut self, node: u64, event: LocalEvent) {
         match event {
-            Event::Frame { from, frame } => self.arrive(node, from, frame),
-            Event::Wake { shard } => {
+            LocalEvent::Frame { from, frame } => self.arrive(node, from, frame),
+            LocalEvent::Wake { shard } => {
                 let at = self.at_us;
-                let cell = &mut self.node(node).cells[shard as usize];
-                if cell.wake_at.is_some_and(|wake| wake <= at) {
-                    cell.wake_at = None;
+                let slot = &mut self.node(node).slots[shard as usize];
+                if slot.wake_at.is_some_and(|wake| wake <= at) {
+                    slot.wake_at = None;
                     self.step(node, shard);
                 }
             }
-            Event::Synced => self.synced(node),
-            Event::Read {
+            LocalEvent::Synced => self.synced(node),
+            LocalEvent::Read {
                 shard,
                 id,
                 group,
@@ -469,7 +495,7 @@ impl World {
             } => {
                 let result = match self.read(node, &operation, raw) {
                     Ok(result) => result,
-                    Err(error) => return self.end_by(node, &error),
+                    Err(error) => return self.stop_on_error(node, &error),
                 };
                 let most = if self.random.chance(100) {
                     self.nodes[node as usize - 1].disk.speed.read_us
@@ -478,19 +504,19 @@ impl World {
                 };
                 let after = self.random.below(most);
                 let input = Box::new(Input::Read { id, group, result });
-                self.push_at(after, node, Event::Input { shard, input });
+                self.push_at(after, node, LocalEvent::Input { shard, input });
             }
-            Event::Input { shard, input } => self.feed(node, shard, *input),
-            Event::Install {
+            LocalEvent::Input { shard, input } => self.deliver(node, shard, *input),
+            LocalEvent::Install {
                 shard,
                 group,
                 stage,
                 clear,
                 batch,
             } => match self.node(node).disk.store.install(stage, &clear, &batch) {
-                Ok(()) => self.feed(node, shard, Input::Installed(group)),
+                Ok(()) => self.deliver(node, shard, Input::Installed(group)),
                 Err(Error::Full(_)) => {
-                    let again = Event::Install {
+                    let again = LocalEvent::Install {
                         shard,
                         group,
                         stage,
@@ -499,10 +525,10 @@ impl World {
                     };
                     self.push_at(RETRY_US, node, again);
                 }
-                Err(error) => self.end_by(node, &error),
+                Err(error) => self.stop_on_error(node, &error),
             },
-            Event::Flush { shard, number } => self.flush(node, shard, number),
-            Event::TicketRead {
+            LocalEvent::Flush { shard, number } => self.flush(node, shard, number),
+            LocalEvent::LocalRead {
                 token,
                 group,
                 row,
@@ -513,13 +539,13 @@ impl World {
                 }
                 let found = match self.node(node).disk.store.get(Keyspace::Data, &row) {
                     Ok(found) => found,
-                    Err(error) => return self.end_by(node, &error),
+                    Err(error) => return self.stop_on_error(node, &error),
                 };
                 let after = self.pause();
                 self.push_at(
                     after,
                     node,
-                    Event::TicketCheck {
+                    LocalEvent::ValidateLocalRead {
                         token,
                         group,
                         pass,
@@ -527,16 +553,16 @@ impl World {
                     },
                 );
             }
-            Event::TicketCheck {
+            LocalEvent::ValidateLocalRead {
                 token,
                 group,
                 pass,
                 found,
-            } => self.ticket_check(node, token, group, pass, found),
+            } => self.validate_local_read(node, token, group, pass, found),
         }
     }
 
-    /// How long a front end's thread may be held up.
+    /// Returns a random delay of a front end's thread, in µs.
     fn pause(&mut self) -> u64 {
         match self.random.below(100) {
             0 => self.random.below(2_000 * MILLISECOND),
@@ -545,7 +571,7 @@ impl World {
         }
     }
 
-    /// Resumes a suspended node: everything that came meanwhile happens now.
+    /// Resumes a suspended node and delivers its deferred events.
     pub(super) fn resume(&mut self, node: u64) {
         if self.node(node).process != Process::Suspended {
             return;

@@ -1,12 +1,12 @@
-//! What a shard asks for is done: messages, syncs, batches, reads, answers.
+//! Executes the outputs of reactors: messages, log appends, engine writes, reads and responses.
 
-use super::Event;
+use super::LocalEvent;
 use super::MILLISECOND;
 use super::World;
-use super::words::brief;
+use super::words::abbreviate;
 use crate::sim::disk::Pending;
 use crate::sim::disk::RETRY_US;
-use crate::sim::node::SHARDS;
+use crate::sim::node::REACTORS;
 use kv_core::api;
 use kv_core::api::Operation;
 use kv_core::partition::ReadResult;
@@ -37,11 +37,11 @@ impl World {
                 self.trace.note(at, &[5, id, number, sum], || {
                     format!(
                         "node {id}.{shard} appends {number}: {}",
-                        brief(&format!("{writes:?}"))
+                        abbreviate(&format!("{writes:?}"))
                     )
                 });
                 self.invariants
-                    .note_replicas(&self.nodes[id as usize - 1].cells[shard as usize].shard);
+                    .note_replicas(&self.nodes[id as usize - 1].slots[shard as usize].shard);
                 let result = self.invariants.on_append(&writes);
                 self.check(result);
                 let mut random = self.random.fork();
@@ -54,7 +54,7 @@ impl World {
                     },
                     &mut random,
                 ) {
-                    Ok(Some(after)) => self.push_at(after, id, Event::Synced),
+                    Ok(Some(after)) => self.push_at(after, id, LocalEvent::Synced),
                     Ok(None) => {}
                     Err(_) => self.crash(id),
                 }
@@ -76,7 +76,7 @@ impl World {
                 } else {
                     self.random.below(most)
                 };
-                let event = Event::Read {
+                let event = LocalEvent::Read {
                     shard,
                     id: read,
                     group,
@@ -84,7 +84,7 @@ impl World {
                     raw,
                 };
                 if after == 0 {
-                    self.happen_at(id, event)
+                    self.dispatch_local(id, event)
                 } else {
                     self.push_at(after, id, event)
                 }
@@ -106,7 +106,7 @@ impl World {
                 self.push_at(
                     after,
                     id,
-                    Event::Install {
+                    LocalEvent::Install {
                         shard,
                         group,
                         stage,
@@ -122,14 +122,14 @@ impl World {
             Output::View(view) => {
                 let result = self.invariants.on_view(&view, at);
                 self.check(result);
-                self.note_missing(&view.state);
+                self.count_down_nodes(&view.state);
                 self.trace.note(at, &[6, id, view.revision()], || {
                     format!("node {id} sees revision {}", view.revision())
                 });
                 self.node(id).view = view.clone();
                 self.bootstrapped = true;
-                for other in (0..SHARDS).filter(|other| *other != shard) {
-                    self.feed(id, other, Input::View(view.clone()));
+                for other in (0..REACTORS).filter(|other| *other != shard) {
+                    self.deliver(id, other, Input::View(view.clone()));
                 }
             }
             Output::Measure {
@@ -153,17 +153,21 @@ impl World {
                     cuts,
                 });
                 let after = self.random.below(50 * MILLISECOND);
-                self.push_at(after, id, Event::Input { shard, input });
+                self.push_at(after, id, LocalEvent::Input { shard, input });
             }
             Output::Birth(birth) => {
-                let shard = wire::shard_of(birth.state.group(), SHARDS);
-                self.feed(id, shard, Input::Birth(birth));
+                let shard = wire::shard_of(birth.state.group(), REACTORS);
+                self.deliver(id, shard, Input::Birth(birth));
             }
-            Output::Fatal(Fatal::Removed(_)) if self.operator.has_dismissed(id) => self.retire(id),
-            Output::Fatal(Fatal::Removed(_)) if self.missing.given_up.contains(&id) => {
+            Output::Fatal(Fatal::Removed(_)) if self.operator.has_requested_removal(id) => {
+                self.retire(id)
+            }
+            Output::Fatal(Fatal::Removed(_)) if self.down_nodes.marked_failed.contains(&id) => {
                 self.crash(id)
             }
-            Output::Fatal(fatal) => self.fail(format!("node {id} gives up: {fatal}")),
+            Output::Fatal(fatal) => {
+                self.fail(format!("node {id} stopped with a fatal error: {fatal}"))
+            }
             snapshots => self.execute_snapshot(id, shard, snapshots),
         }
     }
@@ -186,7 +190,7 @@ impl World {
                     return self.push_at(
                         after,
                         id,
-                        Event::Input {
+                        LocalEvent::Input {
                             shard,
                             input: Box::new(piece),
                         },
@@ -202,13 +206,11 @@ impl World {
             Output::Stage { stage, pairs } => node.disk.store.stage(stage, &pairs),
             Output::Unstage(stage) => node.disk.store.unstage(stage),
             other => {
-                return self.fail(format!(
-                    "an output that the simulation does not know: {other:?}"
-                ));
+                return self.fail(format!("unsupported output: {other:?}"));
             }
         };
         if let Err(error) = done {
-            self.end_by(id, &error);
+            self.stop_on_error(id, &error);
         }
     }
 
@@ -218,9 +220,9 @@ impl World {
         match self.node(id).disk.store.flush() {
             Ok(()) => {
                 let input = Box::new(Input::Flushed(number));
-                self.push_at(after, id, Event::Input { shard, input });
+                self.push_at(after, id, LocalEvent::Input { shard, input });
             }
-            Err(Error::Full(_)) => self.push_at(RETRY_US, id, Event::Flush { shard, number }),
+            Err(Error::Full(_)) => self.push_at(RETRY_US, id, LocalEvent::Flush { shard, number }),
             Err(_) => self.crash(id),
         }
     }
@@ -234,14 +236,14 @@ impl World {
         for pending in done {
             let result = self.invariants.on_synced(id, &pending.writes);
             self.check(result);
-            self.feed(id, pending.shard, Input::Appended(pending.number));
+            self.deliver(id, pending.shard, Input::Appended(pending.number));
         }
         if let Some(after) = next {
-            self.push_at(after, id, Event::Synced);
+            self.push_at(after, id, LocalEvent::Synced);
         }
     }
 
-    /// What the engine has; the node ends if that is not as it was written.
+    /// Reads from a node's storage engine. The caller stops the node if the data is corrupt.
     pub(super) fn read(
         &mut self,
         id: u64,

@@ -1,7 +1,7 @@
-//! Tables that come and go beside the checked one.
+//! Creates the tables of a run, and repeatedly creates and deletes the churn table.
 
+use super::Event;
 use super::MILLISECOND;
-use super::What;
 use super::World;
 use crate::sim::bootstrap;
 use crate::sim::ledger::LEDGER;
@@ -17,13 +17,13 @@ use kv_core::shard::Request;
 use kv_core::transactions;
 
 impl World {
-    /// The checked table is made once; the other comes and goes.
-    pub(super) fn tend_tables(&mut self) {
+    /// Creates the next missing table or changes the churn table, and schedules the next change.
+    pub(super) fn change_tables(&mut self) {
         if self.has_stopped_changing_tables() {
             return;
         }
         let next = self.at_us + 300 * MILLISECOND + self.random.below(1_500 * MILLISECOND);
-        self.push(next, What::Tables);
+        self.push(next, Event::Tables);
         let node = 1 + self.random.below(self.plan.nodes);
         if !self.node(node).is_running() || !self.bootstrapped {
             return;
@@ -54,7 +54,7 @@ impl World {
         };
         let deadline_us =
             self.nodes[node as usize - 1].clock.mono_us(self.at_us) + 3_000 * MILLISECOND;
-        self.feed(
+        self.deliver(
             node,
             0,
             Input::Meta {
@@ -65,7 +65,7 @@ impl World {
         );
     }
 
-    /// To a table whose items nobody checks.
+    /// Writes to a table whose items are not checked.
     pub(in crate::sim) fn churn_write(&mut self, node: u64, view: &View, table: &str) {
         let Some(table) = view.state.table_named(ACCOUNT, table) else {
             return;
@@ -75,7 +75,7 @@ impl World {
         let deadline_us =
             self.nodes[node as usize - 1].clock.mono_us(self.at_us) + 2_000 * MILLISECOND;
         for operation in operations {
-            self.feed(
+            self.deliver(
                 node,
                 0,
                 Input::Request(Request {
