@@ -1,23 +1,24 @@
-//! Processes with a limit on their CPU time each, by control groups (version 1 or 2), where this process may make some.
+//! Limits the CPU time of processes with cgroups (version 1 or 2). This requires permission to
+//! create cgroups.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-/// So short that a request seldom waits for the next one.
+/// The CFS period. It is short, so that a request rarely waits for the next period.
 const PERIOD_US: u64 = 20_000;
-/// A group goes once its processes have ended.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time to wait for a cgroup's removal, which succeeds only after its processes have exited.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One group a process. Drop it after they have ended.
+/// One cgroup per process. Drop this after the processes have exited.
 #[derive(Debug, Default)]
 pub struct Limits {
     groups: Vec<PathBuf>,
 }
 
 impl Limits {
-    /// Gives a process so many cores from now on.
+    /// Limits a process to `cores` CPU cores.
     pub fn limit(&mut self, pid: u32, cores: f64) -> anyhow::Result<()> {
         let name = format!("ringkv-bench-{pid}");
         let quota = (PERIOD_US as f64 * cores) as u64;
@@ -32,7 +33,7 @@ impl Limits {
             let settings = [("cpu.max", format!("{quota} {PERIOD_US}"))];
             (v2.join(name), settings.to_vec())
         } else {
-            bail!("no control groups for CPU time");
+            bail!("no CPU cgroup controller found");
         };
         std::fs::create_dir(&group).with_context(|| group.display().to_string())?;
         self.groups.push(group.clone());
@@ -49,10 +50,10 @@ impl Limits {
 impl Drop for Limits {
     fn drop(&mut self) {
         for group in &self.groups {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while let Err(error) = std::fs::remove_dir(group) {
                 if Instant::now() > deadline {
-                    eprintln!("{} stays: {error}", group.display());
+                    eprintln!("cannot remove {}: {error}", group.display());
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(20));

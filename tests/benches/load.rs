@@ -1,5 +1,6 @@
-//! A closed loop: each connection sends its next request when the last answer is there and checked. And an open one: requests are
-//! sent at a rate, whatever their answers take.
+//! Load generators. In a closed loop, each connection sends its next request after it has received
+//! and checked the previous response. In an open loop, requests are sent at a fixed rate,
+//! regardless of their latency.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,34 +12,35 @@ use tokio::task::JoinSet;
 
 use crate::process::cpu_seconds;
 
-/// Before anything counts.
+/// The warm-up time before a measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Between two states of SplitMix64.
+/// The increment of SplitMix64.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
-const OVER: u8 = 2;
+const DONE: u8 = 2;
 
-/// One connection of a loader.
+/// One connection of a load generator.
 pub trait Connection: Send + 'static {
-    /// Sends the request of key `n` and checks the answer.
+    /// Sends the request for key `n` and checks the response.
     fn call(&mut self, n: u64) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// What a run has shown; µs are of one operation.
+/// The results of a closed-loop run. Times are in µs per operation.
 #[derive(Clone, Debug)]
 pub struct Measured {
     pub per_second: f64,
     pub p50_us: u32,
     pub p99_us: u32,
-    /// CPU time of all servers together.
+    /// The CPU time of all servers together.
     pub server_us: f64,
     pub client_us: f64,
 }
 
-/// Drives all connections for `time` over `keys` keys; `servers` are the processes whose CPU time counts.
+/// Runs a closed loop over `keys` keys for `time`. `servers` are the IDs of the processes whose CPU
+/// time is measured.
 pub async fn drive<C: Connection>(
     connections: Vec<C>,
     keys: u64,
@@ -59,14 +61,14 @@ pub async fn drive<C: Connection>(
     let (before, began) = (cpu()?, Instant::now());
     phase.store(MEASURING, Ordering::Relaxed);
     tokio::time::sleep(time).await;
-    phase.store(OVER, Ordering::Relaxed);
+    phase.store(DONE, Ordering::Relaxed);
     let (after, took) = (cpu()?, began.elapsed().as_secs_f64());
     let mut all = Vec::new();
     while let Some(worker) = tasks.join_next().await {
-        all.extend(worker.context("a connection's task ended")??);
+        all.extend(worker.context("a connection task failed")??);
     }
     if all.is_empty() {
-        bail!("nothing was answered");
+        bail!("no request succeeded");
     }
     all.sort_unstable();
     let count = all.len() as f64;
@@ -79,7 +81,7 @@ pub async fn drive<C: Connection>(
     })
 }
 
-/// One connection's latencies, µs.
+/// Runs one connection's loop, and returns its latencies in µs.
 async fn work<C: Connection>(
     mut connection: C,
     seed: u64,
@@ -90,7 +92,7 @@ async fn work<C: Connection>(
     let mut latencies = Vec::with_capacity(1 << 16);
     loop {
         let now = phase.load(Ordering::Relaxed);
-        if now == OVER {
+        if now == DONE {
             return Ok(latencies);
         }
         state = state.wrapping_add(GOLDEN);
@@ -102,7 +104,7 @@ async fn work<C: Connection>(
     }
 }
 
-/// SplitMix64: any key, the same ones in every run.
+/// The SplitMix64 mixer. It selects pseudorandom keys that are the same in every run.
 fn scatter(state: u64) -> u64 {
     let mut z = state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -110,17 +112,18 @@ fn scatter(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Of what is sorted and not empty.
+/// Returns a percentile, given in thousandths, of a sorted and non-empty slice.
 pub fn percentile<T: Copy>(sorted: &[T], permille: usize) -> T {
     sorted[(sorted.len() * permille / 1000).min(sorted.len() - 1)]
 }
 
-/// The longest time without an answer, from the last one before `from` on; what comes after `to` does not count. In order of time.
-pub fn longest_gap(answers: &[Instant], from: Instant, to: Instant) -> Duration {
-    let first = answers.partition_point(|at| *at <= from);
-    let mut last = first.checked_sub(1).map_or(from, |n| answers[n]);
+/// Returns the longest gap between responses, from the last response before `from` until `to`.
+/// `responses` must be sorted.
+pub fn longest_gap(responses: &[Instant], from: Instant, to: Instant) -> Duration {
+    let first = responses.partition_point(|at| *at <= from);
+    let mut last = first.checked_sub(1).map_or(from, |n| responses[n]);
     let mut longest = Duration::ZERO;
-    for at in answers[first..].iter().chain([&to]) {
+    for at in responses[first..].iter().chain([&to]) {
         let at = *at.min(&to);
         longest = longest.max(at.saturating_duration_since(last));
         last = at;
@@ -128,65 +131,67 @@ pub fn longest_gap(answers: &[Instant], from: Instant, to: Instant) -> Duration 
     longest
 }
 
-/// A request of an open loop that was answered as it should.
+/// A successful request of an open loop.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer {
+pub struct Sample {
     pub at: Instant,
-    /// From when it was due to be sent.
+    /// The latency in µs, measured from the time at which the request was due.
     pub us: u32,
 }
 
-/// What came of an open loop.
+/// The results of an open loop.
 #[derive(Clone, Debug, Default)]
-pub struct Answers {
-    /// In order of time.
-    pub answered: Vec<Answer>,
+pub struct Responses {
+    /// The successful requests, in order of completion.
+    pub succeeded: Vec<Sample>,
     pub failed: usize,
-    /// What was wrong with one that failed.
+    /// The error of one failed request.
     pub error: Option<String>,
 }
 
-impl Answers {
+impl Responses {
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
-        let times: Vec<Instant> = self.answered.iter().map(|answer| answer.at).collect();
+        let times: Vec<Instant> = self.succeeded.iter().map(|response| response.at).collect();
         longest_gap(&times, from, to)
     }
 
-    /// 99 of 100 requests of this time took no longer, µs.
+    /// Returns the p99 latency in µs of the requests that completed in `from..to`.
     pub fn p99_us(&self, from: Instant, to: Instant) -> anyhow::Result<u32> {
-        let within = |answer: &&Answer| (from..to).contains(&answer.at);
-        let within = self.answered.iter().filter(within);
-        let mut all: Vec<u32> = within.map(|answer| answer.us).collect();
+        let within = |response: &&Sample| (from..to).contains(&response.at);
+        let within = self.succeeded.iter().filter(within);
+        let mut all: Vec<u32> = within.map(|response| response.us).collect();
         if all.is_empty() {
-            bail!("nothing was answered: {:?}", self.error);
+            bail!("no request succeeded: {:?}", self.error);
         }
         all.sort_unstable();
         Ok(percentile(&all, 990))
     }
 
     pub fn per_second(&self, from: Instant, to: Instant) -> f64 {
-        let within = |answer: &&Answer| (from..to).contains(&answer.at);
-        let count = self.answered.iter().filter(within).count();
+        let within = |response: &&Sample| (from..to).contains(&response.at);
+        let count = self.succeeded.iter().filter(within).count();
         count as f64 / (to - from).as_secs_f64()
     }
 
-    pub fn add(&mut self, other: Answers) {
-        self.answered.extend(other.answered);
-        self.answered.sort_by_key(|answer| answer.at);
+    pub fn add(&mut self, other: Responses) {
+        self.succeeded.extend(other.succeeded);
+        self.succeeded.sort_by_key(|response| response.at);
         self.failed += other.failed;
         self.error = self.error.take().or(other.error);
     }
 }
 
-/// Requests at a rate. A request that finds no free connection is late, and that counts; how late a timer is does not.
+/// Sends requests at a fixed rate. Waiting for a free connection counts toward the latency, but a
+/// late timer does not.
 #[derive(Debug)]
 pub struct OpenLoop {
-    tasks: JoinSet<Answers>,
+    tasks: JoinSet<Responses>,
     over: Arc<AtomicBool>,
 }
 
 impl OpenLoop {
-    /// Sends a request of any of `keys` keys each `every`; ends when it is dropped.
+    /// Sends a request for one of `keys` keys at the interval `every`, until the loop is stopped or
+    /// dropped.
     pub fn start<C: Connection>(connections: Vec<C>, keys: u64, every: Duration) -> OpenLoop {
         let (over, numbers) = (Arc::new(AtomicBool::new(false)), Arc::default());
         let began = Instant::now();
@@ -198,12 +203,12 @@ impl OpenLoop {
         OpenLoop { tasks, over }
     }
 
-    /// Waits for what is under way.
-    pub async fn stop(mut self) -> anyhow::Result<Answers> {
+    /// Stops the loop and waits for the requests in flight.
+    pub async fn stop(mut self) -> anyhow::Result<Responses> {
         self.over.store(true, Ordering::Relaxed);
-        let mut all = Answers::default();
-        while let Some(answers) = self.tasks.join_next().await {
-            all.add(answers.context("a connection's task ended")?);
+        let mut all = Responses::default();
+        while let Some(responses) = self.tasks.join_next().await {
+            all.add(responses.context("a connection task failed")?);
         }
         Ok(all)
     }
@@ -216,8 +221,8 @@ async fn pace<C: Connection>(
     every: Duration,
     numbers: Arc<AtomicU64>,
     over: Arc<AtomicBool>,
-) -> Answers {
-    let mut answers = Answers::default();
+) -> Responses {
+    let mut responses = Responses::default();
     loop {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
         let mut due = began + Duration::from_nanos(every.as_nanos() as u64 * number);
@@ -226,32 +231,32 @@ async fn pace<C: Connection>(
             due = Instant::now();
         }
         if over.load(Ordering::Relaxed) {
-            return answers;
+            return responses;
         }
-        let answer = connection
+        let response = connection
             .call(scatter(number.wrapping_mul(GOLDEN)) % keys)
             .await;
         let at = Instant::now();
-        match answer {
-            Ok(()) => answers.answered.push(Answer {
+        match response {
+            Ok(()) => responses.succeeded.push(Sample {
                 at,
                 us: (at - due).as_micros() as u32,
             }),
             Err(error) => {
-                answers.failed += 1;
-                answers.error.get_or_insert(format!("{error:#}"));
+                responses.failed += 1;
+                responses.error.get_or_insert(format!("{error:#}"));
             }
         }
     }
 }
 
-/// The run with the median throughput.
+/// Returns the run with the median throughput.
 pub fn median(mut runs: Vec<Measured>) -> Measured {
     runs.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
     runs.swap_remove(runs.len() / 2)
 }
 
-/// Writes keys `0..keys` once, over all connections.
+/// Writes each of the keys `0..keys` once, using all connections.
 pub async fn fill<C: Connection>(connections: Vec<C>, keys: u64) -> anyhow::Result<()> {
     let count = connections.len() as u64;
     let mut tasks = JoinSet::new();

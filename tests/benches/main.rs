@@ -1,10 +1,15 @@
-//! The floors of the project, measured (`make bench`): each side with its shipped defaults, every answer checked, medians of
-//! three runs, and the server's CPU time a request beside the throughput, since here the loader shares the cores.
+//! Benchmarks for the project's performance targets (`make bench`).
 //!
-//! ```text
-//!   parts (get, put, cluster, …) ─► process: starts servers ─► load: 64 connections, closed loop ─► report: table, floors
-//!                                   rivals: DynamoDB Local, etcd     (http: DynamoDB API, etcd: gRPC)
-//! ```
+//! Every system runs with its default settings, every response is checked, and results are medians
+//! of three runs. The server's CPU time per request is reported next to the throughput, because the
+//! load generator shares the cores.
+//!
+//! - [`parts`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
+//! - [`process`]: starts servers and measures their CPU time and memory.
+//! - [`cgroup`]: limits the CPU time of servers.
+//! - [`clients`]: clients for the DynamoDB API and for etcd.
+//! - [`load`]: closed and open loops, with 64 connections by default.
+//! - [`report`]: prints the results and whether they meet the targets.
 
 mod cgroup;
 mod clients;
@@ -30,16 +35,16 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measure.
+    /// Run the benchmarks.
     Run(Setup),
-    /// A server of the same HTTP stack that answers a constant.
+    /// Run a baseline HTTP server that returns a constant.
     Constant {
         #[arg(long)]
         bytes: usize,
     },
 }
 
-/// What can be measured alone.
+/// A benchmark that can run on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// Strong GetItem of 1 KB on one node, against the constant handler.
@@ -48,67 +53,67 @@ enum Part {
     Put,
     /// Three nodes: durable puts and linearizable reads of 100 B and 1 KB, against etcd.
     Cluster,
-    /// kill -9 of a node that leads.
+    /// Recovery after kill -9 of the node with the most leaders.
     Kill,
     /// A thousand idle partitions.
     Idle,
-    /// From the start to Ready.
+    /// The time from startup to Ready.
     Start,
     /// A hundred splits under writes.
     Splits,
-    /// Three nodes become five and three again.
+    /// Scaling from three nodes to five and back.
     Moves,
-    /// How evenly five nodes bear what there is.
+    /// The balance of a cluster of five nodes.
     Balance,
     /// Planned restarts of all nodes.
     Restart,
-    /// Load that is too much for one node.
+    /// Leader transfers and splits when one node is overloaded.
     Heat,
-    /// A partition of 1 GiB copied to a new node, against a bare stream.
+    /// A snapshot of 1 GiB to a new node, against a plain stream.
     Snapshot,
     /// Query of 100 items of 1 KB on one node, against DynamoDB Local on disk.
     Query,
-    /// What two global indexes add to a put.
+    /// The cost that two global indexes add to a put.
     Indexes,
     /// The rate of an index build beside a light load, relative to its idle rate.
     Backfill,
     /// Transactions of two items on three nodes, against single puts.
     Transactions,
-    /// What requests take over many partitions, against few.
+    /// The cost of requests over many partitions, against few.
     Spread,
-    /// How far indexes and streams are behind writes.
+    /// The lag of indexes and streams behind writes.
     Lag,
-    /// Parsing and checking an UpdateItem.
+    /// Parsing and validating an UpdateItem request.
     Parse,
 }
 
-/// What is measured, how, and where everything is.
+/// The benchmark options.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Setup {
-    /// This part alone; may be given again.
+    /// Run only this benchmark. May be repeated.
     #[arg(long)]
     only: Vec<Part>,
     #[arg(long, default_value_t = 64)]
     connections: usize,
-    /// Seconds that a run measures.
+    /// The duration of each measurement, in seconds.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Runs of each side, in turns; medians are shown.
+    /// The number of runs per system. Systems alternate, and medians are reported.
     #[arg(long, default_value_t = 3)]
     runs: usize,
-    /// MiB that the snapshot holds.
+    /// The size of the snapshot, in MiB.
     #[arg(long, default_value_t = 1024)]
     snapshot_mib: u64,
-    /// Items in the table on which an index is built.
+    /// The number of items in the table on which an index is built.
     #[arg(long, default_value_t = 200_000)]
     backfill_items: u64,
-    /// Of the loads on a hot range, those whose name has these words, such as "reads at leaders".
+    /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
-    /// Where kv-node and kv-operator are.
+    /// The directory that contains kv-node and kv-operator.
     #[arg(long)]
     bin: PathBuf,
-    /// DynamoDB Local's jars.
+    /// The directory that contains DynamoDB Local's jars.
     #[arg(long)]
     dynamodb_local: Option<PathBuf>,
     /// The etcd binary.
@@ -136,7 +141,7 @@ impl Setup {
         self.bin.join("kv-operator")
     }
 
-    /// A directory that did not exist before.
+    /// Creates a new directory whose name starts with `name`.
     fn dir(&self, name: &str) -> anyhow::Result<PathBuf> {
         for n in 0.. {
             let dir = self.data.join(format!("{name}-{n}"));
@@ -145,7 +150,7 @@ impl Setup {
                 return Ok(dir);
             }
         }
-        unreachable!("numbers don't end")
+        unreachable!("the range is unbounded")
     }
 }
 

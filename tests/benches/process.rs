@@ -1,4 +1,4 @@
-//! Servers as child processes, and what the kernel says of their CPU time and memory.
+//! Runs servers as child processes, and reads their CPU time and memory from the kernel.
 
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-/// Far more than any server here takes to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The startup timeout, which is far longer than any server needs.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A child that ends when it is dropped.
+/// A child process that is stopped when this is dropped.
 #[derive(Debug)]
 pub struct Server {
     child: Child,
@@ -19,7 +19,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a program; what it says goes to `log`.
+    /// Starts a program and redirects its output to `log`.
     pub fn start<S: AsRef<OsStr>>(
         program: impl AsRef<OsStr>,
         arguments: impl IntoIterator<Item = S>,
@@ -43,12 +43,12 @@ impl Server {
         self.child.id()
     }
 
-    /// Waits for a line that starts so, and answers its rest.
-    pub async fn says(&mut self, start: &str) -> anyhow::Result<String> {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits for an output line that begins with `start`, and returns the rest of the line.
+    pub async fn wait_for_line(&mut self, start: &str) -> anyhow::Result<String> {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let said = std::fs::read_to_string(&self.log)?;
-            let line = said
+            let output = std::fs::read_to_string(&self.log)?;
+            let line = output
                 .split_inclusive('\n')
                 .filter(|line| line.ends_with('\n'));
             if let Some(rest) = line.filter_map(|line| line.strip_prefix(start)).next() {
@@ -59,9 +59,9 @@ impl Server {
         }
     }
 
-    /// Waits until somebody listens there.
-    pub async fn listens(&mut self, address: SocketAddr) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until `address` accepts connections.
+    pub async fn wait_for_listener(&mut self, address: SocketAddr) -> anyhow::Result<()> {
+        let deadline = Instant::now() + TIMEOUT;
         while TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_err() {
             self.check(deadline)?;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -70,30 +70,30 @@ impl Server {
     }
 
     fn check(&mut self, deadline: Instant) -> anyhow::Result<()> {
-        let ended = self.child.try_wait()?;
-        if ended.is_some() || Instant::now() > deadline {
-            let said = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let exit_status = self.child.try_wait()?;
+        if exit_status.is_some() || Instant::now() > deadline {
+            let output = std::fs::read_to_string(&self.log).unwrap_or_default();
             bail!(
-                "{}: ended or too late ({ended:?}); it said: {said}",
+                "{}: exited or timed out ({exit_status:?}); output: {output}",
                 self.log.display()
             );
         }
         Ok(())
     }
 
-    /// Asks it to end, and waits.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(mut self) {
-        end(&mut self.child);
+        terminate(&mut self.child);
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        end(&mut self.child);
+        terminate(&mut self.child);
     }
 }
 
-fn end(child: &mut Child) {
+fn terminate(child: &mut Child) {
     if matches!(child.try_wait(), Ok(Some(_))) {
         return;
     }
@@ -105,7 +105,7 @@ fn end(child: &mut Child) {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    // It was asked; now it is told. A child that has ended meanwhile needs neither.
+    // SIGTERM had no effect, so kill the child. These calls fail only if it has just exited.
     let _ = child.kill();
     let _ = child.wait();
 }
@@ -115,17 +115,17 @@ pub fn signal(pid: u32, signal: rustix::process::Signal) {
         .ok()
         .and_then(rustix::process::Pid::from_raw)
     {
-        // One that is gone needs no signal.
+        // Ignore the error for a process that has already exited.
         let _ = rustix::process::kill_process(pid, signal);
     }
 }
 
-/// A port that is free at this moment.
+/// Returns a local address whose port is currently free.
 pub fn free_port() -> anyhow::Result<SocketAddr> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
 }
 
-/// CPU time of a process with all its threads, user and system, seconds.
+/// Returns the user and system CPU time of all threads of a process, in seconds.
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("process {pid}"))?;
@@ -141,12 +141,12 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     Ok((user + system) / 100.0)
 }
 
-/// Memory that a process has in RAM, bytes.
+/// Returns the resident memory of a process, in bytes.
 pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// The part of it that no file stands for, bytes.
+/// Returns the resident memory of a process that is not backed by a file, in bytes.
 pub fn anonymous_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "RssAnon:")
 }

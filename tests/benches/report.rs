@@ -1,18 +1,18 @@
-//! What is printed: a line for each side of each comparison, and whether the floor holds.
+//! Prints a line for each system in a comparison, and whether each performance target is met.
 
 use crate::load::Measured;
 
-/// From so many hundredths of the time on that the host of a virtual machine gave to others, latencies are the host's.
+/// The percentage of CPU steal time from which latencies mostly reflect the hypervisor.
 const STOLEN_PERCENT: u64 = 5;
 
-/// Collects the floors and shows them at the end.
+/// Collects the results for the targets, and prints them at the end.
 #[derive(Debug, Default)]
 pub struct Report {
-    floors: Vec<(String, String, bool)>,
+    targets: Vec<(String, String, bool)>,
     began: Option<CpuTicks>,
 }
 
-/// Of all cores since the machine's start.
+/// The CPU time of all cores since boot.
 #[derive(Clone, Copy, Debug)]
 struct CpuTicks {
     all: u64,
@@ -20,7 +20,7 @@ struct CpuTicks {
 }
 
 impl CpuTicks {
-    /// From the first line of `/proc/stat`, whose eighth number is `steal` (proc_stat(5)).
+    /// Reads the first line of `/proc/stat`, whose eighth number is `steal` (proc_stat(5)).
     fn now() -> Option<CpuTicks> {
         let stat = std::fs::read_to_string("/proc/stat").ok()?;
         let numbers = stat.split_whitespace().skip(1).take(8);
@@ -39,12 +39,12 @@ impl CpuTicks {
 impl Report {
     pub fn new() -> Report {
         Report {
-            floors: Vec::new(),
+            targets: Vec::new(),
             began: CpuTicks::now(),
         }
     }
 
-    /// Where this was measured.
+    /// Prints the number of cores and the load average.
     pub fn environment(&self) {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
         let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -62,7 +62,7 @@ impl Report {
         );
     }
 
-    /// One side's median.
+    /// Prints the median result of one system.
     pub fn side(&self, name: &str, measured: &Measured) {
         println!(
             "{name:<34} {:>9.0} {:>9} {:>9} {:>13.1} {:>13.1}",
@@ -78,22 +78,22 @@ impl Report {
         println!("{text}");
     }
 
-    pub fn floor(&mut self, what: &str, found: String, holds: bool) {
-        self.floors.push((what.to_owned(), found, holds));
+    pub fn target(&mut self, what: &str, found: String, is_met: bool) {
+        self.targets.push((what.to_owned(), found, is_met));
     }
 
     pub fn end(&self) {
-        println!("\n## Floors");
-        for (what, found, holds) in &self.floors {
-            println!("{} {what}: {found}", if *holds { "ok  " } else { "MISS" });
+        println!("\n## Targets");
+        for (what, found, is_met) in &self.targets {
+            println!("{} {what}: {found}", if *is_met { "ok  " } else { "MISS" });
         }
         if let Some((began, now)) = self.began.zip(CpuTicks::now()) {
             let percent = now.stolen_percent_since(began);
             let advice = match percent >= STOLEN_PERCENT {
-                true => ": latencies and their ratios say little, measure again",
+                true => ": latencies and their ratios are unreliable, so measure again",
                 false => "",
             };
-            println!("\nThe host gave {percent} % of this machine's time to others{advice}.");
+            println!("\nCPU steal time was {percent} %{advice}.");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Large tables: items are made as they are sent, for all of them would not fit into memory.
+//! Loads large tables. Items are generated as they are sent, because they would not all fit in
+//! memory.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use tokio::time::sleep;
 use super::http::{Link, TABLE};
 use crate::load::{Connection, fill};
 
-/// Items of a request: the service takes no more.
+/// The number of items per request, which is DynamoDB's maximum.
 const BATCH: u64 = 25;
-/// How long a batch may be sent again.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time for which a batch is retried.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection that puts batches by their number.
+/// A connection whose call `n` writes batch `n`.
 struct Batches<F> {
     link: Link,
     item: Arc<F>,
@@ -28,24 +29,25 @@ impl<F: Fn(u64) -> String + Send + Sync + 'static> Connection for Batches<F> {
         let put = |n| format!(r#"{{"PutRequest":{{"Item":{}}}}}"#, (self.item)(n));
         let puts: Vec<String> = (n * BATCH..(n + 1) * BATCH).map(put).collect();
         let body = format!(r#"{{"RequestItems":{{"{TABLE}":[{}]}}}}"#, puts.join(","));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let (status, answer) = self.link.call("BatchWriteItem", body.clone()).await?;
-            let is_whole = memmem::find(&answer, b"\"UnprocessedItems\":{}").is_some();
-            if status == 200 && is_whole {
+            let (status, response) = self.link.call("BatchWriteItem", body.clone()).await?;
+            let is_complete = memmem::find(&response, b"\"UnprocessedItems\":{}").is_some();
+            if status == 200 && is_complete {
                 return Ok(());
             }
             ensure!(
                 Instant::now() < deadline,
                 "{status}: {}",
-                String::from_utf8_lossy(&answer)
+                String::from_utf8_lossy(&response)
             );
             sleep(PAUSE).await;
         }
     }
 }
 
-/// Puts items `0..count`, and what fills up the last batch, into [`TABLE`]; `item` tells one's JSON.
+/// Writes the items `0..count` to [`TABLE`], rounded up to whole batches. `item` returns the JSON
+/// of an item.
 pub async fn put_all<F: Fn(u64) -> String + Send + Sync + 'static>(
     servers: &[SocketAddr],
     connections: usize,

@@ -1,5 +1,5 @@
-//! The same HTTP stack as kv-node's front end, set up alike, with a handler that reads the request and answers a constant: what
-//! is left of a request's CPU time when nothing is done for it.
+//! A baseline server with the same HTTP stack and settings as kv-node's front end. Its handler
+//! reads the request and returns a constant, so it shows the CPU cost of HTTP alone.
 
 use std::convert::Infallible;
 use std::io::Write;
@@ -15,12 +15,12 @@ use tokio::net::TcpListener;
 
 use super::value_of;
 
-/// Serves until it is killed; says where as kv-node does.
+/// Serves until the process is killed. Prints its address in the same format as kv-node.
 pub async fn serve(bytes: usize) -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("listening on http://{}", listener.local_addr()?);
     std::io::stdout().flush()?;
-    let answer = Bytes::from(format!(
+    let response = Bytes::from(format!(
         r#"{{"Item":{{"v":{{"S":"{}"}}}}}}"#,
         value_of(0, bytes)
     ));
@@ -29,18 +29,18 @@ pub async fn serve(bytes: usize) -> anyhow::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let (builder, answer) = (builder.clone(), answer.clone());
+        let (builder, response) = (builder.clone(), response.clone());
         tokio::spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
-                let answer = answer.clone();
+                let response = response.clone();
                 async move {
-                    // A body that breaks off breaks its connection too.
+                    // An error in the body also fails the connection.
                     let _ = request.into_body().collect().await;
-                    Ok::<_, Infallible>(Response::new(Full::new(answer)))
+                    Ok::<_, Infallible>(Response::new(Full::new(response)))
                 }
             });
             let connection = builder.serve_connection(TokioIo::new(stream), service);
-            // A loader that is done closes it.
+            // The load generator closes the connection when it is done.
             let _ = connection.await;
         });
     }

@@ -1,6 +1,8 @@
-//! etcd over its own gRPC API, by hyper's HTTP/2 client with requests built beforehand: what the HTTP loader does, so that
-//! neither client takes much more of the shared cores than the other (by tonic a request cost the client three times as much).
-//! Of the two calls only the fields that are used are declared (etcd `api/etcdserverpb/rpc.proto`).
+//! A client for etcd's gRPC API.
+//!
+//! Like the DynamoDB client, it uses hyper with prebuilt requests, so that both clients take a
+//! similar share of the cores. With tonic, a request cost the client three times as much. The
+//! messages declare only the fields that are used (etcd's `api/etcdserverpb/rpc.proto`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use tokio::net::TcpStream;
 use super::{key_name, value_of};
 use crate::load::Connection;
 
-/// A message on the wire of gRPC: not compressed, its length, itself.
+/// The size of a gRPC message's prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -35,12 +37,12 @@ struct Header {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct PutAnswer {
+struct PutResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
 }
 
-/// Linearizable, since `serializable` is left out.
+/// A linearizable read, because it omits `serializable`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Range {
     #[prost(bytes = "bytes", tag = "1")]
@@ -48,7 +50,7 @@ struct Range {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct RangeAnswer {
+struct RangeResponse {
     #[prost(message, repeated, tag = "2")]
     pairs: Vec<Pair>,
 }
@@ -59,14 +61,14 @@ struct Pair {
     value: Bytes,
 }
 
-/// What a loader asks for.
+/// The RPC that a connection calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum Rpc {
     Put,
     Range,
 }
 
-/// Requests as they are sent, and the values that belong to them.
+/// The encoded requests and the expected value for each key.
 #[derive(Debug)]
 pub struct Pairs {
     puts: Vec<Bytes>,
@@ -104,21 +106,21 @@ fn framed(message: &impl Message) -> Bytes {
 pub struct Etcd {
     sender: SendRequest<Full<Bytes>>,
     uri: Uri,
-    ask: Ask,
+    rpc: Rpc,
     pairs: Arc<Pairs>,
 }
 
 impl Etcd {
-    /// So many connections, in turns over the servers.
+    /// Opens `count` connections, round-robin over `servers`.
     pub async fn connect(
         servers: &[SocketAddr],
         count: usize,
-        ask: Ask,
+        rpc: Rpc,
         pairs: &Arc<Pairs>,
     ) -> anyhow::Result<Vec<Etcd>> {
-        let path = match ask {
-            Ask::Put => "/etcdserverpb.KV/Put",
-            Ask::Range => "/etcdserverpb.KV/Range",
+        let path = match rpc {
+            Rpc::Put => "/etcdserverpb.KV/Put",
+            Rpc::Range => "/etcdserverpb.KV/Range",
         };
         let mut connections = Vec::with_capacity(count);
         for server in servers.iter().cycle().take(count) {
@@ -126,19 +128,19 @@ impl Etcd {
             stream.set_nodelay(true)?;
             let (sender, connection) =
                 http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-            // Its end shows in the next request.
+            // If the connection fails, the next request reports it.
             tokio::spawn(async move { drop(connection.await) });
             connections.push(Etcd {
                 sender,
                 uri: format!("http://{server}{path}").parse()?,
-                ask,
+                rpc,
                 pairs: pairs.clone(),
             });
         }
         Ok(connections)
     }
 
-    /// Sends a call; answers its message.
+    /// Makes a unary call and returns the response message.
     async fn unary(&mut self, body: Bytes) -> anyhow::Result<Bytes> {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
@@ -150,16 +152,16 @@ impl Etcd {
         );
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         self.sender.ready().await?;
-        let answer = self.sender.send_request(request).await?;
-        let answer = answer.into_body().collect().await?;
-        let status = answer
+        let response = self.sender.send_request(request).await?;
+        let response = response.into_body().collect().await?;
+        let status = response
             .trailers()
             .and_then(|trailers| trailers.get("grpc-status"));
         ensure!(
             status.is_some_and(|status| status == "0"),
             "grpc-status {status:?}"
         );
-        let mut message = answer.to_bytes();
+        let mut message = response.to_bytes();
         ensure!(message.len() >= PREFIX_BYTES, "no message");
         Ok(message.split_off(PREFIX_BYTES))
     }
@@ -168,18 +170,18 @@ impl Etcd {
 impl Connection for Etcd {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         let n = n as usize;
-        match self.ask {
-            Ask::Put => {
+        match self.rpc {
+            Rpc::Put => {
                 let message = self.unary(self.pairs.puts[n].clone()).await?;
-                let header = PutAnswer::decode(message)?.header.context("no header")?;
+                let header = PutResponse::decode(message)?.header.context("no header")?;
                 ensure!(header.revision > 0, "no revision");
             }
-            Ask::Range => {
+            Rpc::Range => {
                 let message = self.unary(self.pairs.ranges[n].clone()).await?;
-                let pairs = RangeAnswer::decode(message)?.pairs;
+                let pairs = RangeResponse::decode(message)?.pairs;
                 ensure!(
                     pairs.len() == 1 && pairs[0].value == self.pairs.values[n],
-                    "another value"
+                    "unexpected value"
                 );
             }
         }

@@ -1,4 +1,5 @@
-//! The DynamoDB API by hyper's HTTP/1.1 client: a connection each, kept alive, requests built beforehand.
+//! A client for the DynamoDB API. It uses hyper with HTTP/1.1 keep-alive connections and prebuilt
+//! requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,29 +20,31 @@ use super::{key_name, value_of};
 use crate::load::Connection;
 
 pub const TABLE: &str = "bench";
-/// How long a table may take to be there.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time that a new table may take to become active.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a loader asks for, prepared: a body a key, and what its answer holds.
+/// The prebuilt request body and the expected response for each key.
 #[derive(Debug)]
 pub struct Requests {
     operation: &'static str,
     bodies: Vec<Bytes>,
-    /// All that each answer must hold. Empty: the answer must be `{}`.
-    wanted: Vec<Vec<Bytes>>,
+    /// The byte strings that each response must contain. If the list is empty, every response must
+    /// be `{}`.
+    expected: Vec<Vec<Bytes>>,
 }
 
 impl Requests {
-    /// Of bodies as they are sent, and of all that the answer to each must hold; where nothing is listed at all, each is `{}`.
+    /// Creates requests from their bodies and the byte strings that each response must contain. If
+    /// `expected` is empty, every response must be `{}`.
     pub fn of(
         operation: &'static str,
         bodies: Vec<Bytes>,
-        wanted: Vec<Vec<Bytes>>,
+        expected: Vec<Vec<Bytes>>,
     ) -> Arc<Requests> {
         Arc::new(Requests {
             operation,
             bodies,
-            wanted,
+            expected,
         })
     }
 
@@ -53,7 +56,8 @@ impl Requests {
         Requests::strong_gets_of(&numbered(keys), bytes)
     }
 
-    /// Of tables and keys; the value is that of the place in the list.
+    /// Builds puts for pairs of table and key. Each value is derived from the pair's index in
+    /// `items`.
     pub fn puts_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
         let body = |(number, (table, name)): (usize, &(String, String))| {
             let value = value_of(number as u64, bytes);
@@ -62,11 +66,11 @@ impl Requests {
         Arc::new(Requests {
             operation: "PutItem",
             bodies: items.iter().enumerate().map(body).collect(),
-            wanted: Vec::new(),
+            expected: Vec::new(),
         })
     }
 
-    /// As they were put.
+    /// Builds strong reads that expect the values that [`Requests::puts_of`] writes.
     pub fn strong_gets_of(items: &[(String, String)], bytes: usize) -> Arc<Requests> {
         let body = |(table, name): &(String, String)| {
             format!(
@@ -77,7 +81,7 @@ impl Requests {
         Arc::new(Requests {
             operation: "GetItem",
             bodies: items.iter().map(body).collect(),
-            wanted: (0..items.len() as u64)
+            expected: (0..items.len() as u64)
                 .map(|key| vec![format!("\"{}\"", value_of(key, bytes)).into()])
                 .collect(),
         })
@@ -89,7 +93,7 @@ fn numbered(keys: u64) -> Vec<(String, String)> {
     (0..keys).map(item).collect()
 }
 
-/// A connection and what it asks for.
+/// A connection and the requests that it sends.
 #[derive(Debug)]
 pub struct Http {
     link: Link,
@@ -98,7 +102,7 @@ pub struct Http {
 }
 
 impl Http {
-    /// So many connections, in turns over the servers.
+    /// Opens `count` connections, round-robin over `servers`.
     pub async fn connect(
         servers: &[SocketAddr],
         count: usize,
@@ -119,37 +123,37 @@ impl Http {
         })
     }
 
-    pub fn was_told_to_go(&self) -> bool {
-        self.link.was_told_to_go
+    pub fn is_closing(&self) -> bool {
+        self.link.is_closing
     }
 }
 
 impl Connection for Http {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         let body = self.requests.bodies[n as usize].clone();
-        let (status, answer) = self.link.send(self.headers.clone(), body).await?;
-        let right = match self.requests.wanted.get(n as usize) {
-            Some(wanted) => wanted
+        let (status, response) = self.link.send(self.headers.clone(), body).await?;
+        let is_correct = match self.requests.expected.get(n as usize) {
+            Some(expected) => expected
                 .iter()
-                .all(|wanted| memmem::find(&answer, wanted).is_some()),
-            None => answer == "{}",
+                .all(|expected| memmem::find(&response, expected).is_some()),
+            None => response == "{}",
         };
         ensure!(
-            status == 200 && right,
+            status == 200 && is_correct,
             "{status}: {}",
-            String::from_utf8_lossy(&answer)
+            String::from_utf8_lossy(&response)
         );
         Ok(())
     }
 }
 
-/// A connection that is kept alive, and made anew where the server ends it.
+/// A keep-alive connection that reconnects when the server closes it.
 #[derive(Debug)]
 pub struct Link {
     server: SocketAddr,
     sender: SendRequest<Full<Bytes>>,
-    /// The last answer said that no further request is taken on this connection.
-    was_told_to_go: bool,
+    /// Whether the last response had the header `Connection: close`.
+    is_closing: bool,
 }
 
 impl Link {
@@ -159,17 +163,17 @@ impl Link {
             .with_context(|| server.to_string())?;
         stream.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // Its end shows in the next request.
+        // If the connection fails, the next request reports it.
         tokio::spawn(async move { drop(connection.await) });
         Ok(Link {
             server,
             sender,
-            was_told_to_go: false,
+            is_closing: false,
         })
     }
 
     pub async fn send(&mut self, headers: HeaderMap, body: Bytes) -> anyhow::Result<(u16, Bytes)> {
-        if self.was_told_to_go {
+        if self.is_closing {
             *self = Link::to(self.server).await?;
         }
         let mut request = Request::new(Full::new(body));
@@ -180,11 +184,11 @@ impl Link {
         let response = self.sender.send_request(request).await?;
         let status = response.status().as_u16();
         let last = response.headers().get(CONNECTION);
-        self.was_told_to_go = last.is_some_and(|value| value == "close");
+        self.is_closing = last.is_some_and(|value| value == "close");
         Ok((status, response.into_body().collect().await?.to_bytes()))
     }
 
-    /// One call of an operation.
+    /// Calls an operation, and returns the HTTP status and the response body.
     pub async fn call(
         &mut self,
         operation: &'static str,
@@ -193,15 +197,20 @@ impl Link {
         self.send(headers(operation), body.into()).await
     }
 
-    /// One call that must succeed; its answer.
-    pub async fn ask(&mut self, operation: &'static str, body: String) -> anyhow::Result<Value> {
-        let (status, answer) = self.call(operation, body).await?;
-        ensure!(status == 200, "{}", String::from_utf8_lossy(&answer));
-        Ok(serde_json::from_slice(&answer)?)
+    /// Calls an operation and returns its JSON response. Any status other than 200 is an error.
+    pub async fn call_json(
+        &mut self,
+        operation: &'static str,
+        body: String,
+    ) -> anyhow::Result<Value> {
+        let (status, response) = self.call(operation, body).await?;
+        ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
+        Ok(serde_json::from_slice(&response)?)
     }
 }
 
-/// Any signature passes where no keys are configured, with both servers.
+/// Returns the request headers. Without access keys, both kv-node and DynamoDB Local accept any
+/// signature.
 pub fn headers(operation: &'static str) -> HeaderMap {
     let text = HeaderValue::from_static;
     let service = match operation {
@@ -232,29 +241,30 @@ pub fn headers(operation: &'static str) -> HeaderMap {
     ])
 }
 
-/// The key `id`, and nothing else.
+/// A schema with only the partition key `id`.
 const PLAIN: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}]"#;
 
-/// Creates a table with the key `id`, and waits until it takes items.
+/// Creates a table with the partition key `id`, and waits until it is active.
 pub async fn create_table(server: SocketAddr, name: &str) -> anyhow::Result<()> {
     create_table_of(server, name, PLAIN).await
 }
 
-/// As [`create_table`], with these members of the request: at least the attributes and the keys.
+/// Like [`create_table`], but with the given JSON members in the request. They must include the
+/// attribute definitions and the key schema.
 pub async fn create_table_of(server: SocketAddr, name: &str, members: &str) -> anyhow::Result<()> {
     let mut link = Link::to(server).await?;
     let body = format!(r#"{{"TableName":"{name}","BillingMode":"PAY_PER_REQUEST",{members}}}"#);
-    let (status, answer) = link.call("CreateTable", body).await?;
-    ensure!(status == 200, "{}", String::from_utf8_lossy(&answer));
-    let deadline = Instant::now() + PATIENCE;
+    let (status, response) = link.call("CreateTable", body).await?;
+    ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let described = format!(r#"{{"TableName":"{name}"}}"#);
-        let (_, answer) = link.call("DescribeTable", described).await?;
-        if memmem::find(&answer, b"\"ACTIVE\"").is_some() {
+        let (_, response) = link.call("DescribeTable", described).await?;
+        if memmem::find(&response, b"\"ACTIVE\"").is_some() {
             return Ok(());
         }
         if Instant::now() > deadline {
-            bail!("{name} does not become active");
+            bail!("{name} did not become active");
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -1,4 +1,12 @@
-//! Who asks: the DynamoDB API over HTTP/1.1, etcd over gRPC; and what only answers or only carries bytes, to compare with.
+//! The clients that generate load, and the baselines that results are compared with.
+//!
+//! - [`mod@http`]: the DynamoDB API over HTTP/1.1.
+//! - [`roam`]: a client that fails over between nodes.
+//! - [`routed`]: a client that sends each request to the partition leader.
+//! - [`bulk`]: batch loading of large tables.
+//! - [`etcd`]: etcd's gRPC API.
+//! - [`constant`]: a baseline HTTP server that returns a constant.
+//! - [`stream`]: a baseline gRPC stream for snapshots.
 
 pub mod bulk;
 pub mod constant;
@@ -8,7 +16,7 @@ pub mod roam;
 pub mod routed;
 pub mod stream;
 
-/// The text that belongs to a key: of this size, and no other key's.
+/// Returns a value of `bytes` bytes that is unique to `key`.
 pub fn value_of(key: u64, bytes: usize) -> String {
     let head = format!("{key:08}-");
     let mut value = head.repeat(bytes / head.len() + 1);

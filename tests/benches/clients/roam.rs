@@ -1,4 +1,5 @@
-//! A client of a whole cluster: it stays with a node until that fails or says that it goes, and then goes on with the next.
+//! A failover client. It uses one node until a request fails or the node closes the connection, and
+//! then moves to the next node.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,23 +11,27 @@ use tokio::time::timeout;
 use super::http::{Http, Requests};
 use crate::load::Connection;
 
-/// A request that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The time after which a request counts as failed.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One connection at a time. No request is sent twice.
+/// A client with one connection at a time. It never retries a request.
 #[derive(Debug)]
-pub struct Roamer {
+pub struct FailoverClient {
     servers: Arc<[SocketAddr]>,
     at: usize,
     http: Option<Http>,
     requests: Arc<Requests>,
 }
 
-impl Roamer {
-    /// So many clients, which begin in turns with each of the servers.
-    pub fn several(servers: &[SocketAddr], count: usize, requests: &Arc<Requests>) -> Vec<Roamer> {
+impl FailoverClient {
+    /// Creates `count` clients, whose first servers are assigned round-robin.
+    pub fn pool(
+        servers: &[SocketAddr],
+        count: usize,
+        requests: &Arc<Requests>,
+    ) -> Vec<FailoverClient> {
         let servers: Arc<[SocketAddr]> = servers.into();
-        let client = |at| Roamer {
+        let client = |at| FailoverClient {
             servers: servers.clone(),
             at,
             http: None,
@@ -35,12 +40,13 @@ impl Roamer {
         (0..count).map(client).collect()
     }
 
-    /// A server that takes no connection has not failed a request: the next one is tried.
+    /// Connects to the next server that accepts. A failed connection attempt does not count as a
+    /// failed request.
     async fn connect(&mut self) -> anyhow::Result<Http> {
         let mut last = None;
         for _ in 0..self.servers.len() {
             let server = self.servers[self.at % self.servers.len()];
-            match timeout(PATIENCE, Http::to(server, &self.requests)).await {
+            match timeout(TIMEOUT, Http::to(server, &self.requests)).await {
                 Ok(Ok(http)) => return Ok(http),
                 Ok(Err(error)) => last = Some(error),
                 Err(late) => last = Some(late.into()),
@@ -51,19 +57,19 @@ impl Roamer {
     }
 }
 
-impl Connection for Roamer {
+impl Connection for FailoverClient {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         let mut http = match self.http.take() {
             Some(http) => http,
             None => self.connect().await?,
         };
-        let answer = timeout(PATIENCE, http.call(n)).await;
-        let answer = answer.context("no answer in time").flatten();
-        if answer.is_ok() && !http.was_told_to_go() {
+        let response = timeout(TIMEOUT, http.call(n)).await;
+        let response = response.context("request timed out").flatten();
+        if response.is_ok() && !http.is_closing() {
             self.http = Some(http);
         } else {
             self.at += 1;
         }
-        answer
+        response
     }
 }

@@ -1,27 +1,28 @@
-//! A client that is told which node leads each key, and asks that one: what a token-aware driver does, and no AWS SDK.
+//! A client that sends each request to the leader of its key, as a token-aware driver does. No AWS
+//! SDK does this.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::http::Requests;
-use super::roam::Roamer;
+use super::roam::FailoverClient;
 use crate::load::Connection;
 
-/// For each key the place of its leader in the list of servers.
+/// The index of each key's leader in the list of servers.
 pub type Routes = Arc<[AtomicUsize]>;
 
-/// A connection to each node, and one request at a time.
+/// A client with a connection to every node and one request in flight.
 #[derive(Debug)]
 pub struct Routed {
-    nodes: Vec<Roamer>,
+    nodes: Vec<FailoverClient>,
     routes: Routes,
 }
 
 impl Routed {
     pub fn new(servers: &[SocketAddr], routes: &Routes, requests: &Arc<Requests>) -> Routed {
         Routed {
-            nodes: Roamer::several(servers, servers.len(), requests),
+            nodes: FailoverClient::pool(servers, servers.len(), requests),
             routes: routes.clone(),
         }
     }

@@ -1,4 +1,5 @@
-//! A bare stream: gRPC over TLS from this process to itself, written to a file and synced. What a snapshot is measured against.
+//! The baseline for snapshots: a plain gRPC stream over TLS within this process, which is written
+//! to a file and synced.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -16,13 +17,13 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
-/// As nodes have them between each other.
+/// The chunk, window and frame sizes match those of the peer transport.
 const CHUNK_BYTES: u64 = 512 << 10;
 const WINDOW_BYTES: u32 = 8 << 20;
 const HTTP2_FRAME_BYTES: u32 = 256 << 10;
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Writes what comes to a file; answers once that is on stable storage.
+/// Writes the received bytes to a file, and responds once they are on stable storage.
 struct Sink(PathBuf);
 
 #[tonic::async_trait]
@@ -48,8 +49,9 @@ impl Peer for Sink {
     }
 }
 
-/// How long so many bytes take until they are durable in a directory. The certificate is that of a node.
-pub async fn carry(dir: &Path, tls: &ClientTls, bytes: u64) -> anyhow::Result<Duration> {
+/// Returns the time that it takes to stream `bytes` bytes to a durable file in `dir`. `tls` holds
+/// the certificate of a node.
+pub async fn transfer(dir: &Path, tls: &ClientTls, bytes: u64) -> anyhow::Result<Duration> {
     let file = dir.join("stream");
     let incoming = TcpIncoming::bind((Ipv4Addr::LOCALHOST, 0).into())?.with_nodelay(Some(true));
     let address = incoming.local_addr()?.to_string();
@@ -61,7 +63,7 @@ pub async fn carry(dir: &Path, tls: &ClientTls, bytes: u64) -> anyhow::Result<Du
         .max_frame_size(HTTP2_FRAME_BYTES)
         .add_service(PeerServer::new(Sink(file.clone())));
     let server = tokio::spawn(server.serve_with_incoming(incoming));
-    let channel = endpoint(&address, tls)?.timeout(PATIENCE).connect().await?;
+    let channel = endpoint(&address, tls)?.timeout(TIMEOUT).connect().await?;
     let mut chunk = vec![0_u8; CHUNK_BYTES as usize];
     rand::fill(&mut chunk[..]);
     let frame = Frame {

@@ -14,7 +14,7 @@ use super::local::Local;
 use crate::Setup;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{Link, Requests, TABLE, create_table};
-use crate::clients::roam::Roamer;
+use crate::clients::roam::FailoverClient;
 use crate::clients::{key_name, value_of};
 use crate::load::OpenLoop;
 use crate::report::Report;
@@ -46,7 +46,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
 
     let keys = items.min(KEYS_MAX);
     let gets = Requests::strong_gets(keys, ITEM_BYTES);
-    let clients = Roamer::several(&servers, setup.connections, &gets);
+    let clients = FailoverClient::pool(&servers, setup.connections, &gets);
     let reads = OpenLoop::start(clients, keys, Duration::from_secs(1) / READS_PER_SECOND);
     sleep(SETTLE).await;
     let began = Instant::now();
@@ -66,12 +66,12 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         reads.p99_us(began, began + loaded)?
     );
     let ratio = rate(loaded) / rate(idle);
-    report.floor(
+    report.target(
         &format!("index build: rate beside reads, relative to idle (at least {RATIO_MIN})"),
         format!("{ratio:.2}"),
         ratio >= RATIO_MIN,
     );
-    report.floor(
+    report.target(
         "index build: no read failed",
         reads.error.unwrap_or_else(|| "0".to_owned()),
         reads.failed == 0,
@@ -94,10 +94,10 @@ async fn update(
     let mut link = Link::to(server).await?;
     let began = Instant::now();
     let body = format!(r#"{{"TableName":"{TABLE}",{members}}}"#);
-    link.ask("UpdateTable", body).await?;
+    link.call_json("UpdateTable", body).await?;
     loop {
         let body = format!(r#"{{"TableName":"{TABLE}"}}"#);
-        let described = link.ask("DescribeTable", body).await?;
+        let described = link.call_json("DescribeTable", body).await?;
         let found = &described["Table"]["GlobalSecondaryIndexes"][0]["IndexStatus"];
         if found.as_str() == status {
             return Ok(began.elapsed());

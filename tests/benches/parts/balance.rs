@@ -1,5 +1,5 @@
-//! Five nodes with about a hundred partitions each: how evenly replicas, leaders, bytes and shares of the ring lie, against the best that
-//! zones allow.
+//! Measures how evenly replicas, leaders, bytes and ring shares are spread over five nodes with
+//! about a hundred replicas each, relative to the best balance that the zones allow.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,17 +17,18 @@ use crate::load::fill;
 use crate::report::Report;
 
 const NODES: usize = 5;
-/// Four partitions of three replicas each: about a hundred replicas a node.
+/// Each table has four partitions of three replicas, which gives about a hundred replicas per node.
 const TABLES: usize = 42;
-/// So many that partitions of one table are about as large as each other.
+/// Enough keys for the partitions of a table to have similar sizes.
 const KEYS: u64 = 33_600;
 const BYTES: usize = 1000;
-const LOOK: Duration = Duration::from_secs(5);
-/// Sizes are of files, which are written within a minute; what they cause follows, once they have been steady for half a minute. It is settled
-/// when nothing has moved for so long.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The cluster counts as settled when nothing has moved for this long. Sizes are measured from
+/// files, which are flushed within a minute, and cause moves only after they have been steady for
+/// half a minute.
 const QUIET: Duration = Duration::from_secs(120);
-const PATIENCE: Duration = Duration::from_secs(600);
-const FLOOR: f64 = 1.10;
+const TIMEOUT: Duration = Duration::from_secs(600);
+const TARGET: f64 = 1.10;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start_with(setup, &format!("  nodes: {NODES}\n")).await?;
@@ -39,7 +40,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         KEYS,
     )
     .await?;
-    let rows = quiet(&cluster).await?;
+    let rows = wait_until_steady(&cluster).await?;
     println!("\n## Five nodes, {} partitions", TABLES * super::PARTITIONS);
     let largest = cluster.top("partitions")?;
     let largest = column(&largest, "bytes")?.into_iter().fold(0.0, f64::max);
@@ -51,10 +52,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         .map(of)
         .collect::<Option<_>>()
         .context("an id")?;
-    judge(report, "replicas", &column(&rows, "replicas")?, &best, 1.0);
-    judge(report, "bytes", &column(&rows, "bytes")?, &best, largest);
-    // Any replica can lead, and any node be first.
-    judge(
+    evaluate(report, "replicas", &column(&rows, "replicas")?, &best, 1.0);
+    evaluate(report, "bytes", &column(&rows, "bytes")?, &best, largest);
+    // Zones constrain neither leaders nor ring shares, so the best distribution is uniform.
+    evaluate(
         report,
         "leaders",
         &column(&rows, "leaders")?,
@@ -62,17 +63,17 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         1.0,
     );
     let shares: Vec<f64> = nodes.iter().map(|node| node.share).collect();
-    judge(report, "share", &shares, &[1.0; NODES], 0.0);
+    evaluate(report, "share", &shares, &[1.0; NODES], 0.0);
     Ok(())
 }
 
-/// Waits until neither replicas nor leaders move any more; answers what each node has.
-async fn quiet(cluster: &Local) -> anyhow::Result<Vec<Value>> {
+/// Waits until replicas and leaders have stopped moving, and returns the `top` row of each node.
+async fn wait_until_steady(cluster: &Local) -> anyhow::Result<Vec<Value>> {
     let began = Instant::now();
     let (mut last, mut since) = (Vec::new(), began);
     loop {
         let mut rows = cluster.top("nodes")?;
-        // They come by how busy they are, which changes all the time.
+        // The rows are sorted by load, which changes constantly.
         rows.sort_by_key(|row| row["id"].as_u64());
         let counts = (column(&rows, "replicas")?, column(&rows, "leaders")?);
         if last != [counts.clone()] {
@@ -81,8 +82,8 @@ async fn quiet(cluster: &Local) -> anyhow::Result<Vec<Value>> {
         if since.elapsed() >= QUIET && cluster.has_settled(NODES) {
             return Ok(rows);
         }
-        ensure!(began.elapsed() < PATIENCE, "no end of moves: {rows:?}");
-        sleep(LOOK).await;
+        ensure!(began.elapsed() < TIMEOUT, "moves did not finish: {rows:?}");
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -93,8 +94,9 @@ fn column(rows: &[Value], name: &str) -> anyhow::Result<Vec<f64>> {
     numbers.collect()
 }
 
-/// Each at most a tenth above its part of all, or `one` above it. The parts are in proportion to `best`.
-fn judge(report: &mut Report, what: &str, nodes: &[f64], best: &[f64], one: f64) {
+/// Checks that each node exceeds its fair share by at most 10% or by `one`. Fair shares are
+/// proportional to `best`.
+fn evaluate(report: &mut Report, what: &str, nodes: &[f64], best: &[f64], one: f64) {
     println!("{what:<34} {nodes:?}");
     let (all, parts) = (nodes.iter().sum::<f64>(), best.iter().sum::<f64>());
     let sides = || {
@@ -103,8 +105,8 @@ fn judge(report: &mut Report, what: &str, nodes: &[f64], best: &[f64], one: f64)
             .zip(best.iter().map(move |best| all * best / parts))
     };
     let worst = sides().map(|(node, best)| node / best).fold(0.0, f64::max);
-    let is_within = |(node, best): (&f64, f64)| *node <= (best * FLOOR).max(best + one);
-    report.floor(
+    let is_within = |(node, best): (&f64, f64)| *node <= (best * TARGET).max(best + one);
+    report.target(
         &format!("{what} at five nodes: worst/best that zones allow (at most 1.10, or one above)"),
         format!("{worst:.3}"),
         all > 0.0 && sides().all(is_within),

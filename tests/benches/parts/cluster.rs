@@ -1,14 +1,16 @@
-//! Three nodes against three of etcd with fsync: durable puts and linearizable reads of 100 B and 1 KB.
+//! Compares three ringkv nodes with three etcd members that use fsync, for durable puts and
+//! linearizable reads of 100 B and 1 KB.
 //!
-//! Both clients keep 64 connections with one request in flight each, in turns over the three nodes. Ours speaks HTTP/1.1,
-//! etcd's HTTP/2 with gRPC's frames, both by hyper with requests built beforehand; the client's own CPU time is shown, for it shares the cores.
+//! Both clients spread 64 connections over the three nodes, with one request in flight on each.
+//! Both use hyper with prebuilt requests: HTTP/1.1 for ringkv, and gRPC over HTTP/2 for etcd. The
+//! client's CPU time is reported too, because it shares the cores.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::local::Local;
 use crate::Setup;
-use crate::clients::etcd::{Ask, Etcd, Pairs};
+use crate::clients::etcd::{Etcd, Pairs, Rpc};
 use crate::clients::http::{Http, Requests, TABLE, create_table};
 use crate::load::{Measured, drive, fill, median};
 use crate::process::{Server, free_port};
@@ -16,8 +18,8 @@ use crate::report::Report;
 
 const KEYS: u64 = 10_000;
 
-/// The servers of one side.
-struct Side {
+/// The servers of one system.
+struct System {
     addresses: Vec<SocketAddr>,
     pids: Vec<u32>,
 }
@@ -25,13 +27,13 @@ struct Side {
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
     let nodes = cluster.nodes()?;
-    let ours = Side {
+    let ours = System {
         addresses: nodes.iter().map(|node| node.address).collect(),
         pids: nodes.iter().map(|node| node.pid).collect(),
     };
     create_table(ours.addresses[0], TABLE).await?;
     let etcd = start_etcd(setup).await?;
-    let theirs = Side {
+    let theirs = System {
         addresses: etcd.iter().map(|(_, address)| *address).collect(),
         pids: etcd.iter().map(|(server, _)| server.pid()).collect(),
     };
@@ -46,8 +48,8 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
 async fn compare(
     setup: &Setup,
     report: &mut Report,
-    ours: &Side,
-    theirs: &Side,
+    ours: &System,
+    theirs: &System,
     bytes: usize,
     read: bool,
 ) -> anyhow::Result<()> {
@@ -56,7 +58,7 @@ async fn compare(
     if read {
         fill(http(setup, ours, &puts).await?, KEYS).await?;
         if !theirs.addresses.is_empty() {
-            fill(grpc(setup, theirs, Ask::Put, &pairs).await?, KEYS).await?;
+            fill(grpc(setup, theirs, Rpc::Put, &pairs).await?, KEYS).await?;
         }
     }
     let requests = if read {
@@ -64,13 +66,13 @@ async fn compare(
     } else {
         puts
     };
-    let ask = if read { Ask::Range } else { Ask::Put };
+    let rpc = if read { Rpc::Range } else { Rpc::Put };
     let (mut mine, mut rival) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         let connections = http(setup, ours, &requests).await?;
         mine.push(drive(connections, KEYS, &ours.pids, setup.time()).await?);
         if !theirs.addresses.is_empty() {
-            let connections = grpc(setup, theirs, ask, &pairs).await?;
+            let connections = grpc(setup, theirs, rpc, &pairs).await?;
             rival.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);
         }
     }
@@ -86,49 +88,53 @@ async fn compare(
     let mine = median(mine);
     report.side("ringkv", &mine);
     if rival.is_empty() {
-        report.note("etcd was not given: --etcd");
+        report.note("skipping etcd; pass --etcd to compare with it");
     } else {
-        judge(report, &what, &mine, &median(rival));
+        evaluate(report, &what, &mine, &median(rival));
     }
     Ok(())
 }
 
-fn judge(report: &mut Report, what: &str, ours: &Measured, theirs: &Measured) {
+fn evaluate(report: &mut Report, what: &str, ours: &Measured, theirs: &Measured) {
     report.side("etcd", theirs);
     let throughput = ours.per_second / theirs.per_second;
     let p99 = f64::from(ours.p99_us) / f64::from(theirs.p99_us.max(1));
     let cpu = ours.server_us / theirs.server_us;
-    report.floor(
+    report.target(
         &format!("{what}: throughput, times etcd's"),
         format!("{throughput:.2}"),
         throughput >= 1.0,
     );
-    report.floor(
+    report.target(
         &format!("{what}: p99, times etcd's"),
         format!("{p99:.2}"),
         p99 <= 1.0,
     );
-    report.floor(
+    report.target(
         &format!("{what}: server CPU, times etcd's"),
         format!("{cpu:.2}"),
         cpu <= 1.0,
     );
 }
 
-async fn http(setup: &Setup, side: &Side, requests: &Arc<Requests>) -> anyhow::Result<Vec<Http>> {
-    Http::connect(&side.addresses, setup.connections, requests).await
+async fn http(
+    setup: &Setup,
+    system: &System,
+    requests: &Arc<Requests>,
+) -> anyhow::Result<Vec<Http>> {
+    Http::connect(&system.addresses, setup.connections, requests).await
 }
 
 async fn grpc(
     setup: &Setup,
-    side: &Side,
-    ask: Ask,
+    system: &System,
+    rpc: Rpc,
     pairs: &Arc<Pairs>,
 ) -> anyhow::Result<Vec<Etcd>> {
-    Etcd::connect(&side.addresses, setup.connections, ask, pairs).await
+    Etcd::connect(&system.addresses, setup.connections, rpc, pairs).await
 }
 
-/// Three members with their defaults.
+/// Starts three etcd members with default settings.
 async fn start_etcd(setup: &Setup) -> anyhow::Result<Vec<(Server, SocketAddr)>> {
     let Some(program) = &setup.etcd else {
         return Ok(Vec::new());
@@ -171,7 +177,7 @@ async fn start_etcd(setup: &Setup) -> anyhow::Result<Vec<(Server, SocketAddr)>> 
         ));
     }
     for (server, address) in &mut servers {
-        server.listens(*address).await?;
+        server.wait_for_listener(*address).await?;
     }
     Ok(servers)
 }

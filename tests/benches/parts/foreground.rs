@@ -1,8 +1,9 @@
-//! Requests that go on while something else is done to a cluster: puts and gets by half, in an open loop at a share of saturation;
-//! and beside them what the disk takes for an fdatasync.
+//! A foreground load that runs while the cluster is changed: an open loop of half puts and half
+//! gets, at a fraction of saturation. The latency of fdatasync on the disk is measured alongside.
 //!
-//! That saturation is of connections of which half put and half get. Gets are answered sooner, so it has more of them than the load has, and the load is a larger
-//! share of what the cluster can do with its own mix.
+//! Saturation is measured with half of the connections writing and half reading. Gets are faster,
+//! so that measurement has more gets than the load. The load is therefore a larger fraction of what
+//! the cluster can sustain with an even mix.
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -13,8 +14,8 @@ use std::time::Duration;
 use super::local::Node;
 use crate::Setup;
 use crate::clients::http::{Http, Requests};
-use crate::clients::roam::Roamer;
-use crate::load::{Answers, Connection, OpenLoop, drive};
+use crate::clients::roam::FailoverClient;
+use crate::load::{Connection, OpenLoop, Responses, drive};
 use crate::report::Report;
 
 /// The load, as a percentage of saturation.
@@ -22,7 +23,7 @@ pub const LOAD_PERCENT: u8 = 25;
 const SYNC_EVERY: Duration = Duration::from_millis(50);
 const SYNC_BYTES: usize = 4096;
 
-/// Ends when it is dropped.
+/// The running load. It stops when it is dropped.
 #[derive(Debug)]
 pub struct Foreground {
     writes: OpenLoop,
@@ -30,15 +31,15 @@ pub struct Foreground {
     disk: OpenLoop,
 }
 
-/// What came of each.
+/// The results of each loop.
 #[derive(Debug)]
-pub struct Ended {
-    pub writes: Answers,
-    pub reads: Answers,
-    pub disk: Answers,
+pub struct Results {
+    pub writes: Responses,
+    pub reads: Responses,
+    pub disk: Responses,
 }
 
-/// The disk that all data lie on, as a connection of a loop: each call is a small write and an fdatasync.
+/// Probes the disk that holds all data. Each call is a small write followed by fdatasync.
 struct Disk(Arc<File>);
 
 impl Connection for Disk {
@@ -54,7 +55,8 @@ impl Connection for Disk {
 }
 
 impl Foreground {
-    /// Measures saturation first, and shows it. Puts and gets are of the same keys, `0..keys`.
+    /// Measures and reports saturation, and then starts the load. Puts and gets use the same keys,
+    /// `0..keys`.
     pub async fn start(
         setup: &Setup,
         report: &Report,
@@ -73,7 +75,7 @@ impl Foreground {
         let per_second = saturation.per_second * f64::from(LOAD_PERCENT) / 100.0;
         let every = Duration::from_secs_f64(2.0 / per_second);
         let start = |requests| {
-            let clients = Roamer::several(&servers, each, requests);
+            let clients = FailoverClient::pool(&servers, each, requests);
             OpenLoop::start(clients, keys, every)
         };
         let disk = Disk(Arc::new(File::create(setup.dir("disk")?.join("file"))?));
@@ -84,9 +86,9 @@ impl Foreground {
         })
     }
 
-    /// Waits for what is under way.
-    pub async fn stop(self) -> anyhow::Result<Ended> {
-        Ok(Ended {
+    /// Stops the load and waits for the requests in flight.
+    pub async fn stop(self) -> anyhow::Result<Results> {
+        Ok(Results {
             writes: self.writes.stop().await?,
             reads: self.reads.stop().await?,
             disk: self.disk.stop().await?,

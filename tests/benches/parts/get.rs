@@ -1,5 +1,5 @@
-//! Strong `GetItem` of 1 KB on `kv-node dev`: the server's CPU time a request beside that of a handler of the same HTTP stack
-//! which answers a constant of that size.
+//! Compares the server CPU time of a strong `GetItem` of 1 KB on `kv-node dev` with that of a
+//! handler on the same HTTP stack that returns a constant of the same size.
 
 use std::net::SocketAddr;
 
@@ -14,8 +14,8 @@ use crate::report::Report;
 
 const KEYS: u64 = 10_000;
 const BYTES: usize = 1000;
-/// At most so many times the constant handler's CPU time.
-const FLOOR: f64 = 3.0;
+/// The maximum CPU time, as a multiple of the constant handler's.
+const TARGET: f64 = 3.0;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
@@ -31,7 +31,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         ours.push(measure(setup, address, node.pid(), &gets, KEYS).await?);
-        // It has one value, that of key 0.
+        // The constant handler always returns the value of key 0.
         theirs.push(measure(setup, constant_at, constant.pid(), &gets, 1).await?);
     }
     let (ours, theirs) = (median(ours), median(theirs));
@@ -39,10 +39,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.side("kv-node dev", &ours);
     report.side("constant handler", &theirs);
     let ratio = ours.server_us / theirs.server_us;
-    report.floor(
+    report.target(
         "GetItem 1 KB: server CPU, times the constant handler's (at most 3)",
         format!("{ratio:.2} ({:.1} µs)", ours.server_us),
-        ratio <= FLOOR,
+        ratio <= TARGET,
     );
     Ok(())
 }
@@ -63,6 +63,6 @@ async fn constant(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
     let log = setup.dir("constant")?.join("log");
     let bytes = BYTES.to_string();
     let mut server = Server::start(own, ["constant", "--bytes", &bytes], &log)?;
-    let address = server.says("listening on http://").await?;
+    let address = server.wait_for_line("listening on http://").await?;
     Ok((server, address.parse().context(address)?))
 }

@@ -1,12 +1,17 @@
-//! Load that is too much for one node: how soon its leaders go apart and its partitions split, and what that gives.
+//! Measures how quickly an overloaded node's leaders are transferred and its partitions are split,
+//! and how much throughput that gains.
 //!
-//! Of four partitions on three nodes some node leads two: both are hammered until one is led elsewhere and one was cut. Then each node gets a limit
-//! of CPU time, and one partition of a new table is hammered, long enough for it to be cut and its parts to be led apart: what is answered
-//! before the first split against what is answered at the end.
+//! With four partitions on three nodes, some node leads two. Both are loaded until a leader has
+//! moved and a partition has split. Then each node gets a CPU limit, and one partition of a new
+//! table is loaded until it has split and its parts have different leaders. The throughput before
+//! the first split is compared with the final throughput.
 //!
-//! That is measured with two kinds of clients. Those that ask any node, as SDKs behind a Service do, keep all nodes busy before the split already:
-//! it can give no more than the time that was unused, which is shown. Those that ask each key's leader load one node alone.
-//! What reads at any node gain is not the splits' doing: by the end followers serve them by loans, which begin after `BEFORE`.
+//! This is measured with two kinds of clients. Clients that contact any node, as SDKs behind a
+//! Service do, keep all nodes busy even before the split. They can gain only the unused CPU time,
+//! which is reported. Clients that contact each key's leader load a single node.
+//!
+//! The gain for reads at any node does not come from splits. By the end, followers serve those
+//! reads under follower leases, which start after `BEFORE`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,183 +26,195 @@ use super::{PARTITIONS, keys, quarter_of, token_of};
 use crate::Setup;
 use crate::cgroup::Limits;
 use crate::clients::http::{Http, Requests, create_table};
-use crate::clients::roam::Roamer;
+use crate::clients::roam::FailoverClient;
 use crate::clients::routed::{Routed, Routes};
-use crate::load::{Answers, OpenLoop, fill};
+use crate::load::{OpenLoop, Responses, fill};
 use crate::process::cpu_seconds;
 use crate::report::Report;
 
 const KEYS_EACH: usize = 500;
 const BYTES: usize = 100;
-/// All nodes together leave the rest of two cores to the loader.
+/// The CPU limit per node. The nodes leave the rest of two cores to the load generator.
 const CORES: f64 = 0.3;
-/// What writes of items have warmed cools down.
+/// The time for the load statistics to decay after the table is filled.
 const SETTLE: Duration = Duration::from_secs(8);
-const PATIENCE: Duration = Duration::from_secs(60);
-/// From the begin of the load: a partition is hot for two seconds before it is split.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The window for the first measurement, relative to the start of the load. A partition must be hot
+/// for two seconds before it is split.
 const BEFORE: [Duration; 2] = [Duration::from_millis(500), Duration::from_millis(1800)];
-/// From the begin of the load: parts of parts are split too.
+/// The start of the final measurement, relative to the start of the load. It allows for repeated
+/// splits.
 const AFTER: Duration = Duration::from_secs(40);
-/// Between two looks at who leads.
+/// The interval at which the clients' routes are refreshed.
 const ROUTES_EVERY: Duration = Duration::from_secs(1);
-const RELIEF_FLOOR: Duration = Duration::from_secs(1);
-const SPLIT_FLOOR: Duration = Duration::from_secs(5);
-const READS_FLOOR: f64 = 2.2;
-const WRITES_FLOOR: f64 = 1.3;
-const CPU_FLOOR: f64 = 1.2;
+const TRANSFER_TARGET: Duration = Duration::from_secs(1);
+const SPLIT_TARGET: Duration = Duration::from_secs(5);
+const READS_TARGET: f64 = 2.2;
+const WRITES_TARGET: f64 = 1.3;
+const CPU_TARGET: f64 = 1.2;
 
 /// A partition of a table, as `top` shows it.
-struct Part {
+struct Partition {
     id: u64,
     leader: u64,
-    /// The token that it begins with.
+    /// The first token of the partition.
     start: u128,
 }
 
-/// Whom clients ask.
+/// The node that clients send a request to.
 #[derive(Clone, Copy)]
-enum Ask {
+enum Routing {
     AnyNode,
     Leader,
 }
 
-/// Name, whether it reads, and whom it asks.
-const LOADS: [(&str, bool, Ask); 4] = [
-    ("reads at any node", true, Ask::AnyNode),
-    ("writes at any node", false, Ask::AnyNode),
-    ("reads at leaders", true, Ask::Leader),
-    ("writes at leaders", false, Ask::Leader),
+/// The name of each workload, whether it reads, and its routing.
+const LOADS: [(&str, bool, Routing); 4] = [
+    ("reads at any node", true, Routing::AnyNode),
+    ("writes at any node", false, Routing::AnyNode),
+    ("reads at leaders", true, Routing::Leader),
+    ("writes at leaders", false, Routing::Leader),
 ];
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
-    let is_asked = |(what, ..): &(&str, bool, Ask)| what.contains(&setup.heat_load);
+    let is_selected = |(what, ..): &(&str, bool, Routing)| what.contains(&setup.heat_load);
     let names = LOADS.map(|(what, ..)| what);
     ensure!(
-        LOADS.iter().any(is_asked),
-        "--heat-load is in none of {names:?}"
+        LOADS.iter().any(is_selected),
+        "--heat-load matches none of {names:?}"
     );
-    // Ends after the cluster.
+    // Declared first, so that it is dropped after the cluster.
     let mut limits = Limits::default();
     let cluster = Local::start(setup).await?;
     let nodes = cluster.nodes()?;
     let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
     println!("\n## Load on one node of three");
-    times(setup, report, &cluster, &servers).await?;
+    measure_reaction_times(setup, report, &cluster, &servers).await?;
     for node in &nodes {
         if let Err(error) = limits.limit(node.pid, CORES) {
             report.note(&format!(
-                "no limits of CPU time here, so no throughput: {error:#}"
+                "skipping the throughput measurement, because CPU limits are unavailable: {error:#}"
             ));
             return Ok(());
         }
     }
-    for (what, reads, ask) in LOADS.into_iter().filter(is_asked) {
-        let floor = if reads { READS_FLOOR } else { WRITES_FLOOR };
+    for (what, reads, routing) in LOADS.into_iter().filter(is_selected) {
+        let target = if reads { READS_TARGET } else { WRITES_TARGET };
         let mut gains = Vec::new();
         for n in 0..setup.runs {
             let table = format!("{}-{n}", what.replace(' ', "-"));
-            gains.push(gain(setup, &cluster, &nodes, &table, reads, ask).await?);
+            gains.push(gain(setup, &cluster, &nodes, &table, reads, routing).await?);
         }
         gains.sort_by(|a, b| a.0.total_cmp(&b.0));
         let (ratio, cpu) = gains[gains.len() / 2];
-        report.floor(
+        report.target(
             &format!(
-                "one hot range, limited nodes: {what} after splits, times before (at least {floor})"
+                "one hot range, limited nodes: {what} after splits, times before (at least {target})"
             ),
             format!("{ratio:.2}"),
-            ratio >= floor,
+            ratio >= target,
         );
-        report.floor(
+        report.target(
             &format!("one hot range, limited nodes: {what}, CPU of nodes max/mean (at most 1.2)"),
             format!("{cpu:.2}"),
-            cpu <= CPU_FLOOR,
+            cpu <= CPU_TARGET,
         );
     }
     Ok(())
 }
 
-/// From the begin of load until a leader has moved, and until a partition was split.
-async fn times(
+/// Measures the time from the start of the load until a leader has moved and until a partition has
+/// split.
+async fn measure_reaction_times(
     setup: &Setup,
     report: &mut Report,
     cluster: &Local,
     servers: &[SocketAddr],
 ) -> anyhow::Result<()> {
     let table = "heat-times";
-    let keys = filled(setup, servers, table).await?;
-    let before = parts(cluster, table)?;
+    let keys = create_filled_table(setup, servers, table).await?;
+    let before = partitions(cluster, table)?;
     ensure!(before.len() == PARTITIONS, "{} partitions", before.len());
-    let led_with = |part: &&Part| before.iter().filter(|p| p.leader == part.leader).count();
+    let led_with = |partition: &&Partition| {
+        before
+            .iter()
+            .filter(|p| p.leader == partition.leader)
+            .count()
+    };
     let most = before.iter().max_by_key(led_with).context("a partition")?;
-    let hot: Vec<&Part> = before
+    let hot: Vec<&Partition> = before
         .iter()
         .filter(|p| p.leader == most.leader)
         .take(2)
         .collect();
-    let quarters = hot.iter().map(|part| quarter_of(part.start));
+    let quarters = hot.iter().map(|partition| quarter_of(partition.start));
     let begin = Instant::now();
     let loads: Vec<OpenLoop> = quarters
-        .map(|quarter| hammer(setup, servers, &requests(table, &keys[quarter], true)))
+        .map(|quarter| saturate(setup, servers, &requests(table, &keys[quarter], true)))
         .collect();
-    let (mut relief, mut split) = (None, None);
-    while (relief.is_none() || split.is_none()) && begin.elapsed() < PATIENCE {
-        // A look that fails is made again.
-        let now = parts(cluster, table).unwrap_or_default();
-        let is_elsewhere = |part: &&Part| {
-            hot.iter()
-                .any(|was| was.id == part.id && was.leader != part.leader && part.leader > 0)
+    let (mut transfer, mut split) = (None, None);
+    while (transfer.is_none() || split.is_none()) && begin.elapsed() < TIMEOUT {
+        // A failed poll is retried in the next iteration.
+        let now = partitions(cluster, table).unwrap_or_default();
+        let is_elsewhere = |partition: &&Partition| {
+            hot.iter().any(|was| {
+                was.id == partition.id && was.leader != partition.leader && partition.leader > 0
+            })
         };
-        if now.iter().any(|part| is_elsewhere(&part)) {
-            relief.get_or_insert(begin.elapsed());
+        if now.iter().any(|partition| is_elsewhere(&partition)) {
+            transfer.get_or_insert(begin.elapsed());
         }
         if now.len() > PARTITIONS {
             split.get_or_insert(begin.elapsed());
         }
         sleep(Duration::from_millis(20)).await;
     }
-    let mut answers = Answers::default();
+    let mut responses = Responses::default();
     for load in loads {
-        answers.add(load.stop().await?);
+        responses.add(load.stop().await?);
     }
     println!(
-        "{} answers, {} failed {:?}",
-        answers.answered.len(),
-        answers.failed,
-        answers.error
+        "{} responses, {} failed {:?}",
+        responses.succeeded.len(),
+        responses.failed,
+        responses.error
     );
-    for (what, found, floor) in [
-        ("a leader moved", relief, RELIEF_FLOOR),
-        ("a partition was split", split, SPLIT_FLOOR),
+    for (what, found, target) in [
+        ("a leader moved", transfer, TRANSFER_TARGET),
+        ("a partition was split", split, SPLIT_TARGET),
     ] {
-        report.floor(
-            &format!("heat: until {what} (under {} s)", floor.as_secs()),
+        report.target(
+            &format!("heat: until {what} (under {} s)", target.as_secs()),
             found.map_or("never".into(), |time| {
                 format!("{:.2} s", time.as_secs_f64())
             }),
-            found.is_some_and(|time| time < floor),
+            found.is_some_and(|time| time < target),
         );
     }
     Ok(())
 }
 
-/// What is answered after splits, times what is before; and how unevenly the nodes work then.
+/// Returns the ratio of the throughput after splits to that before, and the final CPU imbalance of
+/// the nodes.
 async fn gain(
     setup: &Setup,
     cluster: &Local,
     nodes: &[Node],
     table: &str,
     reads: bool,
-    ask: Ask,
+    routing: Routing,
 ) -> anyhow::Result<(f64, f64)> {
     let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
-    let keys = filled(setup, &servers, table).await?.swap_remove(0);
+    let keys = create_filled_table(setup, &servers, table)
+        .await?
+        .swap_remove(0);
     let requests = requests(table, &keys, reads);
     let routes: Routes = keys.iter().map(|_| AtomicUsize::default()).collect();
-    route(&routes, &keys, &parts(cluster, table)?, nodes);
+    route(&routes, &keys, &partitions(cluster, table)?, nodes);
     let begin = Instant::now();
-    let load = match ask {
-        Ask::AnyNode => hammer(setup, &servers, &requests),
-        Ask::Leader => {
+    let load = match routing {
+        Routing::AnyNode => saturate(setup, &servers, &requests),
+        Routing::Leader => {
             let clients = (0..setup.connections).map(|_| Routed::new(&servers, &routes, &requests));
             OpenLoop::start(clients.collect(), KEYS_EACH as u64, Duration::ZERO)
         }
@@ -207,85 +224,92 @@ async fn gain(
     sleep_until((begin + BEFORE[0]).into()).await;
     let cpu_first = cpu();
     sleep_until((begin + BEFORE[1]).into()).await;
-    let busy_before = Busy::between(cpu_first?, cpu()?, BEFORE[1] - BEFORE[0]);
-    // Nodes with so little time may not answer in time; what is only shown must not end everything.
-    let count = || parts(cluster, table).map_or("?".to_owned(), |parts| parts.len().to_string());
-    let parts_before = count();
+    let busy_before = CpuUsage::between(cpu_first?, cpu()?, BEFORE[1] - BEFORE[0]);
+    // Nodes with so little CPU may time out. The count is only informational, so that must not fail
+    // the benchmark.
+    let count = || {
+        partitions(cluster, table).map_or("?".to_owned(), |partitions| partitions.len().to_string())
+    };
+    let partitions_before = count();
     while begin.elapsed() < AFTER {
         sleep(ROUTES_EVERY).await;
         route(
             &routes,
             &keys,
-            &parts(cluster, table).unwrap_or_default(),
+            &partitions(cluster, table).unwrap_or_default(),
             nodes,
         );
     }
     let (from, cpu_from) = (Instant::now(), cpu());
     sleep(setup.time()).await;
     let (to, cpu_to) = (Instant::now(), cpu());
-    let parts_after = count();
-    let answers: Answers = load.stop().await?;
-    let before = answers.per_second(begin + BEFORE[0], begin + BEFORE[1]);
-    let after = answers.per_second(from, to);
-    let busy = Busy::between(cpu_from?, cpu_to?, to - from);
+    let partitions_after = count();
+    let responses: Responses = load.stop().await?;
+    let before = responses.per_second(begin + BEFORE[0], begin + BEFORE[1]);
+    let after = responses.per_second(from, to);
+    let busy = CpuUsage::between(cpu_from?, cpu_to?, to - from);
     println!(
-        "{table:<34} {before:.0} a second in {parts_before} partitions, {after:.0} in {parts_after}; {} failed {:?}",
-        answers.failed, answers.error
+        "{table:<34} {before:.0} per second in {partitions_before} partitions, {after:.0} in {partitions_after}; {} failed {:?}",
+        responses.failed, responses.error
     );
     println!(
         "{:<34} before {busy_before}, which leaves room for {:.2} times that; after {busy}",
         "  cores of each node",
-        busy_before.room()
+        busy_before.headroom()
     );
-    Ok((after / before.max(1.0), busy.unevenness()))
+    Ok((after / before.max(1.0), busy.imbalance()))
 }
 
-/// Sends each key to the leader of its partition, where one is known.
-fn route(routes: &Routes, keys: &[String], parts: &[Part], nodes: &[Node]) {
+/// Routes each key to the leader of its partition, if the leader is known.
+fn route(routes: &Routes, keys: &[String], partitions: &[Partition], nodes: &[Node]) {
     for (key, route) in keys.iter().zip(routes.iter()) {
         let token = token_of(key);
-        let before = parts.iter().filter(|part| part.start <= token);
-        let leader = before.max_by_key(|part| part.start).map(|part| part.leader);
-        if let Some(place) = nodes.iter().position(|node| Some(node.id) == leader) {
-            route.store(place, Ordering::Relaxed);
+        let before = partitions
+            .iter()
+            .filter(|partition| partition.start <= token);
+        let leader = before
+            .max_by_key(|partition| partition.start)
+            .map(|partition| partition.leader);
+        if let Some(index) = nodes.iter().position(|node| Some(node.id) == leader) {
+            route.store(index, Ordering::Relaxed);
         }
     }
 }
 
-/// Cores that each node kept busy over a time.
-struct Busy(Vec<f64>);
+/// The average number of cores that each node used in an interval.
+struct CpuUsage(Vec<f64>);
 
-impl Busy {
-    /// From the CPU seconds that each had used at both ends.
-    fn between(from: Vec<f64>, to: Vec<f64>, time: Duration) -> Busy {
+impl CpuUsage {
+    /// Computes the usage from each node's CPU seconds at the start and end of the interval.
+    fn between(from: Vec<f64>, to: Vec<f64>, time: Duration) -> CpuUsage {
         let used = from
             .iter()
             .zip(to)
             .map(|(from, to)| (to - from) / time.as_secs_f64());
-        Busy(used.collect())
+        CpuUsage(used.collect())
     }
 
-    /// What all nodes may take, times what they do.
-    fn room(&self) -> f64 {
+    /// Returns the ratio of the nodes' total CPU limit to their usage.
+    fn headroom(&self) -> f64 {
         CORES * self.0.len() as f64 / self.0.iter().sum::<f64>()
     }
 
-    /// The busiest against the mean.
-    fn unevenness(&self) -> f64 {
+    /// Returns the ratio of the highest usage to the mean.
+    fn imbalance(&self) -> f64 {
         let mean = self.0.iter().sum::<f64>() / self.0.len() as f64;
         self.0.iter().copied().fold(0.0, f64::max) / mean.max(f64::MIN_POSITIVE)
     }
 }
 
-impl std::fmt::Display for Busy {
+impl std::fmt::Display for CpuUsage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let cores: Vec<String> = self.0.iter().map(|cores| format!("{cores:.2}")).collect();
         write!(f, "{} of {CORES}", cores.join(", "))
     }
 }
 
-/// A new table with items in all of its partitions; answers their keys, partition by partition.
-async fn filled(
+/// Creates a table with items in every partition, and returns their keys by partition.
+async fn create_filled_table(
     setup: &Setup,
     servers: &[SocketAddr],
     table: &str,
@@ -301,13 +325,15 @@ async fn filled(
     Ok(keys)
 }
 
-/// A closed loop that goes on after a failure: all that is sent is due at once.
-fn hammer(setup: &Setup, servers: &[SocketAddr], requests: &Arc<Requests>) -> OpenLoop {
-    let clients = Roamer::several(servers, setup.connections, requests);
+/// Starts a closed loop that continues after failures: an open loop in which every request is due
+/// immediately.
+fn saturate(setup: &Setup, servers: &[SocketAddr], requests: &Arc<Requests>) -> OpenLoop {
+    let clients = FailoverClient::pool(servers, setup.connections, requests);
     OpenLoop::start(clients, KEYS_EACH as u64, Duration::ZERO)
 }
 
-/// Of the keys of one partition: each was filled by itself, so its values are those of the places in its own list.
+/// Builds requests for the keys of one partition. Each partition was filled separately, so the
+/// values follow the indexes in its own key list.
 fn requests(table: &str, keys: &[String], reads: bool) -> Arc<Requests> {
     let items = named(table, keys);
     match reads {
@@ -321,11 +347,11 @@ fn named(table: &str, keys: &[String]) -> Vec<(String, String)> {
     keys.iter().map(item).collect()
 }
 
-fn parts(cluster: &Local, table: &str) -> anyhow::Result<Vec<Part>> {
+fn partitions(cluster: &Local, table: &str) -> anyhow::Result<Vec<Partition>> {
     let rows = cluster.top("partitions")?;
     let rows = rows.iter().filter(|row| row["table"] == table);
-    let part = |row: &serde_json::Value| {
-        let start = row["start"].as_str().context("a border")?;
+    let partition = |row: &serde_json::Value| {
+        let start = row["start"].as_str().context("a range boundary")?;
         let start = match start {
             "" => 0,
             key if key.starts_with('{') => {
@@ -334,11 +360,11 @@ fn parts(cluster: &Local, table: &str) -> anyhow::Result<Vec<Part>> {
             }
             token => u128::from_str_radix(&format!("{token:0<32}"), 16)?,
         };
-        Ok(Part {
+        Ok(Partition {
             id: row["partition"].as_u64().context("an id")?,
             leader: row["leader"].as_u64().context("a leader")?,
             start,
         })
     };
-    rows.map(part).collect()
+    rows.map(partition).collect()
 }

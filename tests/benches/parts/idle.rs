@@ -1,4 +1,4 @@
-//! A thousand idle partitions over three nodes: what they cost.
+//! Measures the CPU and memory cost of a thousand idle partitions on three nodes.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::Setup;
 use crate::process::{cpu_seconds, resident_bytes};
 use crate::report::Report;
 
-/// A table begins with four partitions.
+/// Each table starts with four partitions.
 const TABLES: usize = 250;
 const SETTLE: Duration = Duration::from_secs(10);
 const WATCH: Duration = Duration::from_secs(20);
-const CPU_FLOOR: f64 = 0.03;
-const MEMORY_FLOOR: u64 = 150 << 20;
+const CPU_TARGET: f64 = 0.03;
+const MEMORY_TARGET: u64 = 150 << 20;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
@@ -46,15 +46,15 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         worst_cpu = worst_cpu.max(share);
         worst_memory = worst_memory.max(memory);
     }
-    report.floor(
-        "1,000 idle partitions: CPU a node (under 3 % of a core)",
+    report.target(
+        "1,000 idle partitions: CPU per node (under 3 % of a core)",
         format!("{:.2} %", worst_cpu * 100.0),
-        worst_cpu < CPU_FLOOR,
+        worst_cpu < CPU_TARGET,
     );
-    report.floor(
-        "1,000 idle partitions: memory a node (under 150 MiB)",
+    report.target(
+        "1,000 idle partitions: memory per node (under 150 MiB)",
         format!("{} MiB", worst_memory >> 20),
-        worst_memory < MEMORY_FLOOR,
+        worst_memory < MEMORY_TARGET,
     );
     Ok(())
 }

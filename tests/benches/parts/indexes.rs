@@ -1,7 +1,8 @@
-//! What two global indexes add to a durable `PutItem` of 1 KB on `kv-node dev`: CPU time until the last item is in both.
+//! Measures the CPU time that two global indexes add to a durable `PutItem` of 1 KB on `kv-node
+//! dev`.
 //!
-//! Each put makes an item, and so an entry of each index, which has all attributes. Indexes follow after a put was answered, so that
-//! the clock stops only when they are there: the CPU time of what was put off counts.
+//! Each put creates an item, and therefore an entry with all attributes in each index. Indexes are
+//! updated asynchronously, so the measurement ends only when the last item is in both.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,17 +19,17 @@ use crate::load::{Connection, fill};
 use crate::process::cpu_seconds;
 use crate::report::Report;
 
-/// Items of a run.
+/// The number of items per run.
 const KEYS: u64 = 10_000;
 const BYTES: usize = 1000;
-/// Key attributes of indexes.
+/// The key attributes of the indexes.
 const INDEXES: [&str; 2] = ["x", "y"];
-/// How long indexes may take to have what was written.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// At most so many times the CPU time of a put without indexes.
-const FLOOR: f64 = 2.5;
+/// The time that the indexes may take to catch up.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum CPU time, as a multiple of that of a put without indexes.
+const TARGET: f64 = 2.5;
 
-/// Of one put.
+/// The throughput of puts and the server CPU time per put.
 #[derive(Clone, Copy)]
 struct Cost {
     per_second: f64,
@@ -48,20 +49,20 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     println!("\n## Durable PutItem 1 KB, one node, until it is in all indexes");
     for (name, cost) in [("no index", plain), ("two global indexes", indexed)] {
         println!(
-            "{name:<34} {:>9.0} a second, {:>6.1} server µs/op",
+            "{name:<34} {:>9.0} per second, {:>6.1} server µs/op",
             cost.per_second, cost.server_us
         );
     }
     let ratio = indexed.server_us / plain.server_us;
-    report.floor(
+    report.target(
         "PutItem 1 KB with two global indexes: server CPU, times that without (at most 2.5)",
         format!("{ratio:.2} ({:.1} µs)", indexed.server_us),
-        ratio <= FLOOR,
+        ratio <= TARGET,
     );
     Ok(())
 }
 
-/// Puts new items, all connections at once, and waits until the last ones are in each index.
+/// Puts new items over all connections, and waits until the last ones are in each index.
 async fn cost(
     setup: &Setup,
     address: SocketAddr,
@@ -80,11 +81,11 @@ async fn cost(
     let (before, began) = (cpu_seconds(pid)?, Instant::now());
     fill(connections, KEYS).await?;
     let took = began.elapsed();
-    // A partition's changes are taken over in their order, and the last puts went to every partition.
+    // Each partition's changes reach an index in order, and the last puts went to every partition.
     let last = first + KEYS.saturating_sub(setup.connections as u64)..first + KEYS;
     for index in indexes {
         let keys: Vec<u64> = last.clone().collect();
-        arrive(address, table, index, &keys).await?;
+        wait_for_index(address, table, index, &keys).await?;
     }
     let after = cpu_seconds(pid)?;
     Ok(Cost {
@@ -93,18 +94,23 @@ async fn cost(
     })
 }
 
-/// Waits until an index has these.
-async fn arrive(address: SocketAddr, table: &str, index: &str, keys: &[u64]) -> anyhow::Result<()> {
-    let wanted = vec![vec![Bytes::from_static(b"\"Count\":1")]; keys.len()];
+/// Waits until the index contains `keys`.
+async fn wait_for_index(
+    address: SocketAddr,
+    table: &str,
+    index: &str,
+    keys: &[u64],
+) -> anyhow::Result<()> {
+    let expected = vec![vec![Bytes::from_static(b"\"Count\":1")]; keys.len()];
     let bodies = keys.iter().map(|key| query(table, index, *key)).collect();
-    let queries: Arc<Requests> = Requests::of("Query", bodies, wanted);
+    let queries: Arc<Requests> = Requests::of("Query", bodies, expected);
     let mut connection = Http::to(address, &queries).await?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for n in 0..keys.len() as u64 {
         while let Err(error) = connection.call(n).await {
             ensure!(
                 Instant::now() < deadline,
-                "{index} has not followed: {error}"
+                "{index} did not catch up: {error}"
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -122,7 +128,8 @@ fn query(table: &str, index: &str, key: u64) -> Bytes {
     format!(r#"{{"TableName":"{table}","IndexName":"by-{index}","KeyConditionExpression":"{index} = :k","ExpressionAttributeValues":{{":k":{{"S":"{index}-{name}"}}}},"Select":"COUNT"}}"#).into()
 }
 
-/// The key `id`, and an index of all attributes by each of [`INDEXES`].
+/// Returns a schema with the key `id` and one index per attribute in [`INDEXES`]. The indexes
+/// project all attributes.
 fn schema() -> String {
     let attributes =
         INDEXES.map(|name| format!(r#",{{"AttributeName":"{name}","AttributeType":"S"}}"#));
@@ -136,7 +143,7 @@ fn schema() -> String {
     )
 }
 
-/// The run with the median cost.
+/// Returns the run with the median cost.
 fn median(mut runs: Vec<Cost>) -> Cost {
     runs.sort_by(|a, b| a.server_us.total_cmp(&b.server_us));
     runs[runs.len() / 2]

@@ -1,7 +1,9 @@
-//! kill -9 of the node that leads most: how long until every partition takes a write, and whether reads stop meanwhile.
+//! Kills the node with the most leaders with SIGKILL. Measures the time until every partition
+//! accepts writes again, and whether reads pause.
 //!
-//! One key a partition (a table begins with four, at evenly spaced tokens). A writer, a strong and an eventual reader for each ask
-//! the two nodes that stay, every few milliseconds; a partition's gap is the longest time between two answers around the kill.
+//! There is one key for each of the table's four initial partitions. For each key, a writer, a
+//! strong reader and an eventual reader send a request to the surviving nodes every few
+//! milliseconds. A partition's gap is the longest time between two responses around the kill.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,16 +23,16 @@ use crate::process::signal;
 use crate::report::Report;
 
 const EVERY: Duration = Duration::from_millis(5);
-/// A request that takes longer is left and sent again, elsewhere.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// The time after which a request is abandoned and retried on another node.
+const TIMEOUT: Duration = Duration::from_millis(500);
 const BEFORE: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(6);
-const WRITE_FLOOR: Duration = Duration::from_secs(2);
-/// A pause that no client would call one.
-const READ_FLOOR: Duration = Duration::from_millis(250);
+const WRITE_TARGET: Duration = Duration::from_secs(2);
+/// The longest gap that does not count as an interruption.
+const READ_TARGET: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ask {
+enum Probe {
     Write,
     Strong,
     Eventual,
@@ -39,7 +41,7 @@ enum Ask {
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
     create_table(cluster.nodes()?[0].address, TABLE).await?;
-    // Leadership settles a moment after the table is there.
+    // Let leadership settle after the table is created.
     sleep(Duration::from_secs(3)).await;
     let nodes = cluster.nodes()?;
     let victim = nodes
@@ -56,9 +58,9 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (over, watch) = watch::channel(false);
     let mut tasks = Vec::new();
     for key in &keys {
-        for ask in [Ask::Write, Ask::Strong, Ask::Eventual] {
-            let answers = ask_on(others.clone(), key.clone(), ask, watch.clone());
-            tasks.push((ask, tokio::spawn(answers)));
+        for probe in [Probe::Write, Probe::Strong, Probe::Eventual] {
+            let responses = run_probe(others.clone(), key.clone(), probe, watch.clone());
+            tasks.push((probe, tokio::spawn(responses)));
         }
     }
     sleep(BEFORE).await;
@@ -66,40 +68,40 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     signal(victim.pid, Signal::KILL);
     sleep(AFTER).await;
     over.send_replace(true);
-    let mut gaps: Vec<(Ask, Duration, Option<Duration>)> = Vec::new();
-    for (ask, task) in tasks {
-        let answers = task.await??;
+    let mut gaps: Vec<(Probe, Duration, Option<Duration>)> = Vec::new();
+    for (probe, task) in tasks {
+        let responses = task.await??;
         gaps.push((
-            ask,
-            longest_gap(&answers, killed, killed + AFTER),
-            first_after(&answers, killed),
+            probe,
+            longest_gap(&responses, killed, killed + AFTER),
+            first_after(&responses, killed),
         ));
     }
-    judge(report, &victim.name, victim.leaders, &gaps);
+    evaluate(report, &victim.name, victim.leaders, &gaps);
     Ok(())
 }
 
-fn judge(
+fn evaluate(
     report: &mut Report,
     victim: &str,
     leaders: u64,
-    gaps: &[(Ask, Duration, Option<Duration>)],
+    gaps: &[(Probe, Duration, Option<Duration>)],
 ) {
     println!(
         "\n## kill -9 of {victim}, which led {leaders} groups (longest pause of each partition, ms)"
     );
-    let of = |ask| gaps.iter().filter(move |(a, ..)| *a == ask);
-    for ask in [Ask::Write, Ask::Strong, Ask::Eventual] {
-        let pauses: Vec<String> = of(ask)
+    let of = |probe| gaps.iter().filter(move |(a, ..)| *a == probe);
+    for probe in [Probe::Write, Probe::Strong, Probe::Eventual] {
+        let pauses: Vec<String> = of(probe)
             .map(|(_, gap, _)| gap.as_millis().to_string())
             .collect();
-        println!("{:<34} {}", format!("{ask:?}"), pauses.join("  "));
+        println!("{:<34} {}", format!("{probe:?}"), pauses.join("  "));
     }
-    let first = of(Ask::Write)
+    let first = of(Probe::Write)
         .map(|(.., first)| *first)
         .collect::<Option<Vec<_>>>();
     let last = first.and_then(|all| all.into_iter().max());
-    let writes = of(Ask::Write)
+    let writes = of(Probe::Write)
         .map(|(_, gap, _)| *gap)
         .max()
         .unwrap_or(AFTER);
@@ -110,23 +112,24 @@ fn judge(
             writes.as_millis()
         )
     });
-    report.floor(
+    report.target(
         "kill -9: writes of every partition in less than 2 s",
         shown,
-        last.is_some() && writes < WRITE_FLOOR,
+        last.is_some() && writes < WRITE_TARGET,
     );
-    // Those that lost no leader: their strong reads go on. Eventual reads go on everywhere.
-    let kept: Vec<Duration> = of(Ask::Strong)
-        .zip(of(Ask::Write))
-        .filter(|(_, (_, write, _))| *write <= READ_FLOOR)
+    // Strong reads must continue in partitions that kept their leader, and eventual reads in all
+    // partitions.
+    let kept: Vec<Duration> = of(Probe::Strong)
+        .zip(of(Probe::Write))
+        .filter(|(_, (_, write, _))| *write <= READ_TARGET)
         .map(|((_, strong, _), _)| *strong)
         .collect();
-    let eventual = of(Ask::Eventual)
+    let eventual = of(Probe::Eventual)
         .map(|(_, gap, _)| *gap)
         .max()
         .unwrap_or(AFTER);
     let strong = kept.iter().max().copied().unwrap_or_default();
-    report.floor(
+    report.target(
         "kill -9: reads of the others never stop",
         format!(
             "longest pause: {} ms eventual, {} ms strong where the leader stayed ({} partitions)",
@@ -134,40 +137,40 @@ fn judge(
             strong.as_millis(),
             kept.len()
         ),
-        eventual <= READ_FLOOR && strong <= READ_FLOOR,
+        eventual <= READ_TARGET && strong <= READ_TARGET,
     );
 }
 
-/// When each request that succeeded was answered.
-async fn ask_on(
+/// Sends requests until `over` is set, and returns the completion times of the successful ones.
+async fn run_probe(
     servers: Vec<SocketAddr>,
     key: String,
-    ask: Ask,
+    probe: Probe,
     over: watch::Receiver<bool>,
 ) -> anyhow::Result<Vec<Instant>> {
     let item = format!(r#"{{"id":{{"S":"{key}"}}}}"#);
-    let (operation, body) = match ask {
-        Ask::Write => (
+    let (operation, body) = match probe {
+        Probe::Write => (
             "PutItem",
             format!(r#"{{"TableName":"{TABLE}","Item":{item}}}"#),
         ),
-        Ask::Strong => (
+        Probe::Strong => (
             "GetItem",
             format!(r#"{{"TableName":"{TABLE}","Key":{item},"ConsistentRead":true}}"#),
         ),
-        Ask::Eventual => (
+        Probe::Eventual => (
             "GetItem",
             format!(r#"{{"TableName":"{TABLE}","Key":{item}}}"#),
         ),
     };
     let body = Arc::new(body);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for server in servers.iter().cycle() {
         let mut link = Link::to(*server).await?;
         while !*over.borrow() {
-            match timeout(PATIENCE, link.call(operation, body.to_string())).await {
-                Ok(Ok((200, _))) => answers.push(Instant::now()),
-                // Late, lost or refused: through the other node.
+            match timeout(TIMEOUT, link.call(operation, body.to_string())).await {
+                Ok(Ok((200, _))) => responses.push(Instant::now()),
+                // After a timeout or an error, switch to the other node.
                 Ok(_) | Err(_) => break,
             }
             sleep(EVERY).await;
@@ -176,11 +179,11 @@ async fn ask_on(
             break;
         }
     }
-    Ok(answers)
+    Ok(responses)
 }
 
-fn first_after(answers: &[Instant], killed: Instant) -> Option<Duration> {
-    answers
+fn first_after(responses: &[Instant], killed: Instant) -> Option<Duration> {
+    responses
         .iter()
         .find(|at| **at > killed)
         .map(|at| *at - killed)

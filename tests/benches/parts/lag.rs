@@ -1,12 +1,15 @@
-//! How far a global index and a stream are behind writes, on three nodes that bear a quarter of what they can.
+//! Measures how far a global index and a stream lag behind writes, on three nodes at a quarter of
+//! saturation.
 //!
 //! ```text
-//!   the load's puts, a quarter of saturation ──► table ──► index ◄── Query until the item is there
-//!   marked items: put, acknowledged at t ──────►   │
-//!                                                  └─────► stream ◄── GetRecords of every shard, over and over
+//!   load: puts at a quarter of saturation ──► table ──► index ◄── Query until the item appears
+//!   marked items: put, acknowledged at t ───►   │
+//!                                               └─────► stream ◄── GetRecords of every shard
 //! ```
-//! A lag is from the acknowledgement until the first answer with the item; so it has the time of that answer, and the pause before it.
-//! Marked items are written at a rate, whether those before them were seen or not: a time in which nothing is seen counts for all of its items.
+//! The lag is the time from the acknowledgement to the first response that contains the item, so it
+//! includes that request's latency and the polling interval. Marked items are written at a fixed
+//! rate, whether or not earlier ones have appeared. A stall therefore counts for every item that it
+//! delays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,32 +32,33 @@ use crate::clients::{key_name, value_of};
 use crate::load::{OpenLoop, drive, percentile};
 use crate::report::Report;
 
-/// Items of the load, and what each is in turn: it moves in the index with nearly every put.
+/// The number of items that the load writes. Nearly every put changes the item's index key.
 const ITEMS: u64 = 2000;
 const PUTS: u64 = 10 * ITEMS;
 const BYTES: usize = 1000;
-/// The load's share of what is answered at saturation.
+/// The load, as a fraction of the throughput at saturation.
 const SHARE: f64 = 0.25;
-/// Until what saturation has put off is done, and what it has split has settled.
+/// The time for the backlog and the splits from the saturation run to settle.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Who write marked items, each so often.
+/// The number of writers of marked items.
 const WRITERS: usize = 4;
 const BETWEEN_MARKS: Duration = Duration::from_millis(20);
-const BETWEEN_LOOKS: Duration = Duration::from_millis(1);
-/// Marked items of a writer that are not seen in the index yet; at more, it waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The maximum number of a writer's marked items that have not appeared in the index. Beyond it,
+/// the writer waits.
 const MARKS_MAX: usize = 4096;
-/// What is not there after that will not come.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Looked at for as long as so many runs: a percentile needs many.
+/// The time after which an item counts as missing.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The length of the measurement, in runs. A percentile needs many samples.
 const RUNS: u32 = 3;
-const INDEX_FLOOR: Duration = Duration::from_millis(100);
-const STREAM_FLOOR: Duration = Duration::from_millis(200);
-/// No key of the load begins so.
+const INDEX_TARGET: Duration = Duration::from_millis(100);
+const STREAM_TARGET: Duration = Duration::from_millis(200);
+/// The key prefix of marked items. No key of the load has it.
 const MARK: &str = "mark-";
 const INDEX: &str = "by-g";
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"},{"AttributeName":"g","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}],"GlobalSecondaryIndexes":[{"IndexName":"by-g","KeySchema":[{"AttributeName":"g","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}],"StreamSpecification":{"StreamEnabled":true,"StreamViewType":"NEW_AND_OLD_IMAGES"}"#;
 
-/// When something was, by the marked item's key.
+/// A time for each marked item, by key.
 type Times = BTreeMap<String, Instant>;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -76,54 +80,55 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let load = OpenLoop::start(connections, PUTS, every);
     let (acknowledged, in_index, in_stream) = watch(setup, &servers).await?;
     let ended = Instant::now();
-    let answers = load.stop().await?;
+    let responses = load.stop().await?;
     println!(
-        "\n## Behind writes: {:.0} puts a second, of {saturated:.0} at saturation; {} failed {:?}",
-        answers.per_second(began, ended),
-        answers.failed,
-        answers.error
+        "\n## Index and stream lag: {:.0} puts per second, of {saturated:.0} at saturation; {} failed {:?}",
+        responses.per_second(began, ended),
+        responses.failed,
+        responses.error
     );
-    for (what, seen, floor) in [
-        ("index", &in_index, INDEX_FLOOR),
-        ("stream", &in_stream, STREAM_FLOOR),
+    for (what, seen, target) in [
+        ("index", &in_index, INDEX_TARGET),
+        ("stream", &in_stream, STREAM_TARGET),
     ] {
-        judge(report, what, &lags(&acknowledged, seen)?, floor);
+        evaluate(report, what, &lags(&acknowledged, seen)?, target);
     }
     Ok(())
 }
 
-/// Marks items for a while. When each was acknowledged, seen in the index and seen in the stream.
+/// Writes marked items for a while. Returns when each was acknowledged, seen in the index and seen
+/// in the stream.
 async fn watch(setup: &Setup, servers: &[SocketAddr]) -> anyhow::Result<(Times, Times, Times)> {
     let mut reader = Reader::open(servers[0]).await?;
     let over = Arc::new(AtomicBool::new(false));
-    let (mut writers, mut lookers) = (JoinSet::new(), JoinSet::new());
+    let (mut writers, mut pollers) = (JoinSet::new(), JoinSet::new());
     for (number, server) in servers.iter().cycle().take(WRITERS).enumerate() {
         let (marks, marked) = mpsc::channel(MARKS_MAX);
         writers.spawn(mark(*server, number, marks, over.clone()));
-        lookers.spawn(look(*server, marked));
+        pollers.spawn(poll_index(*server, marked));
     }
     let end = Instant::now() + setup.time() * RUNS;
     while Instant::now() < end {
-        reader.round().await?;
+        reader.poll().await?;
     }
     over.store(true, Ordering::Relaxed);
     let (mut acknowledged, mut in_index) = (Times::new(), Times::new());
     while let Some(marks) = writers.join_next().await {
-        acknowledged.extend(marks.context("a writer ended")??);
+        acknowledged.extend(marks.context("a writer task failed")??);
     }
-    // What was written last comes last.
-    let deadline = Instant::now() + PATIENCE;
+    // Keep reading until the last writes have arrived.
+    let deadline = Instant::now() + TIMEOUT;
     while !acknowledged.keys().all(|key| reader.seen.contains_key(key)) {
         ensure!(Instant::now() < deadline, "the stream lacks items");
-        reader.round().await?;
+        reader.poll().await?;
     }
-    while let Some(seen) = lookers.join_next().await {
-        in_index.extend(seen.context("a looker ended")??);
+    while let Some(seen) = pollers.join_next().await {
+        in_index.extend(seen.context("a poller task failed")??);
     }
     Ok((acknowledged, in_index, reader.seen))
 }
 
-fn judge(report: &mut Report, what: &str, sorted: &[Duration], floor: Duration) {
+fn evaluate(report: &mut Report, what: &str, sorted: &[Duration], target: Duration) {
     let millis = |permille| percentile(sorted, permille).as_secs_f64() * 1e3;
     println!(
         "{what:<34} p50 {:.1} ms, p99 {:.1} ms, longest {:.1} ms, of {}",
@@ -132,17 +137,17 @@ fn judge(report: &mut Report, what: &str, sorted: &[Duration], floor: Duration) 
         millis(1000),
         sorted.len()
     );
-    report.floor(
+    report.target(
         &format!(
             "{what} lag at a quarter of saturation: p99 (under {} ms)",
-            floor.as_millis()
+            target.as_millis()
         ),
         format!("{:.1} ms", millis(990)),
-        percentile(sorted, 990) < floor,
+        percentile(sorted, 990) < target,
     );
 }
 
-/// In order of length; of what was seen before it was acknowledged: none.
+/// Returns the sorted lags. An item that was seen before its acknowledgement has a lag of zero.
 fn lags(acknowledged: &Times, seen: &Times) -> anyhow::Result<Vec<Duration>> {
     let mut lags = Vec::with_capacity(acknowledged.len());
     for (key, from) in acknowledged {
@@ -156,7 +161,7 @@ fn lags(acknowledged: &Times, seen: &Times) -> anyhow::Result<Vec<Duration>> {
     Ok(lags)
 }
 
-/// Writes marked items, one each [`BETWEEN_MARKS`]; tells of each when it was acknowledged.
+/// Writes a marked item every [`BETWEEN_MARKS`], and returns when each was acknowledged.
 async fn mark(
     server: SocketAddr,
     writer: usize,
@@ -172,45 +177,49 @@ async fn mark(
             break;
         }
         let key = format!("{MARK}{writer}-{n}");
-        let (status, answer) = link.call("PutItem", put(&key, &key, n.into())).await?;
-        ensure!(status == 200, "{}", String::from_utf8_lossy(&answer));
+        let (status, response) = link.call("PutItem", put(&key, &key, n.into())).await?;
+        ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
         acknowledged.insert(key.clone(), Instant::now());
-        marks.send(key).await.context("nobody looks")?;
+        marks.send(key).await.context("the poller has stopped")?;
     }
     Ok(acknowledged)
 }
 
-/// Asks the index for each marked item until it is there; tells when that was.
-async fn look(server: SocketAddr, mut marked: mpsc::Receiver<String>) -> anyhow::Result<Times> {
+/// Polls the index for each marked item, and returns when each appeared.
+async fn poll_index(
+    server: SocketAddr,
+    mut marked: mpsc::Receiver<String>,
+) -> anyhow::Result<Times> {
     let mut link = Link::to(server).await?;
     let mut seen = Times::new();
     while let Some(key) = marked.recv().await {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let query = format!(
                 r#"{{"TableName":"{TABLE}","IndexName":"{INDEX}","KeyConditionExpression":"g = :g","ExpressionAttributeValues":{{":g":{{"S":"{key}"}}}},"Select":"COUNT"}}"#
             );
-            let (status, answer) = link.call("Query", query).await?;
-            ensure!(status == 200, "{}", String::from_utf8_lossy(&answer));
-            if memmem::find(&answer, b"\"Count\":1").is_some() {
+            let (status, response) = link.call("Query", query).await?;
+            ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
+            if memmem::find(&response, b"\"Count\":1").is_some() {
                 break;
             }
             ensure!(Instant::now() < deadline, "the index lacks {key}");
-            sleep(BETWEEN_LOOKS).await;
+            sleep(POLL_INTERVAL).await;
         }
         seen.insert(key, Instant::now());
     }
     Ok(seen)
 }
 
-/// Reads all shards of the table's stream from when it is opened; shards that follow on others from their begin.
+/// Reads all shards of the table's stream from the time at which it is opened. Child shards are
+/// read from their start.
 struct Reader {
     link: Link,
     arn: String,
     known: BTreeSet<String>,
-    /// Of shards that have not ended.
+    /// The iterators of the open shards.
     iterators: Vec<String>,
-    /// When a marked item was first in an answer.
+    /// The time at which each marked item first appeared in a response.
     seen: Times,
 }
 
@@ -218,7 +227,7 @@ impl Reader {
     async fn open(server: SocketAddr) -> anyhow::Result<Reader> {
         let mut link = Link::to(server).await?;
         let table = format!(r#"{{"TableName":"{TABLE}"}}"#);
-        let described = link.ask("DescribeTable", table).await?;
+        let described = link.call_json("DescribeTable", table).await?;
         let arn = text(&described["Table"]["LatestStreamArn"])?;
         let mut reader = Reader {
             link,
@@ -231,13 +240,13 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Begins with the shards that are not known yet.
+    /// Starts reading the shards that are not known yet, with the iterator type `from`.
     async fn discover(&mut self, from: &str) -> anyhow::Result<()> {
         let arn = self.arn.clone();
         let mut after = String::new();
         loop {
             let body = format!(r#"{{"StreamArn":"{arn}"{after}}}"#);
-            let found = self.link.ask("DescribeStream", body).await?;
+            let found = self.link.call_json("DescribeStream", body).await?;
             let found = &found["StreamDescription"];
             for shard in found["Shards"].as_array().context("shards")? {
                 let id = text(&shard["ShardId"])?;
@@ -245,7 +254,7 @@ impl Reader {
                     let body = format!(
                         r#"{{"StreamArn":"{arn}","ShardId":"{id}","ShardIteratorType":"{from}"}}"#
                     );
-                    let got = self.link.ask("GetShardIterator", body).await?;
+                    let got = self.link.call_json("GetShardIterator", body).await?;
                     self.iterators.push(text(&got["ShardIterator"])?);
                     self.known.insert(id);
                 }
@@ -258,14 +267,14 @@ impl Reader {
     }
 
     /// Reads each shard once.
-    async fn round(&mut self) -> anyhow::Result<()> {
+    async fn poll(&mut self) -> anyhow::Result<()> {
         let mut has_ended = false;
         for iterator in std::mem::take(&mut self.iterators) {
             let body = format!(r#"{{"ShardIterator":"{iterator}"}}"#);
-            let (status, answer) = self.link.call("GetRecords", body).await?;
-            ensure!(status == 200, "{}", String::from_utf8_lossy(&answer));
-            self.note(&answer);
-            match quoted_after(&answer, b"\"NextShardIterator\":\"") {
+            let (status, response) = self.link.call("GetRecords", body).await?;
+            ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
+            self.note(&response);
+            match quoted_after(&response, b"\"NextShardIterator\":\"") {
                 Some(next) => self.iterators.push(next),
                 None => has_ended = true,
             }
@@ -273,24 +282,25 @@ impl Reader {
         if has_ended {
             self.discover("TRIM_HORIZON").await?;
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(POLL_INTERVAL).await;
         Ok(())
     }
 
-    /// The text is searched, not parsed: most of it is the load's, and the cores are shared with the servers.
-    fn note(&mut self, answer: &[u8]) {
+    /// Records the marked items in a response. It searches the text instead of parsing it, because
+    /// most records belong to the load and the servers share the cores.
+    fn note(&mut self, response: &[u8]) {
         let now = Instant::now();
-        for at in memmem::find_iter(answer, MARK) {
-            if let Some(key) = quoted_after(&answer[at..], b"") {
+        for at in memmem::find_iter(response, MARK) {
+            if let Some(key) = quoted_after(&response[at..], b"") {
                 self.seen.entry(key).or_insert(now);
             }
         }
     }
 }
 
-/// What is between the end of `start` and the next quote.
-fn quoted_after(answer: &[u8], start: &[u8]) -> Option<String> {
-    let rest = &answer[memmem::find(answer, start)? + start.len()..];
+/// Returns the text between the first occurrence of `start` and the next quote.
+fn quoted_after(response: &[u8], start: &[u8]) -> Option<String> {
+    let rest = &response[memmem::find(response, start)? + start.len()..];
     let end = memchr::memchr(b'"', rest)?;
     String::from_utf8(rest[..end].to_vec()).ok()
 }
@@ -306,7 +316,7 @@ fn put(id: &str, g: &str, value: u64) -> String {
     )
 }
 
-/// The load.
+/// Builds the requests of the load.
 fn puts() -> Arc<Requests> {
     let body = |n| Bytes::from(put(&key_name(n % ITEMS), &key_name(n), n));
     Requests::of("PutItem", (0..PUTS).map(body).collect(), Vec::new())

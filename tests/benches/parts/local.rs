@@ -1,4 +1,4 @@
-//! A cluster by `kv-operator local`, as users start it, change it and look at it.
+//! Starts, changes and inspects a cluster through `kv-operator local`, as users do.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -15,21 +15,21 @@ use serde_json::Value;
 use crate::Setup;
 use crate::process::Server;
 
-const PATIENCE: Duration = Duration::from_secs(90);
-/// What a change of the cluster may take, and a move of its data.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(600);
-const METRICS_PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// The time that a change of the cluster may take, including its data moves.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const HEAD: &str =
     "apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: bench\nspec:\n";
 
-/// The operator and its nodes; all end when it is dropped.
+/// The operator and its nodes. Dropping this stops them all.
 #[derive(Debug)]
 pub struct Local {
     operator: Option<Server>,
     program: PathBuf,
     file: PathBuf,
     dir: PathBuf,
-    /// From the start to Ready.
+    /// The time from startup to Ready.
     pub took: Duration,
 }
 
@@ -42,17 +42,17 @@ pub struct Node {
     pub pid: u32,
     pub address: SocketAddr,
     pub leaders: u64,
-    /// Of the ring.
+    /// The node's share of the token ring.
     pub share: f64,
 }
 
 impl Local {
-    /// Three nodes.
+    /// Starts a cluster of three nodes.
     pub async fn start(setup: &Setup) -> anyhow::Result<Local> {
         Local::start_with(setup, "  nodes: 3\n").await
     }
 
-    /// With the lines below `spec:`.
+    /// Starts a cluster. `spec` holds the YAML lines below `spec:`.
     pub async fn start_with(setup: &Setup, spec: &str) -> anyhow::Result<Local> {
         let dir = setup.dir("cluster")?;
         let (file, state, log) = (
@@ -82,7 +82,7 @@ impl Local {
             took: Duration::ZERO,
         };
         while !local.is_ready() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 bail!("not Ready in time: {}", std::fs::read_to_string(&log)?);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -91,9 +91,9 @@ impl Local {
         Ok(local)
     }
 
-    /// `kv-operator local …` on this cluster; answers what it prints.
-    pub fn command(&self, words: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let (command, rest) = words.split_first().context("a command")?;
+    /// Runs a `kv-operator local` subcommand on this cluster, and returns its standard output.
+    pub fn command(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
+        let (command, rest) = arguments.split_first().context("a command")?;
         let output = Command::new(&self.program)
             .args(["local", command, "--dir"])
             .arg(&self.dir)
@@ -101,38 +101,38 @@ impl Local {
             .output()?;
         ensure!(
             output.status.success(),
-            "{words:?}: {}",
+            "{arguments:?}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
         Ok(output.stdout)
     }
 
     pub fn status(&self) -> anyhow::Result<Value> {
-        let said = self.command(&["status", "-o", "json"])?;
-        Ok(serde_json::from_slice::<Value>(&said)?["status"].take())
+        let output = self.command(&["status", "-o", "json"])?;
+        Ok(serde_json::from_slice::<Value>(&output)?["status"].take())
     }
 
-    /// What `top` says of partitions or nodes, at most a thousand rows.
+    /// Returns up to a thousand rows of `top`. `kind` is `partitions` or `nodes`.
     pub fn top(&self, kind: &str) -> anyhow::Result<Vec<Value>> {
-        let said = self.command(&["top", kind, "--limit", "1000", "-o", "json"])?;
-        Ok(serde_json::from_slice(&said)?)
+        let output = self.command(&["top", kind, "--limit", "1000", "-o", "json"])?;
+        Ok(serde_json::from_slice(&output)?)
     }
 
-    /// Saves the file with other lines below `spec:`.
+    /// Replaces the YAML lines below `spec:` in the cluster's file.
     pub fn change(&self, spec: &str) -> anyhow::Result<()> {
         save(&self.file, spec)
     }
 
-    /// A counter of each node that answers, by the node's name, as its metrics show it.
+    /// Returns the value of a counter metric on each node that responds, by node name.
     pub fn counters(&self, counter: &str) -> anyhow::Result<BTreeMap<String, u64>> {
         let mut found = BTreeMap::new();
         for entry in std::fs::read_dir(self.dir.join("nodes"))? {
             let entry = entry?;
-            let said = std::fs::read(entry.path().join("node.json"));
+            let output = std::fs::read(entry.path().join("node.json"));
             let config: Value =
-                serde_json::from_slice(&said.unwrap_or_default()).unwrap_or_default();
+                serde_json::from_slice(&output.unwrap_or_default()).unwrap_or_default();
             let address = config["listen"]["metrics"].as_str().unwrap_or_default();
-            // A node that comes or goes has none.
+            // A node that is starting or stopping serves no metrics.
             if let Ok(text) = metrics(address)
                 && let Some(value) = text.lines().find_map(|line| line.strip_prefix(counter))
             {
@@ -143,7 +143,7 @@ impl Local {
         Ok(found)
     }
 
-    /// By which a node and its peers know each other.
+    /// Returns the TLS credentials that a node uses with its peers.
     pub fn certificates(&self, node: &Node) -> anyhow::Result<ClientTls> {
         let config = self.dir.join("nodes").join(&node.name).join("node.json");
         let config: Value = serde_json::from_slice(&std::fs::read(config)?)?;
@@ -165,7 +165,8 @@ impl Local {
             .is_ok_and(|status| condition(&status, "Ready") == "True")
     }
 
-    /// Whether so many nodes are up and nothing is left to do. A cluster that can't be asked has not settled.
+    /// Returns whether the cluster has `nodes` nodes, all are up, and no change is in progress.
+    /// Returns false if the status is unavailable.
     pub fn has_settled(&self, nodes: usize) -> bool {
         let Ok(status) = self.status() else {
             return false;
@@ -177,25 +178,26 @@ impl Local {
             && condition(&status, "Progressing") == "False"
     }
 
-    /// Waits until it has settled; looks every so often, and calls `meanwhile` then.
-    pub async fn settles(
+    /// Waits until the cluster has settled. It polls at the interval `every`, and calls `on_poll`
+    /// each time.
+    pub async fn wait_until_settled(
         &self,
         nodes: usize,
         every: Duration,
-        mut meanwhile: impl FnMut(&Local),
+        mut on_poll: impl FnMut(&Local),
     ) -> anyhow::Result<()> {
         let began = Instant::now();
-        // What was asked for a moment ago is not under way yet.
+        // Give the operator time to start the change that was just requested.
         tokio::time::sleep(every).await;
         while !self.has_settled(nodes) {
-            ensure!(began.elapsed() < CHANGE_PATIENCE, "{}", self.status()?);
-            meanwhile(self);
+            ensure!(began.elapsed() < CHANGE_TIMEOUT, "{}", self.status()?);
+            on_poll(self);
             tokio::time::sleep(every).await;
         }
         Ok(())
     }
 
-    /// The zones of all nodes.
+    /// Returns the zones of all nodes.
     pub fn zones(&self) -> anyhow::Result<Zones> {
         let nodes = self.nodes()?.into_iter();
         Ok(nodes.map(|node| (node.id, node.zone)).collect())
@@ -224,18 +226,18 @@ impl Local {
 
 fn metrics(address: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(METRICS_PATIENCE))?;
+    stream.set_read_timeout(Some(METRICS_TIMEOUT))?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
     Ok(text)
 }
 
-/// At once, as editors do.
+/// Replaces the file atomically, as editors do.
 fn save(file: &Path, spec: &str) -> anyhow::Result<()> {
-    let aside = file.with_extension("new");
-    std::fs::write(&aside, format!("{HEAD}{spec}"))?;
-    Ok(std::fs::rename(aside, file)?)
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, format!("{HEAD}{spec}"))?;
+    Ok(std::fs::rename(temporary, file)?)
 }
 
 fn condition<'a>(status: &'a Value, kind: &str) -> &'a str {
@@ -251,7 +253,7 @@ fn condition<'a>(status: &'a Value, kind: &str) -> &'a str {
 impl Drop for Local {
     fn drop(&mut self) {
         if let Err(error) = self.command(&["stop"]) {
-            eprintln!("the cluster in {} goes on: {error}", self.dir.display());
+            eprintln!("cannot stop the cluster in {}: {error}", self.dir.display());
         }
         if let Some(operator) = self.operator.take() {
             operator.stop();

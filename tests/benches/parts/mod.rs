@@ -1,4 +1,10 @@
-//! What is measured, a part a file.
+//! The benchmarks, one per file, and their shared helpers.
+//!
+//! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
+//! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
+//! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
+//! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
+//! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
 pub mod backfill;
 pub mod balance;
@@ -32,27 +38,27 @@ use crate::clients::http::create_table;
 use crate::clients::key_name;
 use crate::process::{Server, free_port};
 
-/// A table begins with so many, at evenly spaced tokens.
+/// The number of partitions of a new table. Their tokens are evenly spaced.
 pub const PARTITIONS: usize = 4;
 
 pub fn token_of(key: &str) -> u128 {
     token(&partition_key(&[Part::S(key)]))
 }
 
-/// The partition of a new table that a token is in.
+/// Returns the index of the partition of a new table that contains `token`.
 pub fn quarter_of(token: u128) -> usize {
     (token / (u128::MAX / PARTITIONS as u128 + 1)) as usize
 }
 
-/// So many keys of each partition of a new table, in the order of their tokens.
+/// Returns `each` keys for every partition of a new table, sorted by token.
 pub fn keys(prefix: &str, each: usize) -> anyhow::Result<Vec<Vec<String>>> {
     let mut found: Vec<Vec<(u128, String)>> = vec![Vec::new(); PARTITIONS];
     for n in 0..10_000 * each {
         let key = format!("{prefix}-{n}");
         let token = token_of(&key);
-        let place = &mut found[quarter_of(token)];
-        if place.len() < each {
-            place.push((token, key));
+        let bucket = &mut found[quarter_of(token)];
+        if bucket.len() < each {
+            bucket.push((token, key));
         }
     }
     let sorted = found.into_iter().map(|mut keys| {
@@ -60,12 +66,12 @@ pub fn keys(prefix: &str, each: usize) -> anyhow::Result<Vec<Vec<String>>> {
         let keys: Vec<String> = keys.into_iter().map(|(_, key)| key).collect();
         (keys.len() == each)
             .then_some(keys)
-            .context("no key hashes there")
+            .context("too few keys hash to a partition")
     });
     sorted.collect()
 }
 
-/// Creates so many tables; answers their names.
+/// Creates `count` tables and returns their names.
 pub async fn tables(
     servers: &[SocketAddr],
     prefix: &str,
@@ -80,13 +86,13 @@ pub async fn tables(
     Ok(names)
 }
 
-/// So many items, in turns over the tables.
+/// Returns `count` pairs of table and key, round-robin over `tables`.
 pub fn items(tables: &[String], count: u64) -> Vec<(String, String)> {
     let names = (0..count).map(key_name);
     tables.iter().cloned().cycle().zip(names).collect()
 }
 
-/// `kv-node dev` on a new directory.
+/// Starts `kv-node dev` on a new directory.
 pub async fn dev(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
     let dir = setup.dir("dev")?;
     let data = dir.join("data");
@@ -96,11 +102,11 @@ pub async fn dev(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
         .into_iter()
         .chain([data.as_os_str()]);
     let mut server = Server::start(setup.kv_node(), arguments, &dir.join("log"))?;
-    let address = server.says("listening on http://").await?;
+    let address = server.wait_for_line("listening on http://").await?;
     Ok((server, address.parse().context(address)?))
 }
 
-/// DynamoDB Local with its data on the same disk, if its jars were given.
+/// Starts DynamoDB Local with its data on the same disk. Returns `None` if its jars were not given.
 pub async fn dynamodb_local(setup: &Setup) -> anyhow::Result<Option<(Server, SocketAddr)>> {
     let Some(jars) = &setup.dynamodb_local else {
         return Ok(None);
@@ -122,6 +128,6 @@ pub async fn dynamodb_local(setup: &Setup) -> anyhow::Result<Option<(Server, Soc
         "-disableTelemetry",
     ];
     let mut server = Server::start("java", arguments, &dir.join("log"))?;
-    server.listens(address).await?;
+    server.wait_for_listener(address).await?;
     Ok(Some((server, address)))
 }

@@ -1,4 +1,5 @@
-//! Durable `PutItem` of 1 KB on `kv-node dev`, beside DynamoDB Local with its data on the same disk.
+//! Compares durable `PutItem` of 1 KB on `kv-node dev` with DynamoDB Local, whose data is on the
+//! same disk.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use crate::report::Report;
 
 const KEYS: u64 = 10_000;
 const BYTES: usize = 1000;
-/// At least so many times DynamoDB Local's throughput.
-const FLOOR: f64 = 5.0;
+/// The minimum throughput, as a multiple of DynamoDB Local's.
+const TARGET: f64 = 5.0;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
@@ -33,16 +34,16 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.heading("Durable PutItem 1 KB, one node");
     report.side("kv-node dev", &ours);
     if theirs.is_empty() {
-        report.note("DynamoDB Local was not given: --dynamodb-local");
+        report.note("skipping DynamoDB Local; pass --dynamodb-local to compare with it");
         return Ok(());
     }
     let theirs = median(theirs);
     report.side("DynamoDB Local on disk", &theirs);
     let ratio = ours.per_second / theirs.per_second;
-    report.floor(
+    report.target(
         "PutItem 1 KB: throughput, times DynamoDB Local's (at least 5)",
-        format!("{ratio:.1} ({:.0} a second)", ours.per_second),
-        ratio >= FLOOR,
+        format!("{ratio:.1} ({:.0} per second)", ours.per_second),
+        ratio >= TARGET,
     );
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Query of 100 items of 1 KB on `kv-node dev`, beside DynamoDB Local with its data on the same disk.
+//! Compares a `Query` of 100 items of 1 KB on `kv-node dev` with DynamoDB Local, whose data is on
+//! the same disk.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use crate::clients::{key_name, value_of};
 use crate::load::{Measured, drive, fill, median};
 use crate::report::Report;
 
-/// Partition keys, each with so many items.
+/// The number of partition keys. Each has `ITEMS` items.
 const KEYS: u64 = 50;
 const ITEMS: u64 = 100;
 const BYTES: usize = 1000;
-/// At least so many times DynamoDB Local's throughput.
-const FLOOR: f64 = 3.0;
+/// The minimum throughput, as a multiple of DynamoDB Local's.
+const TARGET: f64 = 3.0;
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"n","AttributeType":"N"}],"KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -39,16 +40,16 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.heading("Query of 100 items of 1 KB, one node");
     report.side("kv-node dev", &ours);
     if theirs.is_empty() {
-        report.note("DynamoDB Local was not given: --dynamodb-local");
+        report.note("skipping DynamoDB Local; pass --dynamodb-local to compare with it");
         return Ok(());
     }
     let theirs = median(theirs);
     report.side("DynamoDB Local on disk", &theirs);
     let ratio = ours.per_second / theirs.per_second;
-    report.floor(
+    report.target(
         "Query 100 items of 1 KB: throughput, times DynamoDB Local's (at least 3)",
-        format!("{ratio:.1} ({:.0} a second)", ours.per_second),
-        ratio >= FLOOR,
+        format!("{ratio:.1} ({:.0} per second)", ours.per_second),
+        ratio >= TARGET,
     );
     Ok(())
 }
@@ -63,7 +64,7 @@ async fn measure(
     drive(connections, KEYS, &[pid], setup.time()).await
 }
 
-/// A table with all items.
+/// Creates the table and writes all items.
 async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
     create_table_of(address, TABLE, SCHEMA).await?;
     let body = |number: u64| {
@@ -80,13 +81,14 @@ async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
     fill(connections, KEYS * ITEMS).await
 }
 
-/// A strong one of each key; the answer must have all items, from the first to the last.
+/// Builds a strongly consistent query for each key. Its response must contain all items, from the
+/// first to the last.
 fn queries() -> Arc<Requests> {
     let body = |key: u64| {
         let key = key_name(key);
         format!(r#"{{"TableName":"{TABLE}","KeyConditionExpression":"p = :p","ExpressionAttributeValues":{{":p":{{"S":"{key}"}}}},"ConsistentRead":true}}"#).into()
     };
-    let wanted = |key: u64| {
+    let expected = |key: u64| {
         let value = |number| format!("\"{}\"", value_of(number, BYTES)).into();
         vec![
             format!("\"Count\":{ITEMS}").into(),
@@ -97,6 +99,6 @@ fn queries() -> Arc<Requests> {
     Requests::of(
         "Query",
         (0..KEYS).map(body).collect(),
-        (0..KEYS).map(wanted).collect(),
+        (0..KEYS).map(expected).collect(),
     )
 }

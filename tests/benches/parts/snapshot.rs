@@ -1,11 +1,12 @@
-//! A partition is copied to a new node, with no limit set: how fast, against a bare stream of as many bytes on the same disk, and what memory that
-//! takes at both ends.
+//! Copies a partition to a new node without a rate limit. Measures the speed, relative to a plain
+//! stream of the same size on the same disk, and the memory used on both nodes.
 //!
 //! ```text
-//!   one node, one copy ◄── items of one partition key ─► a second node, empty ─► both are quiet ─► two copies ─► snapshot ─► installed
+//!   fill one partition on one node ─► add an empty node ─► wait until both are idle
+//!     ─► raise the replication factor to 2 ─► snapshot ─► installed
 //! ```
-//! The time is from the last look before its bytes flow to the first one that shows it installed. A node counts what it has installed anew each
-//! second, and what that adds is held against it.
+//! The time runs from the last poll before bytes flow to the first poll that shows the snapshot
+//! installed. A node updates that counter once per second, and this delay counts against it.
 
 use std::time::{Duration, Instant};
 
@@ -24,33 +25,37 @@ use crate::report::Report;
 /// The local index stays empty. It keeps the item collection in one partition, whatever its size.
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"},{"AttributeName":"n","AttributeType":"S"},{"AttributeName":"unused","AttributeType":"S"}],"LocalSecondaryIndexes":[{"IndexName":"unused","KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"unused","KeyType":"RANGE"}],"Projection":{"ProjectionType":"KEYS_ONLY"}}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-/// Of a value, and of its text.
+/// The size of a value. `TEXT_BYTES` is its size in Base64.
 const VALUE_BYTES: u64 = 8190;
 const TEXT_BYTES: usize = 10_920;
-/// Values are cut out of so much, each a good way behind the one before.
+/// The size of the random text that values are cut from, at offsets that are `STRIDE` apart.
 const NOISE_BYTES: usize = 4 << 20;
 const STRIDE: usize = 1_000_003;
 const SENT: &str = "ringkv_peer_sent_bytes_total{lane=\"bulk\"}";
 const INSTALLED: &str = "ringkv_raft_snapshots_installed_total";
-/// Fewer are of partitions without items.
+/// The bytes sent from which the snapshot counts as started. Snapshots of empty partitions send
+/// less.
 const FIRST_BYTES: u64 = 1 << 20;
-/// Until what was written to is no longer hot: once there are two nodes it would be split.
+/// The time until the partition is no longer hot. Otherwise it would be split once there are two
+/// nodes.
 const COOL: Duration = Duration::from_secs(10);
-/// Until all that was written has gone from memtables and logs to files: a node sees to that each minute.
+/// The time until all writes have been flushed from memtables and logs to files. A node does this
+/// every minute.
 const SETTLE: Duration = Duration::from_secs(75);
-/// Until counts of what has happened are there.
-const COUNTED: Duration = Duration::from_millis(1500);
-const LOOK_AT_MEMORY: Duration = Duration::from_millis(20);
-/// Looks at memory for each at counts, which cost the nodes something.
-const LOOKS: usize = 10;
-const PATIENCE: Duration = Duration::from_secs(600);
-const RATE_FLOOR: f64 = 0.4;
-const MEMORY_FLOOR: u64 = 64 << 20;
+/// The time until the metrics reflect an event.
+const METRICS_DELAY: Duration = Duration::from_millis(1500);
+const MEMORY_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of memory samples per metrics scrape. Scrapes put load on the nodes.
+const SAMPLES_PER_SCRAPE: usize = 10;
+const TIMEOUT: Duration = Duration::from_secs(600);
+const RATE_TARGET: f64 = 0.4;
+const MEMORY_TARGET: u64 = 64 << 20;
 
-/// What copying took: time, and most memory above that of before, bytes, of who sent and who received.
+/// The duration of the snapshot, and the peak memory increase in bytes on the sender and the
+/// receiver.
 struct Copied {
     took: Duration,
-    more: Vec<u64>,
+    memory_increase: Vec<u64>,
 }
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -67,20 +72,21 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut bare = Vec::new();
     for _ in 0..setup.runs {
         let dir = setup.dir("stream")?;
-        bare.push(stream::carry(&dir, &certificates, bytes).await?);
+        bare.push(stream::transfer(&dir, &certificates, bytes).await?);
     }
     bare.sort_unstable();
     let copied = copy(&cluster, &nodes, bytes).await?;
-    judge(report, bytes, percentile(&bare, 500), &copied);
+    evaluate(report, bytes, percentile(&bare, 500), &copied);
     Ok(())
 }
 
-/// Nothing moves for balance's sake, so that the second node stays empty until a second copy is wanted.
-fn spec(nodes: usize, copies: usize) -> String {
-    format!("  nodes: {nodes}\n  replicationFactor: {copies}\n  rebalance:\n    paused: true\n")
+/// Returns the cluster's spec. Rebalancing is paused, so that the second node stays empty until the
+/// replication factor is raised.
+fn spec(nodes: usize, replicas: usize) -> String {
+    format!("  nodes: {nodes}\n  replicationFactor: {replicas}\n  rebalance:\n    paused: true\n")
 }
 
-/// Items of one partition key, whose values can't be compressed.
+/// Returns a generator of items with one partition key and incompressible values.
 fn item() -> impl Fn(u64) -> String + Send + Sync + 'static {
     let mut random = vec![0_u8; NOISE_BYTES];
     rand::fill(&mut random[..]);
@@ -93,22 +99,23 @@ fn item() -> impl Fn(u64) -> String + Send + Sync + 'static {
     }
 }
 
-/// Both nodes, once the second one is there.
+/// Waits for the second node to join, and returns both nodes.
 async fn joined(cluster: &Local) -> anyhow::Result<Vec<Node>> {
     let began = Instant::now();
     loop {
-        // One that is being made is not shown whole.
+        // The status of a node that is being created is incomplete and fails to parse.
         if let Ok(nodes) = cluster.nodes()
             && nodes.len() == 2
         {
             return Ok(nodes);
         }
-        ensure!(began.elapsed() < PATIENCE, "{}", cluster.status()?);
-        sleep(COUNTED).await;
+        ensure!(began.elapsed() < TIMEOUT, "{}", cluster.status()?);
+        sleep(METRICS_DELAY).await;
     }
 }
 
-/// Asks for a second copy, and looks on until it is there. The first node sends, the second receives.
+/// Raises the replication factor to 2 and polls until the new replica exists. The first node sends,
+/// and the second receives.
 async fn copy(cluster: &Local, nodes: &[Node], bytes: u64) -> anyhow::Result<Copied> {
     let memory = || -> anyhow::Result<Vec<u64>> {
         let nodes = nodes.iter().map(|node| anonymous_bytes(node.pid));
@@ -121,20 +128,20 @@ async fn copy(cluster: &Local, nodes: &[Node], bytes: u64) -> anyhow::Result<Cop
     let sent_before = count(SENT, &nodes[0]).unwrap_or(0);
     let mut installed = count(INSTALLED, &nodes[1]).unwrap_or(0);
     let before = memory()?;
-    let mut most = before.clone();
+    let mut peak = before.clone();
     cluster.change(&spec(2, 2))?;
-    let asked = Instant::now();
-    let (mut begin, mut end, mut settled) = (asked, asked, None::<Instant>);
-    while settled.is_none_or(|at| at.elapsed() < COUNTED) {
-        ensure!(asked.elapsed() < PATIENCE, "{}", cluster.status()?);
-        for _ in 0..LOOKS {
-            for (most, now) in most.iter_mut().zip(memory()?) {
-                *most = now.max(*most);
+    let requested = Instant::now();
+    let (mut begin, mut end, mut settled) = (requested, requested, None::<Instant>);
+    while settled.is_none_or(|at| at.elapsed() < METRICS_DELAY) {
+        ensure!(requested.elapsed() < TIMEOUT, "{}", cluster.status()?);
+        for _ in 0..SAMPLES_PER_SCRAPE {
+            for (peak, now) in peak.iter_mut().zip(memory()?) {
+                *peak = now.max(*peak);
             }
-            sleep(LOOK_AT_MEMORY).await;
+            sleep(MEMORY_INTERVAL).await;
         }
         let now = Instant::now();
-        // A look that fails is made again.
+        // A failed scrape is retried in the next iteration.
         let (Some(sent), Some(counted)) = (count(SENT, &nodes[0]), count(INSTALLED, &nodes[1]))
         else {
             continue;
@@ -151,14 +158,14 @@ async fn copy(cluster: &Local, nodes: &[Node], bytes: u64) -> anyhow::Result<Cop
         }
     }
     ensure!(end > begin, "no snapshot was installed");
-    let more = most.iter().zip(&before).map(|(most, before)| most - before);
+    let memory_increase = peak.iter().zip(&before).map(|(peak, before)| peak - before);
     Ok(Copied {
         took: end - begin,
-        more: more.collect(),
+        memory_increase: memory_increase.collect(),
     })
 }
 
-fn judge(report: &mut Report, bytes: u64, bare: Duration, copied: &Copied) {
+fn evaluate(report: &mut Report, bytes: u64, bare: Duration, copied: &Copied) {
     let mib = |bytes: u64| bytes as f64 / 1_048_576.0;
     println!("\n## {:.0} MiB to a new node", mib(bytes));
     for (name, took) in [("bare stream", bare), ("snapshot", copied.took)] {
@@ -169,16 +176,16 @@ fn judge(report: &mut Report, bytes: u64, bare: Duration, copied: &Copied) {
         );
     }
     let ratio = bare.as_secs_f64() / copied.took.as_secs_f64();
-    report.floor(
+    report.target(
         "snapshot to a new node: rate, times that of a bare stream (at least 0.4)",
         format!("{ratio:.2}"),
-        ratio >= RATE_FLOOR,
+        ratio >= RATE_TARGET,
     );
-    for (who, more) in ["sends", "receives"].iter().zip(&copied.more) {
-        report.floor(
-            &format!("snapshot to a new node: anonymous memory more than before where it {who} (at most 64 MiB)"),
-            format!("{:.0} MiB", mib(*more)),
-            *more <= MEMORY_FLOOR,
+    for (role, memory_increase) in ["sender", "receiver"].iter().zip(&copied.memory_increase) {
+        report.target(
+            &format!("snapshot to a new node: increase in anonymous memory on the {role} (at most 64 MiB)"),
+            format!("{:.0} MiB", mib(*memory_increase)),
+            *memory_increase <= MEMORY_TARGET,
         );
     }
 }

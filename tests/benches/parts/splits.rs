@@ -1,8 +1,13 @@
-//! A hundred splits by hand while all partitions are written to: how long writes of the range that splits stand still.
+//! Performs a hundred manual splits while all partitions receive writes, and measures how long
+//! writes to the splitting range stall.
 //!
-//! A writer for each of the four ranges that a table begins with writes one key, every few milliseconds. A range is cut again and again, below that
-//! key and above it by turns, closer each time, so that it is always the writer's partition that splits and the key is in the right part as
-//! often as in the left. Each window with a split follows one of the same length in which as large a command asks for something harmless.
+//! Each of the table's four initial ranges has a writer that writes one key every few milliseconds.
+//! The range is split repeatedly, alternately below and above that key and closer each time. The
+//! writer's partition is therefore always the one that splits, and the key ends up in the left and
+//! right part equally often.
+//!
+//! Each window with a split follows a baseline window of the same length, which runs a harmless
+//! command of similar cost.
 
 use std::time::{Duration, Instant};
 
@@ -12,25 +17,25 @@ use super::local::Local;
 use super::{PARTITIONS, keys};
 use crate::Setup;
 use crate::clients::http::{Requests, TABLE, create_table};
-use crate::clients::roam::Roamer;
-use crate::load::{Answers, OpenLoop, percentile};
+use crate::clients::roam::FailoverClient;
+use crate::load::{OpenLoop, Responses, percentile};
 use crate::report::Report;
 
 const SPLITS: usize = 100;
-/// Cuts of a range, and the key that is written.
+/// The number of keys per range: its split points and the key that is written.
 const KEYS_EACH: usize = SPLITS / PARTITIONS + 1;
 const BYTES: usize = 100;
 const EVERY: Duration = Duration::from_millis(5);
-/// Keys all over the table, written meanwhile.
+/// The number of keys across the table that receive background writes.
 const OTHERS: u64 = 1000;
 const OTHERS_EVERY: Duration = Duration::from_millis(5);
-/// A split is over long before.
+/// The length of a measurement window, which is much longer than a split.
 const WINDOW: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(30);
-const P50_MS_FLOOR: f64 = 20.0;
-const P95_MS_FLOOR: f64 = 100.0;
+const TIMEOUT: Duration = Duration::from_secs(30);
+const P50_MS_TARGET: f64 = 20.0;
+const P95_MS_TARGET: f64 = 100.0;
 
-/// What was done to which range from when on.
+/// A measurement window of one range, with or without a split.
 struct Window {
     range: usize,
     begin: Instant,
@@ -44,41 +49,42 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     sleep(Duration::from_secs(3)).await;
     let before = replicas(&cluster)?;
     let ranges = keys("split", KEYS_EACH)?;
-    let others = Roamer::several(&servers, 8, &Requests::puts(OTHERS, BYTES));
+    let others = FailoverClient::pool(&servers, 8, &Requests::puts(OTHERS, BYTES));
     let others = OpenLoop::start(others, OTHERS, OTHERS_EVERY);
     let mut writers = Vec::new();
     for keys in &ranges {
         let item = (TABLE.to_owned(), keys[KEYS_EACH / 2].clone());
-        let clients = Roamer::several(&servers, 3, &Requests::puts_of(&[item], BYTES));
+        let clients = FailoverClient::pool(&servers, 3, &Requests::puts_of(&[item], BYTES));
         writers.push(OpenLoop::start(clients, 1, EVERY));
     }
     sleep(WINDOW).await;
     let mut windows = Vec::new();
     for n in 0..SPLITS {
         let (range, cut) = (n % PARTITIONS, n / PARTITIONS);
-        for at in [None, Some(&*ranges[range][place(cut)])] {
+        for at in [None, Some(&*ranges[range][split_index(cut)])] {
             windows.push(window(&cluster, range, at).await?);
         }
     }
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for writer in writers {
-        answers.push(writer.stop().await?);
+        responses.push(writer.stop().await?);
     }
     let others = others.stop().await?;
     let made = (replicas(&cluster)? - before) / servers.len() as u64;
-    judge(report, &windows, &answers, &others, made);
+    evaluate(report, &windows, &responses, &others, made);
     Ok(())
 }
 
-/// The outermost key that was not cut at yet: from below, then from above.
-fn place(cut: usize) -> usize {
+/// Returns the index of the key for split number `cut`: the outermost unused key, alternately from
+/// below and above.
+fn split_index(cut: usize) -> usize {
     match cut.is_multiple_of(2) {
         true => cut / 2,
         false => KEYS_EACH - 1 - cut / 2,
     }
 }
 
-/// A window in which a range is split at a key, or is left as it is.
+/// Runs one window. It splits the range at the key `at`, or is a baseline if `at` is `None`.
 async fn window(cluster: &Local, range: usize, at: Option<&str>) -> anyhow::Result<Window> {
     let since = Instant::now();
     loop {
@@ -99,8 +105,8 @@ async fn window(cluster: &Local, range: usize, at: Option<&str>) -> anyhow::Resu
                     is_split: at.is_some(),
                 });
             }
-            // The partition may be at it still.
-            Err(error) if since.elapsed() > PATIENCE => return Err(error),
+            // The previous split of the partition may still be in progress.
+            Err(error) if since.elapsed() > TIMEOUT => return Err(error),
             Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
@@ -112,11 +118,11 @@ fn replicas(cluster: &Local) -> anyhow::Result<u64> {
     Ok(counts.flatten().sum())
 }
 
-fn judge(
+fn evaluate(
     report: &mut Report,
     windows: &[Window],
-    answers: &[Answers],
-    others: &Answers,
+    responses: &[Responses],
+    others: &Responses,
     made: u64,
 ) {
     let stalls = |is_split: bool| {
@@ -124,7 +130,7 @@ fn judge(
         let mut stalls: Vec<f64> = of
             .map(|window| {
                 let end = window.begin + WINDOW;
-                answers[window.range].longest_gap(window.begin, end)
+                responses[window.range].longest_gap(window.begin, end)
             })
             .map(|stall| stall.as_secs_f64() * 1e3)
             .collect();
@@ -137,22 +143,22 @@ fn judge(
         let [p50, p95, max] = [500, 950, 1000].map(|permille| percentile(stalls, permille));
         println!("{name:<34} p50 {p50:.1}  p95 {p95:.1}  max {max:.1}");
     }
-    let failed: usize = answers.iter().chain([others]).map(|all| all.failed).sum();
-    let error = answers
+    let failed: usize = responses.iter().chain([others]).map(|all| all.failed).sum();
+    let error = responses
         .iter()
         .chain([others])
         .find_map(|all| all.error.as_ref());
     println!("{made} new partitions; {failed} failed requests {error:?}");
-    for (name, permille, floor) in [("p50", 500, P50_MS_FLOOR), ("p95", 950, P95_MS_FLOOR)] {
+    for (name, permille, target) in [("p50", 500, P50_MS_TARGET), ("p95", 950, P95_MS_TARGET)] {
         let stall = percentile(&with, permille) - percentile(&without, permille);
-        report.floor(
-            &format!("split: stall of writes {name}, less that without (under {floor} ms)"),
+        report.target(
+            &format!("split: stall of writes {name}, minus the baseline (under {target} ms)"),
             format!("{stall:.1} ms"),
-            stall < floor,
+            stall < target,
         );
     }
-    report.floor(
-        "splits: each was made, no request failed",
+    report.target(
+        "splits: all completed, no request failed",
         format!("{made} of {SPLITS}, {failed} failed"),
         made >= SPLITS as u64 && failed == 0,
     );

@@ -1,6 +1,7 @@
-//! What a request takes where it is one of few partitions', and where it is one of many: the same load on one table and on many.
+//! Compares the cost of a request when the same load is spread over one table and over many.
 //!
-//! There is no floor for it. What grows with the number of partitions is what requests of one can't share: frames, syncs, rounds.
+//! This benchmark has no target. The cost grows with the number of partitions, because requests to
+//! different partitions share fewer frames, syncs and Raft rounds.
 
 use super::local::Local;
 use super::{items, tables};

@@ -1,4 +1,5 @@
-//! From `kv-operator local` on an empty directory to Ready: what `make run` takes when everything is built.
+//! Measures the time from `kv-operator local` on an empty directory to Ready. This is how long
+//! `make run` takes when everything is built.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use super::local::Local;
 use crate::Setup;
 use crate::report::Report;
 
-const FLOOR: Duration = Duration::from_secs(5);
+const TARGET: Duration = Duration::from_secs(5);
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let mut times = Vec::new();
@@ -16,10 +17,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     times.sort();
     let median = times[times.len() / 2];
     println!("\n## From the start to Ready: {times:.1?}");
-    report.floor(
+    report.target(
         "start to Ready when built (under 5 s)",
         format!("{:.1} s", median.as_secs_f64()),
-        median < FLOOR,
+        median < TARGET,
     );
     Ok(())
 }

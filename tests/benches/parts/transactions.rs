@@ -1,6 +1,8 @@
-//! Transactions of two items on different partitions of three nodes, beside single puts of such items.
+//! Compares transactions of two items in different partitions with single puts of such items, on
+//! three nodes.
 //!
-//! No two connections write the same item at a time, for then one of the transactions would be refused.
+//! No two connections write the same item concurrently, because one of the transactions would be
+//! canceled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,12 +17,12 @@ use crate::clients::value_of;
 use crate::load::{Connection, Measured, drive, median};
 use crate::report::Report;
 
-/// Of each partition, half of them a transaction's first item and half its second.
+/// The number of keys per partition. Half are the first item of a transaction, and half the second.
 const KEYS_EACH: usize = 1024;
 const PAIRS: usize = PARTITIONS * KEYS_EACH / 2;
 const BYTES: usize = 1000;
-/// At least this share of the throughput of single puts.
-const FLOOR: f64 = 0.25;
+/// The minimum throughput, as a fraction of that of single puts.
+const TARGET: f64 = 0.25;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
@@ -46,10 +48,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.side("PutItem", &single);
     report.side("TransactWriteItems of two", &double);
     let ratio = double.per_second / single.per_second;
-    report.floor(
+    report.target(
         "transaction of two items on different partitions: throughput, times single puts' (at least 0.25)",
-        format!("{ratio:.2} ({:.0} a second)", double.per_second),
-        ratio >= FLOOR,
+        format!("{ratio:.2} ({:.0} per second)", double.per_second),
+        ratio >= TARGET,
     );
     Ok(())
 }
@@ -64,30 +66,30 @@ async fn measure(
     let connections = Http::connect(servers, setup.connections, requests).await?;
     let of = connections.len() as u64;
     let own = connections.into_iter().enumerate();
-    let own = own.map(|(number, http)| Own {
+    let own = own.map(|(number, http)| Disjoint {
         http,
         number: number as u64,
         of,
     });
-    // As many for each connection.
+    // Give every connection the same number of keys.
     let count = count as u64 / of * of;
     drive(own.collect(), count, pids, setup.time()).await
 }
 
-/// A connection that asks for the keys of its number alone.
-struct Own {
+/// A connection that uses only the keys that equal `number` modulo `of`.
+struct Disjoint {
     http: Http,
     number: u64,
     of: u64,
 }
 
-impl Connection for Own {
+impl Connection for Disjoint {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         self.http.call(n - n % self.of + self.number).await
     }
 }
 
-/// Each of two items that are in no other.
+/// Builds transactions of two items each. No item is in two transactions.
 fn transactions(keys: &[Vec<String>]) -> Arc<Requests> {
     let put = |key: &str, number: usize| {
         let value = value_of(number as u64, BYTES);
@@ -96,9 +98,9 @@ fn transactions(keys: &[Vec<String>]) -> Arc<Requests> {
         )
     };
     let body = |n: usize| -> Bytes {
-        let (partition, place) = (n % PARTITIONS, n / PARTITIONS * 2);
-        let first = &keys[partition][place];
-        let second = &keys[(partition + 1) % PARTITIONS][place + 1];
+        let (partition, index) = (n % PARTITIONS, n / PARTITIONS * 2);
+        let first = &keys[partition][index];
+        let second = &keys[(partition + 1) % PARTITIONS][index + 1];
         let (first, second) = (put(first, n), put(second, n));
         format!(r#"{{"TransactItems":[{first},{second}]}}"#).into()
     };
