@@ -1,7 +1,8 @@
-//! Reads of applied state: one item, or a page of a range. Pure over a [`Reader`].
+//! Reads an item or a page of a range from applied state, as pure functions of a [`Reader`].
 //!
-//! Rows are records (`kv_model::encoding::record`) with an encoded item as payload. A page looks at items in order until
-//! a bound of its own, and says where it stopped: nothing is skipped, nothing is looked at twice.
+//! Each row is a record (`kv_model::encoding::record`) whose payload is an encoded item. A page
+//! scans items in order until it reaches a limit, and returns the last row that it scanned. The
+//! next page resumes there, so no item is skipped or repeated.
 
 use bytes::Bytes;
 use kv_model::encoding::item;
@@ -15,8 +16,8 @@ use crate::api::{self, Expired, Get, Got, Page, Paged, Row, Rows, RowsOf, RowsRe
 use crate::partition::evaluate::placeholders;
 use crate::store::{self, KeyRange, Keyspace, Reader};
 
-/// A fetched item costs a step for each started 4 KiB.
-const FETCH_STEP_BYTES: u64 = 4096;
+/// An item fetched from the base table is charged in units of this size, rounded up.
+const FETCH_UNIT_BYTES: u64 = 4096;
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
 const WORK_UNITS_MAX: usize = 8 << 20;
@@ -32,20 +33,21 @@ impl Page {
 }
 
 impl Paged {
-    /// What counts for the bound of a page, bytes: the items looked at, and behind entries of a local index the items that they were made of, each
-    /// rounded up (developer guide, "Local secondary indexes").
+    /// Returns the bytes that count toward the page's size limit: the scanned items or local index
+    /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
+    /// "Local secondary indexes").
     pub fn looked_at(&self) -> u64 {
-        self.bytes + self.fetched * FETCH_STEP_BYTES
+        self.bytes + self.fetched * FETCH_UNIT_BYTES
     }
 }
 
-/// Why a read failed.
+/// The reason that a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The client learns this.
+    /// An error to return to the client.
     #[error(transparent)]
     Request(#[from] api::Error),
-    /// The replica can't be trusted, or not now.
+    /// The replica's storage failed, permanently or temporarily.
     #[error(transparent)]
     Store(#[from] store::Error),
 }
@@ -53,7 +55,7 @@ pub enum Error {
 /// Reads one item.
 ///
 /// # Errors
-/// The store's, corrupt rows included.
+/// Fails if the store fails or the row is corrupt.
 pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Error> {
     let Some(row) = reader.get(Keyspace::Data, &get.row)? else {
         return Ok(Got::default());
@@ -72,10 +74,10 @@ pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Err
     }
 }
 
-/// The encoded item of a row; none if it was deleted.
+/// Returns the encoded item of a row, or `None` for a tombstone.
 fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, store::Error> {
     if record.intent || record.siblings {
-        return Err(corrupt(row, &"a record of a kind that this table has not"));
+        return Err(corrupt(row, &"unexpected intent or sibling record"));
     }
     Ok((!record.tombstone).then_some(record.payload))
 }
@@ -83,9 +85,10 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// Reads a page.
 ///
 /// # Errors
-/// [`api::Error::Validation`] for expressions that don't parse, and the store's.
+/// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
+/// fails or a row is corrupt.
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error> {
-    let mut pager = Pager::of(page)?;
+    let mut pager = Pager::new(page)?;
     let range = KeyRange {
         keyspace: Keyspace::Data,
         start: page.start.clone(),
@@ -96,7 +99,7 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error
         &range,
         page.reverse,
         &mut |key, value| match pager.visit(reader, key, value) {
-            Ok(go_on) => go_on,
+            Ok(proceed) => proceed,
             Err(error) => {
                 failed = Some(error);
                 false
@@ -109,19 +112,19 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error
     }
 }
 
-/// A page as it fills.
+/// Builds a page row by row.
 struct Pager<'p> {
     page: &'p Page,
     filter: Option<Condition>,
     projection: Option<Projection>,
-    /// The work so far, and the least work for each item.
+    /// The work done so far. `units_per_item` is the minimum charged for each item.
     units: usize,
     units_per_item: usize,
     paged: Paged,
 }
 
 impl<'p> Pager<'p> {
-    fn of(page: &'p Page) -> Result<Self, api::Error> {
+    fn new(page: &'p Page) -> Result<Self, api::Error> {
         let invalid =
             |error: kv_model::expression::Error| api::Error::Validation(error.to_string());
         let filter = match &page.filter {
@@ -147,7 +150,7 @@ impl<'p> Pager<'p> {
         })
     }
 
-    /// Looks at one row; returns whether the page goes on.
+    /// Processes one row. Returns whether the scan should continue.
     fn visit(
         &mut self,
         reader: &(impl Reader + ?Sized),
@@ -165,14 +168,14 @@ impl<'p> Pager<'p> {
         self.paged.scanned += 1;
         self.paged.bytes += item::size(encoded).map_err(|error| corrupt(key, &error))? as u64;
         if self.page.fetch {
-            // The item is at most a moment newer than its entry.
+            // The item may be slightly newer than its index entry.
             if let Some(item) = base_item(reader, key)? {
                 let size = item::size(&item).map_err(|error| corrupt(key, &error))? as u64;
-                self.paged.fetched += size.div_ceil(FETCH_STEP_BYTES).max(1);
-                self.take(key, &item)?;
+                self.paged.fetched += size.div_ceil(FETCH_UNIT_BYTES).max(1);
+                self.add_item(key, &item)?;
             }
         } else {
-            self.take(key, encoded)?;
+            self.add_item(key, encoded)?;
         }
         let limited = self.page.limit > 0 && self.paged.scanned >= u64::from(self.page.limit);
         let is_expensive = self.units >= WORK_UNITS_MAX;
@@ -183,8 +186,8 @@ impl<'p> Pager<'p> {
         Ok(true)
     }
 
-    /// Filters, projects and keeps an item.
-    fn take(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
+    /// Filters and projects an item, and adds it to the page.
+    fn add_item(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), Error> {
         let projects = self.projection.is_some() && !self.page.count_only;
         if self.filter.is_none() && !projects {
             self.paged.count += 1;
@@ -193,10 +196,10 @@ impl<'p> Pager<'p> {
             }
             return Ok(());
         }
-        let whole = item::decode(encoded).map_err(|error| corrupt(key, &error))?;
+        let decoded = item::decode(encoded).map_err(|error| corrupt(key, &error))?;
         let work = Work::for_item(encoded.len());
         let matches = match &self.filter {
-            Some(filter) => filter.matches_within(Some(&whole), &work),
+            Some(filter) => filter.matches_within(Some(&decoded), &work),
             None => Ok(true),
         };
         self.units += self.units_per_item + work.units();
@@ -206,7 +209,7 @@ impl<'p> Pager<'p> {
         self.paged.count += 1;
         if !self.page.count_only {
             self.paged.items.push(match &self.projection {
-                Some(projection) => item::encode(&projection.apply(&whole)),
+                Some(projection) => item::encode(&projection.apply(&decoded)),
                 None => Bytes::copy_from_slice(encoded),
             });
         }
@@ -214,20 +217,20 @@ impl<'p> Pager<'p> {
     }
 }
 
-/// The item that an entry of a local index was made of.
+/// Reads the base table item of a local index entry.
 fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Bytes>, store::Error> {
     let row = IndexSchema::base_row(entry).map_err(|error| corrupt(entry, &error))?;
-    let of_row = Get {
+    let request = Get {
         row: row.into(),
         ..Default::default()
     };
-    Ok(get(reader, &of_row)?.item)
+    Ok(get(reader, &request)?.item)
 }
 
 /// Reads raw rows.
 ///
 /// # Errors
-/// The store's.
+/// Fails if the store fails.
 pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, store::Error> {
     let range = KeyRange {
         keyspace: match rows.of() {
@@ -258,7 +261,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, st
     Ok(read)
 }
 
-/// Whether a row is an item whose time has come.
+/// Whether a row holds an item whose TTL has expired.
 fn has_expired(key: &[u8], value: &[u8], expired: &Expired) -> bool {
     let is_item = RowKey::parse(key).is_ok_and(|row| row.index == ITEM_INDEX);
     let record = Record::parse(value).ok().filter(|record| !record.tombstone);
@@ -294,7 +297,7 @@ mod tests {
     use super::*;
     use crate::store::Visitor;
 
-    /// Ordered pairs.
+    /// An in-memory store.
     struct Rows(BTreeMap<Vec<u8>, Bytes>);
 
     impl Reader for Rows {
@@ -356,7 +359,7 @@ mod tests {
         out.into()
     }
 
-    /// Items a, c, d; b is deleted; an index entry lies behind them.
+    /// Items a, c and d, a tombstone for b, and an index entry after them.
     fn rows() -> Rows {
         let mut rows = BTreeMap::new();
         for (sort, tombstone) in [("a", false), ("b", true), ("c", false), ("d", false)] {
@@ -375,15 +378,15 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_item_is_none_with_a_version() {
-        let get_of = |sort| Get {
+    fn deleted_item_returns_only_its_version() {
+        let get_request = |sort| Get {
             table: 1,
             row: row(ITEM_INDEX, sort).into(),
             ..Default::default()
         };
-        let found = get(&rows(), &get_of("a")).unwrap();
+        let found = get(&rows(), &get_request("a")).unwrap();
         assert!(found.item.is_some() && found.version == 7);
-        let deleted = get(&rows(), &get_of("b")).unwrap();
+        let deleted = get(&rows(), &get_request("b")).unwrap();
         assert_eq!(
             deleted,
             Got {
@@ -391,14 +394,14 @@ mod tests {
                 version: 7
             }
         );
-        assert_eq!(get(&rows(), &get_of("z")).unwrap(), Got::default());
+        assert_eq!(get(&rows(), &get_request("z")).unwrap(), Got::default());
     }
 
     #[test]
     fn pages_cover_a_range_without_gaps_or_repeats() {
         for reverse in [false, true] {
             for (limit, max_bytes) in [(1, 1 << 20), (2, 1 << 20), (0, 1), (0, 1 << 20)] {
-                let mut page_of = Page {
+                let mut request = Page {
                     reverse,
                     limit,
                     max_bytes,
@@ -406,15 +409,15 @@ mod tests {
                 };
                 let mut found = Vec::new();
                 loop {
-                    let paged = page(&rows(), &page_of).unwrap();
+                    let paged = page(&rows(), &request).unwrap();
                     assert!(limit == 0 || paged.scanned <= u64::from(limit));
                     assert_eq!(paged.bytes, 2 * paged.scanned);
                     found.extend(paged.items);
                     let Some(last) = paged.last else { break };
                     if reverse {
-                        page_of.end = last;
+                        request.end = last;
                     } else {
-                        page_of.start = [&last[..], &[0]].concat().into();
+                        request.start = [&last[..], &[0]].concat().into();
                     }
                 }
                 if reverse {
@@ -431,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_see_all_and_keep_some() {
+    fn filter_counts_scanned_and_matching_items() {
         let values: Item = [(":c".to_owned(), AttributeValue::S("c".into()))].into();
         let filter = api::Expression {
             text: "b >= :c".into(),
@@ -470,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_record_are_corruption() {
+    fn reports_invalid_records_as_corruption() {
         let mut rows = rows();
         rows.0
             .insert(row(ITEM_INDEX, "a"), Bytes::from_static(b"\xff"));

@@ -1,4 +1,4 @@
-//! Splits by hand: which partition, and at which row.
+//! Chooses the partition and the split key for a manual split.
 
 use bytes::Bytes;
 use kv_core::meta::View;
@@ -12,21 +12,22 @@ use kv_proto::admin::SplitRequest;
 
 use crate::admin::ControlError;
 
-/// A key is no longer than the service allows, in any writing.
+/// Large enough for the longest DynamoDB key, however its JSON is escaped.
 const KEY_JSON_LEN_MAX: usize = 64 << 10;
 pub const NO_TABLE: ControlError = ControlError::Invalid {
     field: "table",
     problem: "there is no table of that name in that account",
 };
 
-/// The split that a person asks for.
+/// Builds the metadata command for a manual split.
 ///
 /// # Errors
-/// The table, the partition or the key make no sense; or the sample that was asked for has to be taken on another node.
+/// Fails if the table, partition or key is invalid, or if the split needs a sample and this node
+/// has no replica of the partition.
 pub fn plan(
     view: &View,
     store: &dyn Store,
-    me: u64,
+    local_node: u64,
     request: &SplitRequest,
 ) -> Result<BeginSplit, ControlError> {
     let table = view.state.table_named(&request.account, &request.table);
@@ -43,7 +44,7 @@ pub fn plan(
     };
     let group = match (request.group, &at) {
         (0, Some(at)) => view.route(at).map(|route| &*route.group),
-        (0, None) => largest(view, store, table, me)?,
+        (0, None) => largest(view, store, table, local_node)?,
         (group, _) => view.group(kv_core::ids::GroupId(group)),
     };
     let group = group
@@ -54,7 +55,7 @@ pub fn plan(
         })?;
     let at = match at {
         Some(at) => at,
-        None => sampled(view, store, group, me)?,
+        None => sample_split_key(view, store, group, local_node)?,
     };
     Ok(BeginSplit {
         group: group.id,
@@ -66,14 +67,14 @@ pub fn plan(
     })
 }
 
-/// The first row of a key, which may be a partition key alone.
+/// Returns the first row key for a primary key, or for a partition key alone.
 fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
     let invalid = || {
         let attributes = std::iter::once(&table.hash).chain(&table.range);
         let attributes: Vec<String> = attributes
             .map(|attribute| format!("{} ({})", attribute.name, attribute.kind))
             .collect();
-        ControlError::NotItsKey(attributes.join(", "))
+        ControlError::InvalidKey(attributes.join(", "))
     };
     let parsed: Checked<Item> = serde_json::from_str(json).map_err(|_| invalid())?;
     let key = parsed.into_result().map_err(|_| invalid())?;
@@ -83,7 +84,8 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
         let part = value.ok_or_else(invalid)?;
         let hash = partition_key(&[part]);
         let row = row_key(table.id, token(&hash), &hash, ITEM_INDEX, &[]);
-        // Before the index, so that entries of local indexes are behind it too.
+        // Cut before the index id, so that the entries of local indexes also sort after the split
+        // key.
         return Ok(Bytes::from(row).slice(..24 + hash.len()));
     }
     match schema.validate_key(&key) {
@@ -92,7 +94,7 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
     }
 }
 
-fn data_of(group: &Group) -> KeyRange {
+fn data_range(group: &Group) -> KeyRange {
     KeyRange {
         keyspace: Keyspace::Data,
         start: group.start.clone(),
@@ -100,27 +102,28 @@ fn data_of(group: &Group) -> KeyRange {
     }
 }
 
-fn is_here(group: &Group, me: u64) -> bool {
-    group.members.iter().any(|member| member.node == me)
+fn has_local_replica(group: &Group, local_node: u64) -> bool {
+    group.members.iter().any(|member| member.node == local_node)
 }
 
-fn unreadable(error: store::Error) -> ControlError {
-    ControlError::Refused(format!("the partition can't be sampled: {error}"))
+fn sample_error(error: store::Error) -> ControlError {
+    ControlError::Rejected(format!("cannot sample the partition: {error}"))
 }
 
-/// The largest partition of a table, if this node has all of them; else one that does has to be asked.
+/// Returns the table's largest partition. Partitions without a replica on this node count as empty,
+/// so the result is exact only on a node that has all of them.
 fn largest<'a>(
     view: &'a View,
     store: &dyn Store,
     table: &Table,
-    me: u64,
+    local_node: u64,
 ) -> Result<Option<&'a Group>, ControlError> {
     let mut largest = None;
     for group in view.state.groups_of(table.id) {
-        let bytes = match is_here(group, me) {
+        let bytes = match has_local_replica(group, local_node) {
             true => store
-                .approximate_bytes(&data_of(group))
-                .map_err(unreadable)?,
+                .approximate_bytes(&data_range(group))
+                .map_err(sample_error)?,
             false => 0,
         };
         if largest.is_none_or(|(most, _)| bytes > most) {
@@ -130,26 +133,31 @@ fn largest<'a>(
     Ok(largest.map(|(_, group)| group))
 }
 
-/// A row that cuts a partition into halves.
-fn sampled(view: &View, store: &dyn Store, group: &Group, me: u64) -> Result<Bytes, ControlError> {
-    if !is_here(group, me) {
+/// Returns a row key that divides the partition roughly in half.
+fn sample_split_key(
+    view: &View,
+    store: &dyn Store,
+    group: &Group,
+    local_node: u64,
+) -> Result<Bytes, ControlError> {
+    if !has_local_replica(group, local_node) {
         let leader = view
             .ticket(group.group())
             .and_then(|ticket| ticket.leader());
-        return Err(ControlError::Elsewhere { node: leader });
+        return Err(ControlError::NoLocalReplica { node: leader });
     }
     let rows = store
-        .split_sample(&data_of(group), 15)
-        .map_err(unreadable)?;
-    // The middle one first; then whichever leaves rows on both sides.
+        .split_sample(&data_range(group), 15)
+        .map_err(sample_error)?;
+    // Try the samples from the middle outwards, until one leaves rows on both sides.
     let mut rows: Vec<(usize, &Bytes)> = rows.iter().enumerate().collect();
     let middle = rows.len() / 2;
     rows.sort_by_key(|(i, _)| i.abs_diff(middle));
     rows.into_iter()
         .find_map(|(_, row)| view.state.split_point(group, row))
         .ok_or_else(|| {
-            ControlError::Refused(format!(
-                "partition {} has too few keys to be cut by a sample: say where, by a key",
+            ControlError::Rejected(format!(
+                "partition {} has too few keys to choose a split point by sampling: specify a key",
                 group.id
             ))
         })
@@ -172,7 +180,7 @@ mod tests {
         }
     }
 
-    /// A table of one partition on node 1, and its table's id.
+    /// Returns a view of one table with a single partition on node 1.
     fn view() -> View {
         let table = Table {
             id: 3,
@@ -219,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_says_where() {
+    fn splits_at_the_given_key() {
         let (view, store) = (view(), MemoryStore::default());
         let whole = plan(
             &view,
@@ -234,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_by_name() {
+    fn rejects_invalid_keys_and_unknown_tables() {
         let (view, store) = (view(), MemoryStore::default());
         for bad in [
             "x",
@@ -242,26 +250,26 @@ mod tests {
             r#"{"pk":{"N":"1"},"sk":{"S":"m"}}"#,
             r#"{"k":{"S":"1"}}"#,
         ] {
-            let refused = plan(&view, &store, 1, &request(bad)).unwrap_err();
-            let expected = ControlError::NotItsKey("pk (S), sk (S)".into());
-            assert_eq!(refused, expected, "{bad}");
+            let error = plan(&view, &store, 1, &request(bad)).unwrap_err();
+            let expected = ControlError::InvalidKey("pk (S), sk (S)".into());
+            assert_eq!(error, expected, "{bad}");
         }
-        let nobody = SplitRequest {
+        let unknown_table = SplitRequest {
             table: "other".into(),
             ..request("")
         };
-        let refused = plan(&view, &store, 1, &nobody).unwrap_err();
+        let error = plan(&view, &store, 1, &unknown_table).unwrap_err();
         assert!(matches!(
-            refused,
+            error,
             ControlError::Invalid { field: "table", .. }
         ));
     }
 
     #[test]
-    fn a_sample_halves_what_is_here() {
+    fn sampling_halves_a_local_partition() {
         let (view, store) = (view(), MemoryStore::default());
         let empty = plan(&view, &store, 1, &request("")).unwrap_err();
-        assert!(matches!(empty, ControlError::Refused(_)));
+        assert!(matches!(empty, ControlError::Rejected(_)));
         let mut batch = Batch::default();
         for n in 0..100 {
             let hash = partition_key(&[Part::S(&format!("k{n}"))]);
@@ -278,11 +286,11 @@ mod tests {
         let (left, all) = (
             store.approximate_bytes(&left).unwrap(),
             store
-                .approximate_bytes(&data_of(view.group(kv_core::ids::GroupId(7)).unwrap()))
+                .approximate_bytes(&data_range(view.group(kv_core::ids::GroupId(7)).unwrap()))
                 .unwrap(),
         );
         assert!(left * 3 > all && left * 3 < all * 2, "{left} of {all}");
         let elsewhere = plan(&view, &store, 2, &request("")).unwrap_err();
-        assert!(matches!(elsewhere, ControlError::Elsewhere { .. }));
+        assert!(matches!(elsewhere, ControlError::NoLocalReplica { .. }));
     }
 }

@@ -1,6 +1,8 @@
-//! Tables as a whole, for the operator's `KvTable`s: the DynamoDB API's own operations, without HTTP and signatures.
+//! Runs table-level DynamoDB operations for the operator's `KvTable` resources, without HTTP and
+//! signatures.
 //!
-//! Only what makes, shows, changes and ends a table: the operator has no business with items.
+//! Only operations that create, describe, update or delete a table are allowed. The operator has no
+//! access to items.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,16 +15,16 @@ use crate::database::Database;
 use crate::dynamo::{self, Ids, Operation};
 use crate::frontend::Limits;
 
-/// Less than the operator waits, so that it hears why.
+/// Shorter than the operator's timeout, so that the operator receives the error.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// No description of a table is near as long.
+/// Far above the size of any table definition.
 const BODY_LEN_MAX: usize = 256 << 10;
 const ACCOUNT_LEN_MAX: usize = 256;
-/// What tables' operations are asked by.
+/// The principal that the operations run as.
 const PRINCIPAL: &str = "kv-operator";
 
-/// The operations that may be asked for.
-const SERVED: &[Operation] = &[
+/// The operations that the operator may call.
+const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::DescribeTable,
     Operation::ListTagsOfResource,
     Operation::DescribeTimeToLive,
@@ -32,15 +34,15 @@ const SERVED: &[Operation] = &[
     Operation::DeleteTable,
 ];
 
-/// Runs what is asked for.
+/// Runs the requested operation. DynamoDB errors are reported in the response.
 ///
 /// # Errors
-/// The request is none that is served here. What the API refuses is an answer.
+/// Fails if the operation is not allowed, or if the account or body is empty or too long.
 pub async fn run<D: Database>(
     database: &Arc<D>,
     request: ControlTableRequest,
 ) -> Result<ControlTableReply, ControlError> {
-    let operation = checked(&request)?;
+    let operation = validate(&request)?;
     let ControlTableRequest {
         account,
         operation: _,
@@ -63,17 +65,17 @@ pub async fn run<D: Database>(
     })
 }
 
-/// The operation, if all of the request may be.
-fn checked(request: &ControlTableRequest) -> Result<Operation, ControlError> {
+/// Validates the request and returns its operation.
+fn validate(request: &ControlTableRequest) -> Result<Operation, ControlError> {
     let invalid = |field, problem| ControlError::Invalid { field, problem };
-    let asked = |served: &&Operation| served.name() == request.operation;
-    let operation = SERVED.iter().find(asked);
-    let operation = operation.ok_or(invalid("operation", "is none on a table as a whole"))?;
+    let is_requested = |allowed: &&Operation| allowed.name() == request.operation;
+    let operation = ALLOWED_OPERATIONS.iter().find(is_requested);
+    let operation = operation.ok_or(invalid("operation", "is not a table-level operation"))?;
     if request.account.is_empty() || request.account.len() > ACCOUNT_LEN_MAX {
-        return Err(invalid("account", "is 1 to 256 bytes long"));
+        return Err(invalid("account", "must be 1 to 256 bytes long"));
     }
     if request.body.is_empty() || request.body.len() > BODY_LEN_MAX {
-        return Err(invalid("body", "is 1 byte to 256 KiB long"));
+        return Err(invalid("body", "must be 1 byte to 256 KiB long"));
     }
     Ok(*operation)
 }
@@ -83,15 +85,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_operations_on_a_table_as_a_whole_are_served() {
+    fn allows_only_table_level_operations() {
         let request = |operation: &str, account: &str, bytes: usize| ControlTableRequest {
             account: account.into(),
             operation: operation.into(),
             body: vec![b'x'; bytes].into(),
         };
-        let whole = checked(&request("CreateTable", "0", BODY_LEN_MAX));
+        let whole = validate(&request("CreateTable", "0", BODY_LEN_MAX));
         assert_eq!(whole, Ok(Operation::CreateTable));
-        for (bad, blamed) in [
+        for (bad, expected_field) in [
             (request("PutItem", "0", 2), "operation"),
             (request("createtable", "0", 2), "operation"),
             (request("", "0", 2), "operation"),
@@ -100,10 +102,10 @@ mod tests {
             (request("DeleteTable", "0", 0), "body"),
             (request("DeleteTable", "0", BODY_LEN_MAX + 1), "body"),
         ] {
-            let refused = checked(&bad).unwrap_err();
+            let error = validate(&bad).unwrap_err();
             assert!(
-                matches!(refused, ControlError::Invalid { field, .. } if field == blamed),
-                "{blamed}: {refused}"
+                matches!(error, ControlError::Invalid { field, .. } if field == expected_field),
+                "{expected_field}: {error}"
             );
         }
     }

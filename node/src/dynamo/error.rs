@@ -1,4 +1,4 @@
-//! What a request is refused with: the service's exception types, statuses and words.
+//! Error responses, with DynamoDB's exception types, HTTP statuses and messages.
 
 use std::borrow::Cow;
 
@@ -8,20 +8,20 @@ use kv_core::api;
 use super::output;
 use super::throttle::Throttle;
 
-/// An answer that is not a success.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// The body is no JSON, or not of the operation's shape; without words if it is no JSON at all.
+    /// The body does not have the operation's shape. There is no message if it is not JSON at all.
     #[error("{}", .0.as_deref().unwrap_or("the body is not JSON"))]
     Serialization(Option<&'static str>),
-    /// As [`Error::Serialization`], for words that hold a part of the request.
+    /// Like [`Error::Serialization`], for a message that quotes part of the request.
     #[error("{0}")]
-    SerializationOf(String),
+    SerializationDetail(String),
     #[error("unknown operation")]
     UnknownOperation,
-    /// An operation of the service that is not offered here, by name; to clients as one that is not known.
+    /// A DynamoDB operation that ringkv does not support. Clients see `UnknownOperationException`.
     #[error("The operation {0} is not offered here")]
-    NotOffered(&'static str),
+    Unsupported(&'static str),
     #[error("Request is missing Authentication Token")]
     MissingAuthenticationToken,
     #[error("{0}")]
@@ -38,15 +38,15 @@ pub enum Error {
     ResourceNotFound(String),
     #[error("{0}")]
     ResourceInUse(String),
-    /// With the encoded item that failed the condition, if it was asked for and there is one.
+    /// Carries the encoded item that failed the condition, if it exists and was requested.
     #[error("The conditional request failed")]
     ConditionalCheckFailed { item: Option<Bytes> },
-    /// A transaction did nothing; why, by item.
-    #[error("{}", cancelled(.0))]
+    /// A transaction was cancelled and had no effect. Carries one reason per item.
+    #[error("{}", cancellation_message(.0))]
     TransactionCanceled(Vec<Reason>),
     #[error("{0}")]
     LimitExceeded(String),
-    /// Another exception of the service, by name.
+    /// Any other DynamoDB exception, as its name and its message.
     #[error("{1}")]
     Named(&'static str, String),
     #[error("{0}")]
@@ -55,10 +55,10 @@ pub enum Error {
     TrimmedDataAccess(String),
     #[error("{0}")]
     Throttling(String),
-    /// As [`Error::Throttling`], for the sake of a part of a table.
-    #[error("{}", .0.words())]
-    Pressed(Throttle),
-    /// Nothing was done; a retry is safe.
+    /// Like [`Error::Throttling`], but caused by a hot item or a lagging index.
+    #[error("{}", .0.message())]
+    WriteThrottled(Throttle),
+    /// The request had no effect and can be retried safely.
     #[error("{0}")]
     Unavailable(String),
     /// The outcome is unknown.
@@ -66,18 +66,18 @@ pub enum Error {
     Internal(String),
 }
 
-/// Why an item kept a transaction from being done.
+/// The cancellation reason for one item of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reason {
-    /// `None` for an item that did not.
+    /// The string `None` if the item did not cause the cancellation.
     pub code: &'static str,
     pub message: Option<String>,
-    /// The encoded item that failed a condition, if it was asked for.
+    /// The encoded item that failed a condition, if it was requested.
     pub item: Option<Bytes>,
 }
 
 impl Reason {
-    /// Of an item that was no reason.
+    /// Returns the reason for an item that did not cause the cancellation.
     pub fn none() -> Self {
         Reason {
             code: "None",
@@ -95,7 +95,7 @@ impl Reason {
     }
 }
 
-fn cancelled(reasons: &[Reason]) -> String {
+fn cancellation_message(reasons: &[Reason]) -> String {
     let codes: Vec<&str> = reasons.iter().map(|reason| reason.code).collect();
     let codes = codes.join(", ");
     format!(
@@ -141,33 +141,33 @@ impl Error {
     }
 
     /// `1 validation error detected: …`
-    pub fn counted(what: impl std::fmt::Display) -> Self {
+    pub fn one_violation(what: impl std::fmt::Display) -> Self {
         Error::Validation(format!("1 validation error detected: {what}"))
     }
 
-    /// A parameter or value that a later version brings.
-    pub fn later(parameter: &str) -> Self {
+    /// Returns the error for a parameter or value that is not supported yet.
+    pub fn unsupported_parameter(parameter: &str) -> Self {
         Error::invalid(format_args!("{parameter} is not supported yet"))
     }
 
-    /// More is asked of a node than it takes at once.
+    /// Returns the error for a node that is overloaded.
     pub fn throttled() -> Self {
         Error::Throttling("Rate of requests exceeds the allowed throughput.".into())
     }
 
-    /// What operations on items say of a table that isn't there.
-    pub fn no_table() -> Self {
+    /// Returns the error of item operations for a missing table.
+    pub fn table_not_found() -> Self {
         Error::ResourceNotFound("Requested resource not found".into())
     }
 
-    /// What operations on tables say of a table that isn't there.
-    pub fn no_table_named(name: &str) -> Self {
+    /// Returns the error of table operations for a missing table.
+    pub fn named_table_not_found(name: &str) -> Self {
         Error::ResourceNotFound(format!(
             "Requested resource not found: Table: {name} not found"
         ))
     }
 
-    /// Name of the exception, also a label of metrics.
+    /// Returns the name of the exception, which is also used as a metric label.
     pub fn name(&self) -> &'static str {
         self.kind().1
     }
@@ -180,13 +180,13 @@ impl Error {
         }
     }
 
-    /// Namespace and name of the exception.
+    /// Returns the namespace and the name of the exception.
     fn kind(&self) -> (&'static str, &'static str) {
         match self {
-            Error::Serialization(_) | Error::SerializationOf(_) => {
+            Error::Serialization(_) | Error::SerializationDetail(_) => {
                 (CORAL, "SerializationException")
             }
-            Error::UnknownOperation | Error::NotOffered(_) => (CORAL, "UnknownOperationException"),
+            Error::UnknownOperation | Error::Unsupported(_) => (CORAL, "UnknownOperationException"),
             Error::MissingAuthenticationToken => (CORAL, "MissingAuthenticationTokenException"),
             Error::IncompleteSignature(_) => (CORAL, "IncompleteSignatureException"),
             Error::InvalidSignature(_) => (CORAL, "InvalidSignatureException"),
@@ -201,17 +201,19 @@ impl Error {
             Error::LimitExceeded(_) => (DYNAMODB, "LimitExceededException"),
             Error::ExpiredIterator(_) => (DYNAMODB, "ExpiredIteratorException"),
             Error::TrimmedDataAccess(_) => (DYNAMODB, "TrimmedDataAccessException"),
-            Error::Pressed(throttle) if throttle.is_provisioned() => {
+            Error::WriteThrottled(throttle) if throttle.is_provisioned() => {
                 (DYNAMODB, "ProvisionedThroughputExceededException")
             }
-            Error::Throttling(_) | Error::Pressed(_) => (AVAILABILITY, "ThrottlingException"),
+            Error::Throttling(_) | Error::WriteThrottled(_) => {
+                (AVAILABILITY, "ThrottlingException")
+            }
             Error::Unavailable(_) => (AVAILABILITY, "ServiceUnavailableException"),
             Error::Internal(_) => (DYNAMODB, "InternalServerError"),
         }
     }
 
-    /// The body of the answer. `SerializationException`, `AccessDeniedException` and those of whole transactions alone spell their
-    /// `Message` with a capital.
+    /// Writes the response body. The member is spelled `Message` for `SerializationException`,
+    /// `AccessDeniedException` and errors of a whole transaction, and `message` otherwise.
     pub fn write(&self, out: &mut Vec<u8>) {
         let (namespace, name) = self.kind();
         output::object(out, |o| {
@@ -224,7 +226,7 @@ impl Error {
             match self {
                 Error::Serialization(None) | Error::UnknownOperation => {}
                 Error::Serialization(Some(message)) => o.string("Message", message),
-                Error::SerializationOf(message) | Error::AccessDenied(message) => {
+                Error::SerializationDetail(message) | Error::AccessDenied(message) => {
                     write_message(o, "Message", message);
                 }
                 Error::Named(
@@ -255,8 +257,8 @@ impl Error {
                     });
                     o.string("Message", &self.to_string());
                 }
-                Error::Pressed(throttle) => {
-                    o.string("message", throttle.words());
+                Error::WriteThrottled(throttle) => {
+                    o.string("message", throttle.message());
                     throttle.write_reasons(o);
                 }
                 _ => write_message(o, "message", &self.to_string()),
@@ -274,14 +276,14 @@ impl From<api::Error> for Error {
                 "Transaction is ongoing for the item".into(),
             ),
             api::Error::Validation(message) => Error::Validation(message),
-            api::Error::TableNotFound(_) => Error::no_table(),
+            api::Error::TableNotFound(_) => Error::table_not_found(),
             api::Error::TableInUse(message) => Error::ResourceInUse(message),
             api::Error::PolicyMismatch { .. } => {
                 Error::Named("PolicyNotFoundException", error.to_string())
             }
             api::Error::Throttled(_) => Error::throttled(),
-            api::Error::Pressed(part) => Error::Pressed(Throttle::of_batch(part)),
-            // The words are those of DynamoDB Local.
+            api::Error::Pressed(part) => Error::WriteThrottled(Throttle::without_table(part)),
+            // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(
                 "ItemCollectionSizeLimitExceededException",
                 "Collection size exceeded".into(),

@@ -1,6 +1,7 @@
-//! Compressed bodies, both ways: `Content-Encoding: gzip` of requests, `Accept-Encoding` of answers.
+//! Decompresses requests (`Content-Encoding: gzip`) and compresses responses (`Accept-Encoding`).
 //!
-//! Signature and checksum are over the bytes on the wire. What a body grows to is bounded as a body itself is.
+//! Signatures and checksums cover the bytes on the wire. The size limit of a body also applies
+//! after decompression.
 
 use std::io::{Read, Write};
 
@@ -13,27 +14,28 @@ use http::header::{self, HeaderMap};
 use super::error::Error;
 use crate::frontend::Reservation;
 
-/// So much of a body is unpacked at a time, less than a millisecond's work: others run in between.
+/// The number of bytes to decompress before yielding to other tasks. This takes less than 1 ms.
 const STEP_BYTES: usize = 256 << 10;
 /// The window and the tables of a decoder, in bytes.
 const DECODER_BYTES: usize = 80 << 10;
-/// Smaller answers go as they are, as the service's do (Alternator's `test_compressed_response`).
-const ANSWER_BYTES_MIN: usize = 4096;
+/// Smaller responses are not compressed, as in DynamoDB (Alternator's `test_compressed_response`).
+const RESPONSE_BYTES_MIN: usize = 4096;
 
 fn encoding(headers: &HeaderMap) -> &str {
     text(headers, header::CONTENT_ENCODING).map_or("", str::trim)
 }
 
-/// Whether a request's body is compressed, in whatever way.
-pub fn is_packed(headers: &HeaderMap) -> bool {
+/// Returns whether the request body is compressed with any encoding.
+pub fn is_compressed(headers: &HeaderMap) -> bool {
     let encoding = encoding(headers);
     !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")
 }
 
-/// A compressed body as it was before. The compressed and the plain bytes are added to `memory`.
+/// Decompresses a body. Both the compressed and the decompressed bytes are added to `memory`.
 ///
 /// # Errors
-/// It is no gzip, of another encoding, or larger than `bytes_max`; or there is no room for it.
+/// Fails if the body is not valid gzip, uses another encoding or expands beyond `bytes_max`, or if
+/// memory is exhausted.
 pub async fn inflate(
     headers: &HeaderMap,
     body: &[u8],
@@ -41,14 +43,16 @@ pub async fn inflate(
     bytes_max: usize,
 ) -> Result<Vec<u8>, Error> {
     if !encoding(headers).eq_ignore_ascii_case("gzip") {
-        return Err(unreadable());
+        return Err(decompression_error());
     }
     memory.grow(body.len() + DECODER_BYTES).await?;
     let mut reader = MultiGzDecoder::new(body);
     let mut plain = Vec::new();
     loop {
         let mut step = reader.by_ref().take(STEP_BYTES as u64);
-        let read = step.read_to_end(&mut plain).map_err(|_| unreadable())?;
+        let read = step
+            .read_to_end(&mut plain)
+            .map_err(|_| decompression_error())?;
         if plain.len() > bytes_max {
             return Err(Error::Serialization(Some(
                 "The decompressed request is too large",
@@ -62,16 +66,17 @@ pub async fn inflate(
     }
 }
 
-/// The service blames itself for what it can't decompress (Alternator's `test_compressed_request`).
-fn unreadable() -> Error {
+/// DynamoDB returns an internal error for a body that it cannot decompress (Alternator's
+/// `test_compressed_request`).
+fn decompression_error() -> Error {
     Error::Internal("Internal server error".into())
 }
 
-/// How an answer may be compressed.
+/// A content coding for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coding {
     Gzip,
-    /// In zlib's format, as RFC 9110 has it.
+    /// The zlib format, as RFC 9110 specifies.
     Deflate,
 }
 
@@ -83,11 +88,11 @@ impl Coding {
         }
     }
 
-    /// An answer's body, compressed.
+    /// Compresses a response body.
     pub fn compress(self, plain: &[u8]) -> Vec<u8> {
         let out = Vec::with_capacity(plain.len() / 2);
         // Writing to memory does not fail.
-        let packed = match self {
+        let compressed = match self {
             Coding::Gzip => {
                 let mut encoder = GzEncoder::new(out, Compression::fast());
                 let written = encoder.write_all(plain);
@@ -99,14 +104,14 @@ impl Coding {
                 written.and_then(|()| encoder.finish())
             }
         };
-        packed.unwrap_or_default()
+        compressed.unwrap_or_default()
     }
 }
 
-/// How an answer of so many bytes is to be compressed: the coding of the greatest weight that is named, the first of several; `*` stands
-/// for those that are not named, if it weighs more.
-pub fn wanted(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
-    if bytes < ANSWER_BYTES_MIN {
+/// Chooses the coding for a response of `bytes` bytes. The listed coding with the highest weight
+/// wins, and the first one wins a tie. If `*` has a higher weight, it selects an unlisted coding.
+pub fn negotiate(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
+    if bytes < RESPONSE_BYTES_MIN {
         return None;
     }
     let mut named: Vec<(Coding, f64)> = Vec::new();
@@ -143,7 +148,7 @@ pub fn wanted(headers: &HeaderMap, bytes: usize) -> Option<Coding> {
     }
 }
 
-/// The first parameter named `q`, from 0 to 1; 1 where there is none that is a number.
+/// Returns the first `q` parameter, clamped to 0..=1. Defaults to 1 if it is missing or invalid.
 fn weight<'p>(mut parameters: impl Iterator<Item = &'p str>) -> f64 {
     let value = parameters.find_map(|parameter| {
         let (name, value) = parameter.split_once('=')?;
@@ -174,31 +179,51 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_comes_back_within_its_bounds() {
+    async fn decompresses_within_limits() {
         let plain = vec![b'x'; STEP_BYTES];
-        let packed = Coding::Gzip.compress(&plain);
+        let compressed = Coding::Gzip.compress(&plain);
         let gzip = headers(header::CONTENT_ENCODING, "GZip");
-        let inflated = async |headers: &HeaderMap, packed: &[u8], most: usize, room: usize| {
-            let limits = Limits::new(Sizes {
-                requests_bytes: room,
-                ..Sizes::default()
-            });
-            inflate(headers, packed, &limits.reserve(), most).await
-        };
-        let (most, room) = (plain.len(), 2 * plain.len());
-        assert_eq!(inflated(&gzip, &packed, most, room).await, Ok(plain));
-        assert!(inflated(&gzip, &packed, most - 1, room).await.is_err());
-        assert!(inflated(&gzip, &packed, most, most / 2).await.is_err());
-        assert!(inflated(&gzip, b"no gzip", most, room).await.is_err());
-        let half = &packed[..packed.len() - 9];
-        assert!(inflated(&gzip, half, most, room).await.is_err());
+        let inflated =
+            async |headers: &HeaderMap, compressed: &[u8], bytes_max: usize, budget: usize| {
+                let limits = Limits::new(Sizes {
+                    requests_bytes: budget,
+                    ..Sizes::default()
+                });
+                inflate(headers, compressed, &limits.reserve(), bytes_max).await
+            };
+        let (bytes_max, budget) = (plain.len(), 2 * plain.len());
+        assert_eq!(
+            inflated(&gzip, &compressed, bytes_max, budget).await,
+            Ok(plain)
+        );
+        assert!(
+            inflated(&gzip, &compressed, bytes_max - 1, budget)
+                .await
+                .is_err()
+        );
+        assert!(
+            inflated(&gzip, &compressed, bytes_max, bytes_max / 2)
+                .await
+                .is_err()
+        );
+        assert!(
+            inflated(&gzip, b"no gzip", bytes_max, budget)
+                .await
+                .is_err()
+        );
+        let half = &compressed[..compressed.len() - 9];
+        assert!(inflated(&gzip, half, bytes_max, budget).await.is_err());
         let other = headers(header::CONTENT_ENCODING, "br");
-        assert!(inflated(&other, &packed, most, room).await.is_err());
-        assert!(is_packed(&gzip) && is_packed(&other) && !is_packed(&HeaderMap::new()));
+        assert!(
+            inflated(&other, &compressed, bytes_max, budget)
+                .await
+                .is_err()
+        );
+        assert!(is_compressed(&gzip) && is_compressed(&other) && !is_compressed(&HeaderMap::new()));
     }
 
     #[test]
-    fn an_answer_is_compressed_as_its_reader_wishes() {
+    fn negotiates_the_response_coding() {
         use Coding::{Deflate, Gzip};
         for (accepted, coding) in [
             ("gzip", Some(Gzip)),
@@ -219,14 +244,14 @@ mod tests {
             ("identity", None),
         ] {
             let sent = headers(header::ACCEPT_ENCODING, accepted);
-            assert_eq!(wanted(&sent, 5000), coding, "{accepted}");
-            assert_eq!(wanted(&sent, 4000), None, "{accepted}");
+            assert_eq!(negotiate(&sent, 5000), coding, "{accepted}");
+            assert_eq!(negotiate(&sent, 4000), None, "{accepted}");
         }
-        assert_eq!(wanted(&HeaderMap::new(), 5000), None);
+        assert_eq!(negotiate(&HeaderMap::new(), 5000), None);
         let plain = vec![b'x'; 5000];
         let mut back = Vec::new();
-        let packed = Deflate.compress(&plain);
-        let read = flate2::read::ZlibDecoder::new(&packed[..]).read_to_end(&mut back);
+        let compressed = Deflate.compress(&plain);
+        let read = flate2::read::ZlibDecoder::new(&compressed[..]).read_to_end(&mut back);
         assert!(read.is_ok() && back == plain);
     }
 }

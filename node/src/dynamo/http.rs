@@ -1,8 +1,8 @@
-//! From an HTTP request to an operation, and from its answer to an HTTP response.
+//! Turns an HTTP request into an operation, and the operation's result into an HTTP response.
 //!
-//! The order in which odd requests are refused is the service's: method and content type (404, an HTML-ish body),
-//! JSON, operation, signature. Except for oversized bodies and forbidden web origins,
-//! every response has an `x-amzn-RequestId`, and the CRC-32 of its body.
+//! Requests are validated in DynamoDB's order: method and content type (404 with an XML body), JSON
+//! syntax, operation, signature. Except for oversized bodies and forbidden web origins, every
+//! response has an `x-amzn-RequestId` and the CRC-32 of its body.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,13 +32,13 @@ const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// Room that an answer begins with; most need no more.
-const ANSWER_BYTES: usize = 512;
+/// The initial capacity of a response buffer. Most responses fit into it.
+const RESPONSE_BUFFER_BYTES: usize = 512;
 /// A response is charged by its length, so its buffer must not be much larger.
 const SLACK_BYTES_MAX: usize = 16 << 10;
 const UNKNOWN: &str = "<UnknownOperationException/>\n";
 
-/// Answers one request of a client. Never fails: what goes wrong is an answer too.
+/// Handles one request. Every failure is returned as an error response.
 pub async fn handle<D: Database>(
     server: Arc<Server<D>>,
     client: Arc<Client>,
@@ -46,13 +46,13 @@ pub async fn handle<D: Database>(
 ) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
     if !cors::allows(&server.config, &parts.headers) {
-        return bare(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
+        return response_with_crc(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
     }
     let timeout = server.config.body_timeout;
     let read = body::read(&client, &parts, body, BODY_BYTES_MAX, timeout).await;
     let id = server.ids.next();
     let mut response = match read {
-        Ok(body) => answer(&server, &client, &parts, body, &id).await,
+        Ok(body) => route(&server, &client, &parts, body, &id).await,
         Err(body::Error::Discarded { digest }) => {
             let now = server.config.clock.now();
             if server
@@ -66,7 +66,9 @@ pub async fn handle<D: Database>(
         }
         Err(body::Error::Evicted) => throttled(&server.metrics),
         Err(body::Error::TooLarge) => return too_large(parts.version),
-        Err(body::Error::Lost) => return bare(StatusCode::REQUEST_TIMEOUT, Bytes::new()),
+        Err(body::Error::Lost) => {
+            return response_with_crc(StatusCode::REQUEST_TIMEOUT, Bytes::new());
+        }
     };
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, id.header());
@@ -76,7 +78,8 @@ pub async fn handle<D: Database>(
     }
     let is_last = client.is_older_than(server.config.connection_age)
         || server.config.is_stopping.load(Ordering::Relaxed);
-    // HTTP/2 says so with a frame of its own, once the listener ends and no sooner: many clients fail what they send while it is on its way.
+    // HTTP/2 connections get a GOAWAY frame instead, and only when the listener stops, because many
+    // clients fail the requests that they send while that frame is in flight.
     if is_last && parts.version <= Version::HTTP_11 {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -84,7 +87,7 @@ pub async fn handle<D: Database>(
     response
 }
 
-async fn answer<D: Database>(
+async fn route<D: Database>(
     server: &Server<D>,
     client: &Arc<Client>,
     parts: &Parts,
@@ -95,10 +98,10 @@ async fn answer<D: Database>(
         Method::OPTIONS if parts.headers.contains_key(header::ORIGIN) => preflight(&parts.headers),
         Method::GET | Method::HEAD if matches!(parts.uri.path(), "/" | "/ping") => {
             let text = format!("healthy: dynamodb.{}.amazonaws.com ", server.config.region);
-            bare(StatusCode::OK, text.into())
+            response_with_crc(StatusCode::OK, text.into())
         }
         Method::POST => post(server, client, parts, body, id).await,
-        _ => bare(
+        _ => response_with_crc(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
         ),
@@ -111,7 +114,7 @@ fn throttled(metrics: &Metrics) -> Response<Full<Bytes>> {
     metrics.failed(None, error.name());
     let mut out = Vec::new();
     error.write(&mut out);
-    let mut response = bare(error.status(), out.into());
+    let mut response = response_with_crc(error.status(), out.into());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, JSON_1_0);
     response
@@ -125,7 +128,7 @@ async fn post<D: Database>(
     id: &request_id::RequestId,
 ) -> Response<Full<Bytes>> {
     let content_type = media_type(&parts.headers);
-    let answer_type = if content_type == "application/x-amz-json-1.0" {
+    let response_type = if content_type == "application/x-amz-json-1.0" {
         JSON_1_0
     } else {
         JSON
@@ -136,7 +139,7 @@ async fn post<D: Database>(
             "application/json" | "application/x-amz-json-1.0"
         )
     {
-        return bare(
+        return response_with_crc(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
         );
@@ -148,7 +151,7 @@ async fn post<D: Database>(
         .map(HeaderValue::as_bytes)
         .unwrap_or_default();
     let operation = Operation::of_target(target);
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    let mut out = Vec::with_capacity(RESPONSE_BUFFER_BYTES);
     let known = operation.as_ref().ok().copied();
     let result = serve(
         server, client, parts, body, operation, started, id, &mut out,
@@ -169,15 +172,15 @@ async fn post<D: Database>(
         Ok(()) => StatusCode::OK,
         Err(error) => {
             server.metrics.failed(known, error.name());
-            tracing::debug!(request = id.as_str(), error = error.name(), message = %error, "request refused");
+            tracing::debug!(request = id.as_str(), error = error.name(), message = %error, "request rejected");
             out.clear();
-            // A read that was given up leaves a large one.
-            out.shrink_to(ANSWER_BYTES);
+            // An aborted read can leave a large buffer behind.
+            out.shrink_to(RESPONSE_BUFFER_BYTES);
             error.write(&mut out);
             error.status()
         }
     };
-    let coding = gzip::wanted(&parts.headers, out.len());
+    let coding = gzip::negotiate(&parts.headers, out.len());
     if let Some(coding) = coding {
         out = coding.compress(&out);
     }
@@ -191,9 +194,9 @@ async fn post<D: Database>(
     let Ok(out) = held else {
         return throttled(&server.metrics);
     };
-    let mut response = bare(status, out);
+    let mut response = response_with_crc(status, out);
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, answer_type);
+    headers.insert(header::CONTENT_TYPE, response_type);
     if let Some(coding) = coding {
         headers.insert(
             header::CONTENT_ENCODING,
@@ -203,7 +206,7 @@ async fn post<D: Database>(
     response
 }
 
-/// Runs an operation; its answer goes to `out`.
+/// Authenticates a request, runs its operation and writes the response to `out`.
 async fn serve<D: Database>(
     server: &Server<D>,
     client: &Client,
@@ -215,36 +218,37 @@ async fn serve<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let (sent, upload) = (&*body.bytes, body.charge);
-    let is_packed = gzip::is_packed(&parts.headers);
-    // A running operation checks its body itself; a refused request's must be JSON first. What is compressed is not looked into before it is known who
-    // sent it: a few bytes can be work for all processors.
-    let refuse = |error: Error| match is_packed || is_json(sent) {
+    let is_compressed = gzip::is_compressed(&parts.headers);
+    // Invalid JSON takes precedence over the errors below; an operation that runs checks its own
+    // body. A compressed body is not inspected before authentication, because a few bytes could
+    // keep all CPUs busy.
+    let reject = |error: Error| match is_compressed || is_json(sent) {
         true => error,
         false => Error::Serialization(None),
     };
-    let operation = operation.map_err(refuse)?;
+    let operation = operation.map_err(reject)?;
     let principal = server
         .authority
         .verify(parts, sent, server.config.clock.now())
-        .map_err(refuse)?;
+        .map_err(reject)?;
     client.authenticate(parts.version);
     let Ok(_permit) = server.in_flight.try_acquire() else {
         return Err(Error::throttled());
     };
     let _serving = server.metrics.serving();
     let memory = server.config.limits.reserve();
-    let unpacked;
-    let plain: &[u8] = match is_packed {
+    let decompressed;
+    let plain: &[u8] = match is_compressed {
         true => {
-            unpacked = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
-            &unpacked
+            decompressed = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
+            &decompressed
         }
         false => sent,
     };
     let context = Context {
         database: &server.database,
         operation,
-        // Without keys whoever asks is the account itself.
+        // Without access keys, every caller is the account's root user.
         is_root: server.config.keys.is_empty(),
         caller: Caller {
             principal: principal.access_key,
@@ -257,7 +261,7 @@ async fn serve<D: Database>(
             .headers
             .get(header::HOST)
             .and_then(|host| host.to_str().ok())
-            // HTTP/2 has it there.
+            // HTTP/2 carries the host in the URI.
             .or_else(|| parts.uri.authority().map(Authority::as_str)),
         deadline: started + server.config.deadline,
         memory: &memory,
@@ -269,7 +273,7 @@ async fn serve<D: Database>(
     context.admit(body).await?;
     drop(upload);
     let ran = operation.run(&context, body, out).await;
-    // Refused before anything was done.
+    // A serialization error has no side effects, so the request can be retried after a repair.
     if ran != Err(Error::Serialization(None)) {
         return ran;
     }
@@ -281,12 +285,12 @@ async fn serve<D: Database>(
     operation.run(&context, &repaired, out).await
 }
 
-/// The client's own trace (W3C Trace Context).
+/// Returns the client's `traceparent` header (W3C Trace Context).
 fn traceparent(headers: &HeaderMap) -> Option<&str> {
     headers.get("traceparent")?.to_str().ok()
 }
 
-/// No body counts as JSON, as the service has it.
+/// An empty body counts as JSON, as in DynamoDB.
 fn is_json(body: &[u8]) -> bool {
     let body = input::strip_bom(body);
     body.is_empty() || serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok()
@@ -316,8 +320,8 @@ fn too_large(version: Version) -> Response<Full<Bytes>> {
     response
 }
 
-/// A response with its checksum.
-fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
+/// Builds a response with its CRC-32 header.
+fn response_with_crc(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     let crc = crc32fast::hash(&body);
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
@@ -325,11 +329,11 @@ fn bare(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     response
 }
 
-/// Answers the preflight request of an allowed origin. It may use any method and any header.
+/// Responds to the preflight request of an allowed origin, permitting any method and header.
 fn preflight(request: &HeaderMap) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::default());
     let headers = response.headers_mut();
-    for (asked, answer) in [
+    for (requested, allowed) in [
         (
             header::ACCESS_CONTROL_REQUEST_HEADERS,
             header::ACCESS_CONTROL_ALLOW_HEADERS,
@@ -339,8 +343,8 @@ fn preflight(request: &HeaderMap) -> Response<Full<Bytes>> {
             header::ACCESS_CONTROL_ALLOW_METHODS,
         ),
     ] {
-        if let Some(value) = request.get(asked) {
-            headers.insert(answer, value.clone());
+        if let Some(value) = request.get(requested) {
+            headers.insert(allowed, value.clone());
         }
     }
     headers.insert(

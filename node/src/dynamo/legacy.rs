@@ -1,7 +1,7 @@
-//! Parameters from before there were expressions, read into the trees of expressions.
+//! Converts the legacy parameters that predate expressions into expression trees.
 //!
-//! The order of checks, for each attribute as it comes: values, then which members stand together, then the operator's
-//! arguments. `ConditionalOperator` comes before all of them.
+//! `ConditionalOperator` is validated first. Then each attribute is validated in request order: its
+//! values, the combination of its members, and the operator's arguments.
 
 use bytes::Bytes;
 use kv_core::api::Expression;
@@ -17,14 +17,14 @@ use super::input::{Bool, Text};
 use super::operations::Pairs;
 use super::values::{self, Layer};
 
-/// What the service answers where an expression says that an operand has an incorrect type.
+/// DynamoDB's legacy equivalent of the expression error for an incorrect operand type.
 const TYPE_MISMATCH: &str = "Type mismatch for attribute to update";
-/// Attributes of the longest key of a global index.
+/// The maximum number of key attributes of a global index.
 const KEY_CONDITIONS_MAX: usize = 8;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Test<'a> {
+struct LegacyCondition<'a> {
     #[serde(borrow)]
     attribute_value_list: Option<Vec<&'a RawValue>>,
     #[serde(borrow)]
@@ -36,17 +36,17 @@ struct Test<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Change<'a> {
+struct AttributeUpdate<'a> {
     #[serde(borrow)]
     action: Option<Text<'a>>,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
 }
 
-/// `Expected` as a condition; none if it is not there, or empty.
+/// Converts `Expected` to a condition. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn expected(
     text: Option<&RawValue>,
     operator: Option<&str>,
@@ -55,8 +55,8 @@ pub fn expected(
     if text.is_none() && operator.is_none() {
         return Ok(None);
     }
-    let tests = pairs::<Test<'_>>(text)?;
-    let any = joined_by_any(operator, tests.0.len())?;
+    let tests = pairs::<LegacyCondition<'_>>(text)?;
+    let any = is_disjunction(operator, tests.0.len())?;
     let tests = tests
         .0
         .iter()
@@ -65,17 +65,17 @@ pub fn expected(
     Ok(legacy::join(tests, any))
 }
 
-/// `QueryFilter` or `ScanFilter` as a condition; none if it is not there, or empty.
+/// Converts `QueryFilter` or `ScanFilter` to a condition. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn filter(
     text: Option<&RawValue>,
     operator: Option<&str>,
     layer: Layer,
 ) -> Result<Option<Condition>, Error> {
-    let tests = pairs::<Test<'_>>(text)?;
-    let any = joined_by_any(operator, tests.0.len())?;
+    let tests = pairs::<LegacyCondition<'_>>(text)?;
+    let any = is_disjunction(operator, tests.0.len())?;
     let tests = tests.0.iter().map(|(name, test)| {
         let values = listed(test.attribute_value_list.as_deref(), layer)?;
         check_name(name)?;
@@ -85,47 +85,52 @@ pub fn filter(
     Ok(legacy::join(tests, any))
 }
 
-/// `KeyConditions`, of an index more than two: [`check_key_conditions`] goes on when the index is known.
+/// Converts `KeyConditions`. An index query may have more than two, so call
+/// [`check_key_conditions`] again once the index is known.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
-pub fn key_conditions(text: &RawValue, of_index: bool) -> Result<KeyClauses, Error> {
-    let tests = pairs::<Test<'_>>(Some(text))?;
+/// [`Error::Validation`] or a serialization error.
+pub fn key_conditions(text: &RawValue, is_index: bool) -> Result<KeyClauses, Error> {
+    let tests = pairs::<LegacyCondition<'_>>(Some(text))?;
     let mut clauses = Vec::with_capacity(tests.0.len());
-    let mut unfit = Vec::new();
+    let mut not_indexable = Vec::new();
     for (name, test) in &tests.0 {
         let values = listed(test.attribute_value_list.as_deref(), Layer::Current)?;
         match legacy::key_condition(operator_of(test)?, values) {
             Ok(test) => clauses.push((name.to_string(), test)),
-            // What is wrong with table, index and starting key is told before that.
-            Err(LegacyError::NotIndexable) => unfit.push(name.to_string()),
+            // Errors about the table, the index and the start key are reported before this one.
+            Err(LegacyError::NotIndexable) => not_indexable.push(name.to_string()),
             Err(error) => return Err(error.into()),
         }
     }
-    let clauses = KeyClauses::from_conditions(clauses, unfit);
-    check_key_conditions(&clauses, of_index)?;
+    let clauses = KeyClauses::from_conditions(clauses, not_indexable);
+    check_key_conditions(&clauses, is_index)?;
     Ok(clauses)
 }
 
-/// Only keys of several attributes a part, which global indexes may have, have more conditions than two (moto's test against the service,
-/// `test_key_conditions_with_range_keys`).
+/// Checks the number of key conditions. Only the multi-attribute keys of global indexes allow more
+/// than two (moto's `test_key_conditions_with_range_keys`, verified against DynamoDB).
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn check_key_conditions(clauses: &KeyClauses, of_many: bool) -> Result<(), Error> {
-    let most = if of_many { KEY_CONDITIONS_MAX } else { 2 };
-    match (1..=most).contains(&clauses.count()) {
+pub fn check_key_conditions(clauses: &KeyClauses, is_multi_attribute: bool) -> Result<(), Error> {
+    let max = if is_multi_attribute {
+        KEY_CONDITIONS_MAX
+    } else {
+        2
+    };
+    match (1..=max).contains(&clauses.count()) {
         true => Ok(()),
         false => Err(Error::validation("Conditions can be of length 1 or 2 only")),
     }
 }
 
-/// `AttributeUpdates`; none if it is not there, or empty.
+/// Converts `AttributeUpdates` to an update. Returns `None` if it is absent or empty.
 ///
 /// # Errors
-/// [`Error::Validation`], or of serialization.
+/// [`Error::Validation`] or a serialization error.
 pub fn updates(text: Option<&RawValue>, layer: Layer) -> Result<Option<Update>, Error> {
-    let changes = pairs::<Change<'_>>(text)?;
+    let changes = pairs::<AttributeUpdate<'_>>(text)?;
     let mut actions = Vec::with_capacity(changes.0.len());
     for (name, change) in &changes.0 {
         let value = change.value.map(|value| values::parse_value(value, layer));
@@ -137,7 +142,7 @@ pub fn updates(text: Option<&RawValue>, layer: Layer) -> Result<Option<Update>, 
     Ok((!actions.is_empty()).then(|| Update::new(actions)))
 }
 
-/// A tree's text with placeholders of its own, as it travels.
+/// Converts the generated text and placeholders of a tree to an expression for the database.
 pub fn wire(source: Source) -> Expression {
     let values = match source.values.is_empty() {
         true => Bytes::new(),
@@ -150,8 +155,8 @@ pub fn wire(source: Source) -> Expression {
     }
 }
 
-/// The error of an update in the words for requests without expressions.
-pub fn reworded(error: Error) -> Error {
+/// Translates an update error to the message that DynamoDB uses for legacy parameters.
+pub fn translate_error(error: Error) -> Error {
     use kv_model::expression::ApplyError;
     match error {
         Error::Validation(message) if message == ApplyError::OperandType.to_string() => {
@@ -168,8 +173,8 @@ fn pairs<'a, T: Deserialize<'a>>(text: Option<&'a RawValue>) -> Result<Pairs<'a,
     serde_json::from_str(text.get()).map_err(|_| Error::Serialization(None))
 }
 
-/// Whether one test that holds is enough.
-fn joined_by_any(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
+/// Returns whether the conditions are joined with `OR`.
+fn is_disjunction(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
     match (operator, tests) {
         (None, _) => Ok(false),
         (Some(_), 0) => Err(Error::validation(
@@ -182,35 +187,35 @@ fn joined_by_any(operator: Option<&str>, tests: usize) -> Result<bool, Error> {
     }
 }
 
-fn expected_one(name: &str, test: &Test<'_>, layer: Layer) -> Result<Expr, Error> {
+fn expected_one(name: &str, test: &LegacyCondition<'_>, layer: Layer) -> Result<Expr, Error> {
     let mut values = listed(test.attribute_value_list.as_deref(), layer)?;
     let value = test.value.map(|value| values::parse_value(value, layer));
     values.extend(value.transpose()?);
     check_name(name)?;
-    let refuse = |what: &str| Err(Error::invalid(format_args!("{what} for Attribute: {name}")));
+    let reject = |what: &str| Err(Error::invalid(format_args!("{what} for Attribute: {name}")));
     let (listed, valued) = (test.attribute_value_list.is_some(), test.value.is_some());
     if listed && valued {
-        return refuse("Value and AttributeValueList cannot be used together");
+        return reject("Value and AttributeValueList cannot be used together");
     }
     if let Some(operator) = test.comparison_operator.as_deref() {
         if test.exists.is_some() {
-            return refuse("Exists and ComparisonOperator cannot be used together");
+            return reject("Exists and ComparisonOperator cannot be used together");
         }
         let needs_none = matches!(operator, "NULL" | "NOT_NULL");
         if !needs_none && !listed && !valued {
-            return refuse(&format!(
+            return reject(&format!(
                 "Value or AttributeValueList must be used with ComparisonOperator: {operator}"
             ));
         }
         return Ok(legacy::comparison(name, operator_of(test)?, values)?);
     }
     if listed {
-        return refuse("AttributeValueList can only be used with a ComparisonOperator");
+        return reject("AttributeValueList can only be used with a ComparisonOperator");
     }
     match (test.exists, valued) {
-        (None, false) => refuse("Value must be provided when Exists is null"),
-        (Some(Bool(true)), false) => refuse("Value must be provided when Exists is true"),
-        (Some(Bool(false)), true) => refuse("Value cannot be used when Exists is false"),
+        (None, false) => reject("Value must be provided when Exists is null"),
+        (Some(Bool(true)), false) => reject("Value must be provided when Exists is true"),
+        (Some(Bool(false)), true) => reject("Value cannot be used when Exists is false"),
         (Some(Bool(false)), false) => Ok(legacy::comparison(name, Operator::Null, Vec::new())?),
         (None | Some(Bool(true)), true) => Ok(legacy::comparison(name, Operator::Equal, values)?),
     }
@@ -223,11 +228,10 @@ fn listed(values: Option<&[&RawValue]>, layer: Layer) -> Result<Vec<AttributeVal
         .collect()
 }
 
-/// The constraints have checked that it is there, and is one.
-fn operator_of(test: &Test<'_>) -> Result<Operator, Error> {
+/// Input validation has already checked that the operator is present and valid.
+fn operator_of(test: &LegacyCondition<'_>) -> Result<Operator, Error> {
     let name = test.comparison_operator.as_deref().unwrap_or_default();
-    Operator::from_name(name)
-        .ok_or_else(|| Error::validation("ComparisonOperator is not one of the known"))
+    Operator::from_name(name).ok_or_else(|| Error::validation("Unknown ComparisonOperator"))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {

@@ -25,7 +25,7 @@ use subtle::ConstantTimeEq;
 use tonic::Status;
 
 use super::Config;
-use super::status::Refusal;
+use super::status::CallError;
 use crate::dynamo::{AccessKey, Error, Ids, Metrics, WallClock, account_of};
 
 /// The first word of the `authorization` metadata.
@@ -69,7 +69,7 @@ impl Authority {
         }
     }
 
-    /// Identifies the caller when no keys are configured. Any claim is believed.
+    /// Identifies the caller when no keys are configured. The claimed access key is trusted.
     fn unverified(&self, claim: Option<Claim<'_>>) -> Result<Principal, Error> {
         let access_key = claim.map_or("", |claim| claim.credential);
         let account = match &self.apart {
@@ -148,7 +148,7 @@ impl Authority {
     /// Counts a rejected call and returns its status.
     pub(super) fn reject(&self, error: Error) -> Status {
         self.metrics.failed(None, error.name());
-        Refusal::Api(error).status(self.ids.next().as_str(), false)
+        CallError::Api(error).status(self.ids.next().as_str(), false)
     }
 }
 

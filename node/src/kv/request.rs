@@ -1,4 +1,4 @@
-//! Messages as bodies of the operations that they become.
+//! Converts protobuf requests to the JSON bodies of the equivalent DynamoDB operations.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use kv_proto::kv::{
     TransactUpdate, TransactWrite, TransactWriteRequest, UpdateRequest, Writes,
 };
 
-use super::status::Refusal;
+use super::status::CallError;
 use super::values::{write_item, write_value};
 use crate::dynamo::output::{self, Object, object};
 
-/// Longest causal context, bytes.
+/// The largest causal context, in bytes.
 const CONTEXT_BYTES_MAX: usize = 4096;
 
-type Body = Result<Vec<u8>, Refusal>;
+type Body = Result<Vec<u8>, CallError>;
 
 pub(super) fn get(request: &GetRequest) -> Body {
     let consistent = is_strong(request.consistency.as_ref())?;
@@ -93,7 +93,7 @@ pub(super) fn query(request: &QueryRequest) -> Body {
     }))
 }
 
-/// The next page of a scan.
+/// Returns the body that reads the next page of a scan.
 pub(super) fn scan(request: &ScanRequest) -> Body {
     let consistent = is_strong(request.consistency.as_ref())?;
     Ok(body(|o| {
@@ -121,7 +121,7 @@ pub(super) fn batch_reads(request: &BatchRequest) -> Body {
     Ok(body(|o| {
         o.object("RequestItems", |o| {
             for ((table, reads), consistent) in request.reads.iter().zip(consistent) {
-                o.value_of(table, |out| {
+                o.value_escaped(table, |out| {
                     object(out, |o| write_reads(o, reads, consistent));
                 });
             }
@@ -142,15 +142,15 @@ pub(super) fn batch_writes(request: &BatchRequest) -> Body {
     for write in request.writes.values().flat_map(|writes| &writes.writes) {
         check_context(&write.context)?;
         if write.write.is_none() {
-            return Err(Refusal::invalid(
-                "A write of a batch must be a put or a delete",
+            return Err(CallError::invalid(
+                "Each write in a batch must be a put or a delete",
             ));
         }
     }
     Ok(body(|o| {
         o.object("RequestItems", |o| {
             for (table, writes) in &request.writes {
-                o.value_of(table, |out| write_writes(writes, out));
+                o.value_escaped(table, |out| write_writes(writes, out));
             }
         });
         consumed(o, request.return_consumed);
@@ -178,7 +178,7 @@ pub(super) fn transact_write(request: &TransactWriteRequest) -> Vec<u8> {
     })
 }
 
-/// A write without an action is written so that the operation refuses it.
+/// A write without an action becomes an empty object, which the operation rejects.
 fn write_action(write: &TransactWrite, out: &mut Vec<u8>) {
     object(out, |o| {
         let Some(action) = &write.action else { return };
@@ -229,41 +229,44 @@ fn body(fill: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
     out
 }
 
-/// Whether a read is to be linearizable.
-fn is_strong(consistency: Option<&Consistency>) -> Result<bool, Refusal> {
+/// Returns whether a read must be linearizable.
+fn is_strong(consistency: Option<&Consistency>) -> Result<bool, CallError> {
     match consistency.and_then(|c| c.level.as_ref()) {
         None | Some(Level::Eventual(_)) => Ok(false),
         Some(Level::Strong(_)) => Ok(true),
-        Some(Level::Quorum(_)) => Err(Refusal::Unimplemented(
-            "quorum consistency comes with leaderless tables; ask for strong or eventual",
+        Some(Level::Quorum(_)) => Err(CallError::Unimplemented(
+            "Quorum consistency requires leaderless tables. Use strong or eventual consistency.",
         )),
     }
 }
 
-fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(), Refusal> {
+fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(), CallError> {
     is_strong(consistency)?;
     check_context(context)
 }
 
-/// Nothing is concurrent on a table with a leader, so that a context says nothing new there; but it may not be anything.
-fn check_context(context: &Bytes) -> Result<(), Refusal> {
+/// Checks only the size of a causal context. A table with a leader has no concurrent versions, so
+/// the content is ignored.
+fn check_context(context: &Bytes) -> Result<(), CallError> {
     if context.len() > CONTEXT_BYTES_MAX {
-        return Err(Refusal::invalid(format!(
-            "A context has at most {CONTEXT_BYTES_MAX} bytes, this one has {}",
+        return Err(CallError::invalid(format!(
+            "A context must not exceed {CONTEXT_BYTES_MAX} bytes, but has {}",
             context.len()
         )));
     }
     Ok(())
 }
 
-fn returns(value: i32) -> Result<&'static str, Refusal> {
+fn returns(value: i32) -> Result<&'static str, CallError> {
     match ReturnValues::try_from(value) {
         Ok(ReturnValues::None) => Ok("NONE"),
         Ok(ReturnValues::AllOld) => Ok("ALL_OLD"),
         Ok(ReturnValues::UpdatedOld) => Ok("UPDATED_OLD"),
         Ok(ReturnValues::AllNew) => Ok("ALL_NEW"),
         Ok(ReturnValues::UpdatedNew) => Ok("UPDATED_NEW"),
-        Err(_) => Err(Refusal::invalid(format!("{value} is no ReturnValues"))),
+        Err(_) => Err(CallError::invalid(format!(
+            "{value} is not a valid ReturnValues"
+        ))),
     }
 }
 
@@ -279,7 +282,7 @@ fn text(o: &mut Object<'_>, name: &str, text: &str) {
     }
 }
 
-/// 0 is none.
+/// Writes a number, unless it is 0, which means unset.
 fn number(o: &mut Object<'_>, name: &str, number: u32) {
     if number > 0 {
         o.number(name, number.into());
@@ -294,7 +297,7 @@ fn placeholders(o: &mut Object<'_>, placeholders: Option<&Placeholders>) {
     if !placeholders.values.is_empty() {
         o.object("ExpressionAttributeValues", |o| {
             for (key, value) in &placeholders.values {
-                o.value_of(key, |out| write_value(value, out));
+                o.value_escaped(key, |out| write_value(value, out));
             }
         });
     }
@@ -304,7 +307,7 @@ fn names(o: &mut Object<'_>, names: &BTreeMap<String, String>) {
     if !names.is_empty() {
         o.object("ExpressionAttributeNames", |o| {
             for (key, name) in names {
-                o.value_of(key, |out| output::string(name, out));
+                o.value_escaped(key, |out| output::string(name, out));
             }
         });
     }

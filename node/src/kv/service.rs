@@ -1,4 +1,5 @@
-//! The calls: who asks, by when, within the bound; then the operation.
+//! The gRPC methods. Each identifies its caller, applies the deadline and the concurrency limit,
+//! and runs the equivalent DynamoDB operation.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use super::auth::Principal;
-use super::status::{REQUEST_ID, Refusal};
+use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
 use crate::database::Database;
 use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
@@ -43,7 +44,7 @@ struct Shared<D> {
     ids: Ids,
 }
 
-/// A call that was let in.
+/// An authenticated call. Its metrics and trace are recorded when it is dropped.
 struct Call<D> {
     shared: Arc<Shared<D>>,
     id: RequestId,
@@ -51,10 +52,10 @@ struct Call<D> {
     caller: Caller,
     memory: Arc<Reservation>,
     started: Instant,
-    /// What the client gave it.
+    /// The client's `grpc-timeout`.
     timeout: Option<Duration>,
-    /// Name of the exception.
-    refused: OnceLock<&'static str>,
+    /// The name of the exception, if the call failed.
+    error_name: OnceLock<&'static str>,
 }
 
 impl<D: Database> Service<D> {
@@ -89,7 +90,7 @@ impl<D: Database> Service<D> {
             memory,
             started: Instant::now(),
             timeout: timeout(metadata),
-            refused: OnceLock::new(),
+            error_name: OnceLock::new(),
         })
     }
 }
@@ -99,7 +100,7 @@ impl<D> Drop for Call<D> {
         let took = self.started.elapsed();
         self.shared.metrics.served(self.operation, took);
         if trace::is_exported() {
-            let error = self.refused.get().copied();
+            let error = self.error_name.get().copied();
             trace::request(
                 &self.caller.trace,
                 "grpc",
@@ -112,8 +113,8 @@ impl<D> Drop for Call<D> {
 }
 
 impl<D: Database> Call<D> {
-    /// Runs the operation on a body, within the bound on those at a time.
-    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    /// Runs the operation on `body`, subject to the concurrency limit.
+    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let shared = &self.shared;
         let Ok(_permit) = shared.in_flight.try_acquire() else {
             return Err(Error::throttled().into());
@@ -124,7 +125,7 @@ impl<D: Database> Call<D> {
             None => Instant::now() + shared.deadline,
         };
         let (operation, caller) = (self.operation, self.caller.clone());
-        let answer = run(
+        let response = run(
             &shared.database,
             operation,
             caller,
@@ -132,24 +133,24 @@ impl<D: Database> Call<D> {
             &self.memory,
             body,
         );
-        Ok(answer.await?)
+        Ok(response.await?)
     }
 
-    fn refuse(&self, refusal: Refusal) -> Status {
+    fn fail(&self, call_error: CallError) -> Status {
         self.shared
             .metrics
-            .failed(Some(self.operation), refusal.name());
-        let _ = self.refused.set(refusal.name());
+            .failed(Some(self.operation), call_error.name());
+        let _ = self.error_name.set(call_error.name());
         let id = self.id.as_str();
-        tracing::debug!(request = id, error = refusal.name(), "call refused");
+        tracing::debug!(request = id, error = call_error.name(), "call rejected");
         let late = self
             .timeout
             .is_some_and(|timeout| self.started.elapsed() >= timeout);
-        refusal.status(id, late)
+        call_error.status(id, late)
     }
 
-    fn respond<A>(&self, answer: A) -> Response<A> {
-        let mut response = Response::new(answer);
+    fn respond<A>(&self, output: A) -> Response<A> {
+        let mut response = Response::new(output);
         if let Ok(id) = MetadataValue::try_from(self.id.as_str()) {
             response.metadata_mut().insert(REQUEST_ID, id);
         }
@@ -159,49 +160,53 @@ impl<D: Database> Call<D> {
         response
     }
 
-    /// A call with one answer. Its request message must have been dropped.
+    /// Completes a unary call. Its request message must have been dropped.
     async fn unary<A>(
         &self,
-        body: Result<Vec<u8>, Refusal>,
-        reply: impl FnOnce(&[u8]) -> Result<A, Refusal>,
+        body: Result<Vec<u8>, CallError>,
+        reply: impl FnOnce(&[u8]) -> Result<A, CallError>,
     ) -> Result<Response<A>, Status> {
-        let answer = async { reply(&self.run(&body?).await?) }.await;
-        match answer {
-            Ok(answer) => Ok(self.respond(answer)),
-            Err(refusal) => Err(self.refuse(refusal)),
+        let response = async { reply(&self.run(&body?).await?) }.await;
+        match response {
+            Ok(response) => Ok(self.respond(response)),
+            Err(call_error) => Err(self.fail(call_error)),
         }
     }
 }
 
-/// What is left of a scan.
-struct Rest<D> {
+/// The state of a streaming scan between pages.
+struct ScanState<D> {
     call: Call<D>,
     request: ScanRequest,
     /// The client decides how long the request is kept, so its memory is evictable.
     _charge: Charge,
 }
 
-impl<D: Database> Rest<D> {
-    /// Pages until the end or a refusal, each read when the one before is on its way. So a client that takes none holds up no other call.
+impl<D: Database> ScanState<D> {
+    /// Streams pages until the end or an error. A page is read only after the previous one has been
+    /// taken, so a client that stops reading does not block other calls.
     fn pages(self) -> BoxStream<'static, Result<Page, Status>> {
-        let next = |rest: Option<Self>| async move {
-            match rest {
-                Some(rest) => rest.page().await.map(Some),
+        let next = |state: Option<Self>| async move {
+            match state {
+                Some(state) => state.page().await.map(Some),
                 None => Ok(None),
             }
         };
         stream::try_unfold(Some(self), next).boxed()
     }
 
-    /// The next page, and what is left behind it.
+    /// Returns the next page, and the remaining scan unless that page is the last.
     async fn page(mut self) -> Result<(Page, Option<Self>), Status> {
-        // What was read goes out before more is, and a client that has left is missed.
+        // Yield so that the previous page is sent, and a disconnect is noticed, before reading
+        // more.
         tokio::task::yield_now().await;
         let page = async {
             let body = request::scan(&self.request)?;
             reply::page(&self.call.run(&body).await?)
         };
-        let page = page.await.map_err(|refusal| self.call.refuse(refusal))?;
+        let page = page
+            .await
+            .map_err(|call_error| self.call.fail(call_error))?;
         self.call.memory.shrink_to(0);
         let scanned = u32::try_from(page.scanned).unwrap_or(u32::MAX);
         let limit = &mut self.request.limit;
@@ -255,7 +260,9 @@ impl<D: Database> Kv for Service<D> {
         };
         let call = self.begin(operation, &request)?;
         let body = match (sent.reads.is_empty(), writes) {
-            (false, true) => Err(Refusal::invalid("A batch reads or writes, not both")),
+            (false, true) => Err(CallError::invalid(
+                "A batch cannot contain both reads and writes",
+            )),
             (_, true) => request::batch_writes(sent),
             (_, false) => request::batch_reads(sent),
         };
@@ -283,9 +290,9 @@ impl<D: Database> Kv for Service<D> {
         let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
         let mut charge = client.response_charge();
         let charged = charge.try_grow(call.memory.bytes());
-        charged.map_err(|_| call.refuse(Error::throttled().into()))?;
+        charged.map_err(|_| call.fail(Error::throttled().into()))?;
         let request = request.into_inner();
-        let pages = Rest {
+        let pages = ScanState {
             call,
             request,
             _charge: charge,
@@ -315,12 +322,12 @@ impl<D: Database> Kv for Service<D> {
     }
 }
 
-/// The client's own trace (W3C Trace Context).
+/// Returns the client's `traceparent` metadata (W3C Trace Context).
 fn traceparent(metadata: &MetadataMap) -> Option<&str> {
     metadata.get("traceparent")?.to_str().ok()
 }
 
-/// `grpc-timeout`: up to eight digits and a unit (gRPC over HTTP/2).
+/// Parses `grpc-timeout`: up to eight digits and a unit (see "gRPC over HTTP/2").
 fn timeout(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -344,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_read_as_grpc_writes_them() {
+    fn parses_grpc_timeouts() {
         let read = |text: &str| {
             let mut metadata = MetadataMap::new();
             metadata.insert("grpc-timeout", text.parse().expect("ASCII"));

@@ -1,16 +1,16 @@
-//! What a call is refused with: a code, the words of the DynamoDB API, and typed details (AIP-193).
+//! Converts errors to gRPC statuses: a code, DynamoDB's message, and typed details (AIP-193).
 //!
 //! | code | exceptions |
 //! | --- | --- |
 //! | `INVALID_ARGUMENT` | Validation, Serialization, IdempotentParameterMismatch |
-//! | `UNAUTHENTICATED` | those of signatures |
+//! | `UNAUTHENTICATED` | all signature errors |
 //! | `NOT_FOUND` | ResourceNotFound |
 //! | `FAILED_PRECONDITION` | ConditionalCheckFailed, ResourceInUse, ItemCollectionSizeLimitExceeded |
 //! | `ABORTED` | TransactionCanceled, TransactionConflict, TransactionInProgress |
 //! | `RESOURCE_EXHAUSTED` | Throttling: retry |
-//! | `UNAVAILABLE` | ServiceUnavailable: nothing was done, retry |
-//! | `UNKNOWN` | InternalServerError: it may have been done |
-//! | `DEADLINE_EXCEEDED` | the latter two once the client's deadline is over; the reason tells which |
+//! | `UNAVAILABLE` | ServiceUnavailable: the call had no effect; retry |
+//! | `UNKNOWN` | InternalServerError: the call may have taken effect |
+//! | `DEADLINE_EXCEEDED` | either of the last two after the client's deadline; see the reason |
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -28,48 +28,49 @@ use crate::dynamo::{Error, Reason, shortened};
 
 const DOMAIN: &str = "ringkv.dev";
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// What details hold of items: they travel in trailers, as base64, of which clients take 8 or 16 KiB and fail otherwise without saying why.
+/// The maximum total size of the items in a status, in bytes. Details are sent as base64 in the
+/// trailers, and clients fail with an obscure error if those exceed 8 or 16 KiB.
 const ITEMS_BYTES_MAX: usize = 4096;
 /// The longest message of a status, in bytes. It is sent twice in the trailers.
 const MESSAGE_BYTES_MAX: usize = 1536;
-/// Metadata of every answer.
+/// The metadata key of the request ID, which every response has.
 pub(super) const REQUEST_ID: &str = "x-request-id";
 
-/// Why a call is refused.
+/// The error of a failed call.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum CallError {
     Api(Error),
-    /// What comes later, named.
+    /// A feature that is not implemented yet, with the message for the client.
     Unimplemented(&'static str),
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
-        Refusal::Api(error)
+        CallError::Api(error)
     }
 }
 
-impl Refusal {
+impl CallError {
     pub(super) fn invalid(message: impl Into<String>) -> Self {
-        Refusal::Api(Error::validation(message))
+        CallError::Api(Error::validation(message))
     }
 
-    /// Name of the exception, also a label of metrics.
+    /// Returns the name of the exception, which is also used as a metric label.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Refusal::Api(error) => error.name(),
-            Refusal::Unimplemented(_) => "Unimplemented",
+            CallError::Api(error) => error.name(),
+            CallError::Unimplemented(_) => "Unimplemented",
         }
     }
 
-    /// The status; `late`: the deadline of the client is over.
+    /// Converts the error to a status. `late` is whether the client's deadline has passed.
     pub(super) fn status(self, request_id: &str, late: bool) -> Status {
         let reason = self.name();
-        let (code, message, why) = match self {
-            Refusal::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
-            Refusal::Api(error) => {
+        let (code, message, detail) = match self {
+            CallError::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
+            CallError::Api(error) => {
                 let message = shortened(&error.to_string(), MESSAGE_BYTES_MAX).into_owned();
-                (code(&error, late), message, why(error))
+                (code(&error, late), message, error_detail(error))
             }
         };
         let mut details = vec![
@@ -99,7 +100,7 @@ impl Refusal {
             };
             details.push(any("google.rpc.RetryInfo", &retry));
         }
-        details.extend(why);
+        details.extend(detail);
         let whole = pb::Status {
             code: code as i32,
             message: message.clone(),
@@ -113,8 +114,8 @@ impl Refusal {
     }
 }
 
-/// The detail that only some exceptions have.
-fn why(error: Error) -> Option<Any> {
+/// Returns the additional detail of a failed condition or a cancelled transaction.
+fn error_detail(error: Error) -> Option<Any> {
     match error {
         Error::ConditionalCheckFailed { item } => {
             let failed = ConditionFailed {
@@ -157,10 +158,10 @@ fn decoded(encoded: &[u8]) -> Option<Item> {
 fn code(error: &Error, late: bool) -> Code {
     match error {
         Error::Unavailable(_) | Error::Internal(_) if late => Code::DeadlineExceeded,
-        Error::Serialization(_) | Error::SerializationOf(_) | Error::Validation(_) => {
+        Error::Serialization(_) | Error::SerializationDetail(_) | Error::Validation(_) => {
             Code::InvalidArgument
         }
-        Error::UnknownOperation | Error::NotOffered(_) => Code::Unimplemented,
+        Error::UnknownOperation | Error::Unsupported(_) => Code::Unimplemented,
         Error::MissingAuthenticationToken
         | Error::IncompleteSignature(_)
         | Error::InvalidSignature(_)
@@ -177,7 +178,7 @@ fn code(error: &Error, late: bool) -> Code {
         | Error::ResourceInUse(_)
         | Error::ConditionalCheckFailed { .. } => Code::FailedPrecondition,
         Error::TransactionCanceled(_) => Code::Aborted,
-        Error::LimitExceeded(_) | Error::Throttling(_) | Error::Pressed(_) => {
+        Error::LimitExceeded(_) | Error::Throttling(_) | Error::WriteThrottled(_) => {
             Code::ResourceExhausted
         }
         Error::Unavailable(_) => Code::Unavailable,

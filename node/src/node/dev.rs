@@ -1,4 +1,5 @@
-//! Starts a cluster of one: the same code, without peers.
+//! Starts a single-node cluster (`kv-node dev`). It runs the same code as any other node, without
+//! peers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,22 +26,23 @@ use crate::storage::MemoryDir;
 
 const FIRST_TOKEN: u64 = 0;
 
-/// What `kv-node dev` is told.
+/// The options of `kv-node dev`.
 #[derive(Clone, Debug)]
 pub struct DevConfig {
     pub listen: SocketAddr,
-    /// Where the gRPC API listens, if it is wanted.
+    /// The address of the gRPC API. `None` disables it.
     pub grpc: Option<SocketAddr>,
     pub metrics: Option<SocketAddr>,
-    /// `None`: a directory in memory that goes with the process.
+    /// `None` selects a directory in memory, which is lost when the process exits.
     pub data_dir: Option<PathBuf>,
     pub keys: Vec<AccessKey>,
     /// See [`crate::dynamo::Config::cors_origins`].
     pub cors_origins: Vec<String>,
     pub deadline: Duration,
-    /// Pause between two looks for expired items; zero: the default.
+    /// The interval between scans for expired items. Zero selects the default.
     pub ttl_interval: Duration,
-    /// One set of tables for all. Else, without keys, each access key and region has its own.
+    /// Whether all clients share one set of tables. Otherwise, if `keys` is empty, each access key
+    /// and region has its own.
     pub shared: bool,
 }
 
@@ -50,8 +52,8 @@ impl Node {
             Some(_) => None,
             None => Some(MemoryDir::new().map_err(|e| {
                 Failure::new(
-                    ExitStatus::of_io(&e),
-                    format!("no directory in memory: {e}"),
+                    ExitStatus::for_io_error(&e),
+                    format!("cannot create a directory in memory: {e}"),
                 )
             })?),
         };
@@ -83,15 +85,15 @@ impl Node {
         let disk = Disk::open(dir, space, buffer_scale)?;
         let runtime_config = runtime::Config {
             node: NodeId(node),
-            shards: 1,
+            reactors: 1,
             seed: nonce,
             incarnation,
             nonce,
             version,
             seeds: vec![NodeId(node)],
-            replicas_max: crate::machine::Memory::here().replicas_max(),
+            replicas_max: crate::machine::Memory::detect().replicas_max(),
             buffer_scale,
-            expire: config.ttl_interval,
+            ttl_interval: config.ttl_interval,
             index_phases: IndexPhases::default(),
         };
         let prepared = Prepared::new(&runtime_config);
@@ -128,7 +130,7 @@ impl Node {
             let event = Event::Input(Input::Bootstrap(Box::new(state)));
             runtime
                 .mailboxes
-                .to_shard(0, event)
+                .to_reactor(0, event)
                 .map_err(|e| Failure::new(ExitStatus::Internal, e))?;
         }
         let control = Arc::new(NodeControl {
@@ -157,7 +159,7 @@ impl Node {
             },
             keys: keys_of(&config.keys),
             cors_origins: config.cors_origins.clone(),
-            apart: !config.shared,
+            separate_accounts: !config.shared,
             deadline: config.deadline,
         };
         parts.serve().await

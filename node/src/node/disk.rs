@@ -1,7 +1,8 @@
-//! A node's directory, opened under its identity, and what lies in it.
+//! Opens the data directory, checks its identity, and opens the log and the engine in it.
 //!
-//! The id of a cluster of one is a UUID of version 8, those that operators choose are of version 4: so `dev` knows a directory of `run`, whose cluster
-//! it would wait for in vain, or make anew beside the one that there is.
+//! A single-node cluster has a version 8 UUID as its id, while the operator chooses version 4. This
+//! lets `kv-node dev` reject a directory of `kv-node run`. Otherwise it would wait forever for that
+//! cluster, or bootstrap a second one beside it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::machine::Memory;
 use crate::storage::space::file_system_space;
 use crate::storage::{DataDir, EngineLog, LogConfig, RocksStore, SpaceMonitor, buffers};
 
-/// A directory that was opened under an identity, in a new incarnation.
+/// An open data directory whose identity is verified and whose incarnation has been incremented.
 pub(super) struct Opened {
     pub(super) dir: DataDir,
     pub(super) space: SpaceMonitor,
@@ -24,11 +25,12 @@ pub(super) struct Opened {
     pub(super) incarnation: u64,
     pub(super) nonce: u64,
     pub(super) version: u32,
-    /// What the ballast is made for, and the engine is to be opened with: see [`buffers`].
+    /// The scale that the ballast is sized for. The engine must use the same one. See [`buffers`].
     pub(super) buffer_scale: usize,
 }
 
-/// Opens the directory of a node, or without an identity that of a cluster of one.
+/// Opens a data directory. `identity` is the expected cluster id and node id, or `None` for a
+/// single-node cluster.
 pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<Opened, Failure> {
     let mut dir = DataDir::open(path, identity)?;
     if let (Some(found), None) = (dir.identity(), identity)
@@ -38,21 +40,21 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
         return Err(Failure::new(
             ExitStatus::WrongIdentity,
             format!(
-                "{place} belongs to node {node} of cluster {cluster}, which `kv-node run` serves: choose another --data-dir"
+                "{place} belongs to node {node} of cluster {cluster}, which was created by `kv-node run`: choose another --data-dir"
             ),
         ));
     }
-    let buffer_scale = buffers::scale(Memory::here(), file_system_space(dir.path())?);
-    // Before anything is written: on a full disk the ballast makes the room for it.
+    let buffer_scale = buffers::scale(Memory::detect(), file_system_space(dir.path())?);
+    // This comes before any write, because on a full disk it releases the ballast to make space.
     let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
     let (cluster, node) = match (dir.identity(), identity) {
         (Some(found), _) => (found.cluster, found.node),
         (None, Some(expected)) => expected,
-        (None, None) => (new_cluster_of_one(), 1),
+        (None, None) => (new_single_node_cluster_id(), 1),
     };
     dir.claim(cluster, node)?;
-    let grown = dir.next_incarnation()?;
-    let (counter, nonce) = grown.map_or((1, 0), |g| (g.counter, g.nonce));
+    let next = dir.next_incarnation()?;
+    let (counter, nonce) = next.map_or((1, 0), |g| (g.counter, g.nonce));
     Ok(Opened {
         version: dir.version(),
         dir,
@@ -65,14 +67,14 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
     })
 }
 
-fn new_cluster_of_one() -> Uuid {
+fn new_single_node_cluster_id() -> Uuid {
     uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
 }
 
-/// The raft log and the data.
+/// The Raft log and the storage engine.
 type Stores = (Arc<dyn LogStore>, Arc<dyn Store>);
 
-/// The disk of a node, open.
+/// The open storage of a node.
 pub(super) struct Disk {
     pub(super) dir: DataDir,
     pub(super) store: Arc<dyn Store>,
@@ -98,7 +100,7 @@ impl Disk {
 
     fn stores(dir: &DataDir, buffer_scale: usize) -> Result<Stores, Failure> {
         let log = EngineLog::open(dir.log(), &LogConfig::default())?;
-        let config = buffers::engine(Memory::here(), buffer_scale);
+        let config = buffers::engine(Memory::detect(), buffer_scale);
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
         Ok((Arc::new(log), Arc::new(store)))
     }
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_of_one_takes_its_own_directory_and_none_of_a_node_among_others() {
+    fn dev_node_rejects_the_directory_of_a_cluster_node() {
         let own = tempfile::tempdir().unwrap();
         let first = open_dir(own.path().to_owned(), None).unwrap();
         let cluster = first.cluster;
@@ -121,10 +123,13 @@ mod tests {
         let cluster = Uuid::new_v4();
         drop(open_dir(other.path().to_owned(), Some((cluster, 1))).unwrap());
         let before = std::fs::read(other.path().join("identity")).unwrap();
-        let refused = open_dir(other.path().to_owned(), None).err().unwrap();
-        assert_eq!(refused.status, ExitStatus::WrongIdentity, "{refused}");
-        assert!(refused.message.contains(&cluster.to_string()), "{refused}");
+        let rejected = open_dir(other.path().to_owned(), None).err().unwrap();
+        assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
+        assert!(
+            rejected.message.contains(&cluster.to_string()),
+            "{rejected}"
+        );
         let after = std::fs::read(other.path().join("identity")).unwrap();
-        assert_eq!(before, after, "no start is counted there");
+        assert_eq!(before, after, "the incarnation must not change");
     }
 }

@@ -1,11 +1,12 @@
-//! What the threads of a node call when something concerns all of it.
+//! The runtime's callbacks for node-wide events: fatal errors, a full disk and a new cluster
+//! version.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use kv_core::shard::Fatal;
 
-use super::failure::{Failure, die, note_retired, retire};
+use super::failure::{Failure, mark_retired, retire, terminate};
 use crate::runtime::mailbox::Mailboxes;
 use crate::runtime::{self, FatalError};
 use crate::storage::{DataDir, OpenError, SpaceMonitor, WriteMode};
@@ -17,31 +18,34 @@ pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
         let is_old_copy = matches!(error, FatalError::Core(Fatal::DiskRolledBack(_)));
         let failure = Failure::from(error);
         if is_old_copy {
-            // Each start is counted on the disk: after a few more the cluster would take it for the one that it was copied from.
-            note_retired(&dir, &failure);
+            // Each start increments the incarnation on disk. After a few more starts, the cluster
+            // would mistake this old copy for the current disk.
+            mark_retired(&dir, &failure);
         } else {
             retire(&dir, &failure);
         }
-        die(&failure)
+        terminate(&failure)
     })
 }
 
-/// Measures at once: a full disk needs its ballast now, not within a second.
+/// Checks free space immediately. A full disk needs its ballast released now, not at the next
+/// periodic check.
 pub(super) fn on_full(space: &Arc<SpaceMonitor>, mailboxes: &Arc<Mailboxes>) -> runtime::OnFull {
     let (space, mailboxes) = (space.clone(), mailboxes.clone());
     Arc::new(move || match space.check() {
-        Ok(mode) => heed(&mailboxes, mode),
-        Err(error) => tracing::warn!(%error, "free space can't be measured"),
+        Ok(mode) => apply_write_mode(&mailboxes, mode),
+        Err(error) => tracing::warn!(%error, "cannot measure free disk space"),
     })
 }
 
-/// Marks the directory first; only then frames may say so.
+/// Records a new cluster version in the data directory, and only then lets the transport announce
+/// it.
 pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runtime::OnVersion {
     let dir = dir.to_owned();
-    // Shards may learn of it at once.
+    // Several reactors may learn of the version at the same time.
     let marking = parking_lot::Mutex::new(());
     Arc::new(move |version| {
-        let _alone = marking.lock();
+        let _guard = marking.lock();
         DataDir::raise_version(&dir, version).map_err(|error| match error {
             OpenError::Full(_) => FatalError::Full(error.to_string()),
             OpenError::DamagedIdentity(_) | OpenError::LostIdentity(_) => {
@@ -51,7 +55,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
         })?;
         tracing::info!(
             version,
-            "the directory is marked with the cluster's version"
+            "recorded the cluster version in the data directory"
         );
         if let Some(transport) = &transport {
             transport.set_wire_version(version);
@@ -60,7 +64,7 @@ pub(super) fn on_version(dir: &Path, transport: Option<Arc<Transport>>) -> runti
     })
 }
 
-pub(super) fn heed(mailboxes: &Mailboxes, mode: WriteMode) {
-    mailboxes.refuse_writes(mode.rejects_writes());
-    mailboxes.refuse_entries(mode.rejects_entries());
+pub(super) fn apply_write_mode(mailboxes: &Mailboxes, mode: WriteMode) {
+    mailboxes.reject_writes(mode.rejects_writes());
+    mailboxes.reject_entries(mode.rejects_entries());
 }

@@ -1,4 +1,12 @@
-//! A node, put together: the directory, the threads, the front ends; and taken apart again in order.
+//! Assembles a node from its storage, runtime and front ends, and shuts it down gracefully.
+//!
+//! - `cluster` and `dev`: start a cluster node and a single-node cluster.
+//! - `disk`: opens the data directory, the log and the engine.
+//! - `peers`: connects the runtime to the transport and to gossip.
+//! - `serve`: starts the APIs, the probes and the periodic monitor.
+//! - `bounds`: divides open files and memory among clients and peers.
+//! - `hooks`: the runtime's callbacks for node-wide events.
+//! - `failure`: maps fatal errors to exit statuses.
 
 mod bounds;
 mod cluster;
@@ -28,26 +36,27 @@ use crate::runtime::mailbox::Event;
 use crate::storage::{DataDir, MemoryDir};
 use crate::transport::Transport;
 
-/// How long leaders may take to be handed over at a stop.
-const HAND_OVER: Duration = Duration::from_secs(3);
+/// How long a shutdown waits for leader transfers.
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
 ///
-/// Dropped without [`Node::stop`], it leaves threads that close the engine later. A process that returns from `main` meanwhile may abort:
-/// see [`ExitStatus::end_process`](crate::exit::ExitStatus::end_process).
+/// If it is dropped without [`Node::stop`], its threads close the engine later. A process that
+/// returns from `main` in the meantime may abort. See
+/// [`ExitStatus::end_process`](crate::exit::ExitStatus::end_process).
 pub struct Node {
     runtime: Runtime,
     pub control: Arc<NodeControl>,
     transport: Option<Arc<Transport>>,
     probes: Option<tokio::task::JoinHandle<()>>,
-    front: CancellationToken,
-    fronts: Vec<tokio::task::JoinHandle<()>>,
-    space_watch: tokio::task::JoinHandle<()>,
-    /// Where the DynamoDB API listens.
+    frontend_shutdown: CancellationToken,
+    frontend_tasks: Vec<tokio::task::JoinHandle<()>>,
+    monitor_task: tokio::task::JoinHandle<()>,
+    /// The address of the DynamoDB API.
     pub dynamo: SocketAddr,
-    /// Where the gRPC API listens.
+    /// The address of the gRPC API.
     pub kv: Option<SocketAddr>,
-    /// Where metrics and health are served.
+    /// The address of the metrics and health endpoints.
     pub metrics: Option<SocketAddr>,
     drain: Duration,
     is_stopping: Arc<AtomicBool>,
@@ -55,14 +64,15 @@ pub struct Node {
     _memory_dir: Option<MemoryDir>,
 }
 
-/// What a node does is compiled where the future is boxed: here, once, instead of in every program and test that waits for it.
+/// The futures are boxed so that they are compiled once, in this crate, instead of in every binary
+/// and test that awaits them.
 impl Node {
-    /// A cluster of one: the same code, without peers.
+    /// Starts a single-node cluster.
     pub fn dev(config: DevConfig) -> BoxFuture<'static, Result<Node, Failure>> {
         Self::start_dev(config).boxed()
     }
 
-    /// A node of a cluster, with threads for so many processors.
+    /// Starts a cluster node that uses `threads` CPU cores.
     pub fn cluster(
         config: NodeConfig,
         threads: usize,
@@ -73,41 +83,43 @@ impl Node {
         Self::start_cluster(config, threads, replicas_max, deadline, cors_origins).boxed()
     }
 
-    /// Stops in order: leaders go, open requests end, threads end, the engine is flushed.
+    /// Shuts down gracefully: transfers leadership, finishes open requests, stops the threads and
+    /// flushes the engine.
     pub fn stop(self) -> BoxFuture<'static, ()> {
-        self.end().boxed()
+        self.shutdown().boxed()
     }
 
-    /// Lets [`Node::stop`] not serve on first: nobody needs time to find other nodes.
-    pub fn hurry(&mut self) {
+    /// Makes [`Node::stop`] skip the drain period, in which clients move to other nodes.
+    pub fn skip_drain(&mut self) {
         self.drain = Duration::ZERO;
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         let Node {
             runtime,
             transport,
             probes,
-            front,
-            fronts,
-            space_watch,
+            frontend_shutdown,
+            frontend_tasks,
+            monitor_task,
             drain,
             is_stopping,
             ..
         } = self;
-        // From now on not ready, and every answer sends its client elsewhere; whoever comes all the same is served.
+        // From now on the node reports that it is not ready, and every response tells its client to
+        // reconnect. Requests that still arrive are served.
         is_stopping.store(true, Ordering::Relaxed);
-        let until = Instant::now() + HAND_OVER;
-        for shard in 0..runtime.mailboxes.shards() {
+        let until = Instant::now() + LEADER_TRANSFER_TIMEOUT;
+        for reactor in 0..runtime.mailboxes.reactors() {
             let _ = runtime
                 .mailboxes
-                .to_shard(shard, Event::Input(Input::HandOver));
+                .to_reactor(reactor, Event::Input(Input::HandOver));
         }
         if transport.is_some() {
             loop {
                 let relied_on: u64 = runtime
                     .mailboxes
-                    .inspect(|shard| shard.relied_on())
+                    .inspect(|reactor| reactor.relied_on())
                     .await
                     .iter()
                     .sum();
@@ -118,11 +130,11 @@ impl Node {
             }
             tokio::time::sleep(drain).await;
         }
-        front.cancel();
-        for task in fronts {
+        frontend_shutdown.cancel();
+        for task in frontend_tasks {
             let _ = task.await;
         }
-        space_watch.abort();
+        monitor_task.abort();
         if let Some(transport) = transport {
             transport.shutdown().await;
         }
@@ -164,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_made_read_only_fails() {
+    fn read_only_disk_is_a_retryable_io_error() {
         let failure = Failure::from(OpenError::ReadOnly("/data".into()));
         assert_eq!(failure.status, ExitStatus::Io);
         assert!(failure.status.may_restart());
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_whose_disk_opens_corrupt_is_retired() {
+    async fn corruption_at_startup_retires_the_node() {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::dev(config(dir.path())).await.unwrap();
         node.stop().await;
@@ -180,7 +192,7 @@ mod tests {
         logs.retain(|file| file.extension().is_some_and(|end| end == "raftlog"));
         logs.sort();
         let mut bytes = std::fs::read(&logs[0]).unwrap();
-        // Behind the file's header, in what was synced.
+        // Corrupt a byte after the file header, in the part that was synced.
         bytes[100] ^= 0x10;
         std::fs::write(&logs[0], bytes).unwrap();
         let found = failure(dir.path()).await;
@@ -192,6 +204,6 @@ mod tests {
         let retired = format!("is retired: {}", found.message);
         assert!(again.message.ends_with(&retired), "{again}");
         let kept = std::fs::read_to_string(dir.path().join("retired")).unwrap();
-        assert_eq!(kept, found.message, "the first reason stays");
+        assert_eq!(kept, found.message, "the first reason must be kept");
     }
 }

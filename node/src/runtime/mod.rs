@@ -1,14 +1,25 @@
-//! The rim: tasks and threads that feed the shards of kv-core and execute what they say.
+//! The tasks and threads that pass inputs to the reactors of `kv-core` and execute their outputs.
 //!
 //! ```text
-//!   HTTP, gRPC ─► Client ──────────────┐                              ┌─► log thread ─── one append and fsync for all that wait ──┐
-//!   peers ──────► Transport ─► deliver ─┼─► mailbox ─► shard task ─────┼─► engine thread ─ flush, install ─────────────────────────┤
-//!   own shards ────────────────────────┘       ▲      (step, outputs   ├─► transport, other mailboxes, clients                     │
-//!                                              │       in their order) └─► engine: writes, and reads that are quick (reads.rs)     │
-//!                                              └──────────────────────────────── Appended, Flushed, Installed ────────────────────┘
+//!  HTTP, gRPC ─► Client ────────┐                             ┌─► log thread: append, fsync ─────┐
+//!  peers ─► Transport ──────────┼─► mailbox ─► reactor task ──┼─► engine thread: flush, install ─┤
+//!  other reactors ──────────────┘      ▲       (step, then    ├─► transport, mailboxes, clients  │
+//!                                      │       the outputs)   └─► engine: writes, fast reads     │
+//!                                      └───────────────── Appended, Flushed, Installed ──────────┘
 //! ```
-//! Invariants: the outputs of a shard are executed in their order, and what ends later comes back as an input (shard/io.rs). A shard may wait for the
-//! log, the engine and the disk; none of them, and no other shard, ever waits for a shard.
+//!
+//! - `shard_task`: the task that drives one reactor.
+//! - [`mailbox`]: the channels into the reactors.
+//! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
+//! - [`reads`]: engine reads with bounded latency and memory.
+//! - `full`: retries on a full disk.
+//! - [`clock`]: the monotonic clock and the wall clock.
+//!
+//! Invariants:
+//! - A reactor's outputs are executed in order. Work that completes later comes back as an input
+//!   (see `kv_core::shard::io`).
+//! - A reactor may wait for the log, the engine and the disk. None of these, and no other reactor,
+//!   ever waits for a reactor.
 
 pub mod clock;
 mod engine_thread;
@@ -35,38 +46,39 @@ use tokio::sync::watch;
 
 use self::clock::Clock;
 pub use self::full::OnFull;
-use self::full::Patience;
+use self::full::SpaceWaiter;
 use self::mailbox::{Event, Mailboxes};
 use crate::machine::Memory;
 use crate::telemetry::{latency_seconds, trace};
 
-/// Events that may wait for a shard.
+/// The capacity of a reactor's mailbox.
 const MAILBOX_EVENTS: usize = 64 << 10;
-/// Appends that may wait for the log.
+/// The capacity of the queues of the log thread and the engine thread.
 const LOG_JOBS: usize = 1024;
 
-/// All logs in memory get one part in so many of what this process may have.
-const PARTS_OF_MEMORY: u64 = 8;
-/// So much comes to a shard's logs before the engine is flushed. Each shard has all of it flushed, so less would be too often.
-const FLUSH_LOG_LEAST: usize = 4 << 20;
-const FLUSH_LOG_MOST: usize = 32 << 20;
+/// The in-memory Raft logs may use the process's memory divided by this.
+const LOG_MEMORY_DIVISOR: u64 = 8;
+/// The bounds on the log bytes that a reactor accumulates before it flushes the engine. Each
+/// reactor flushes the whole engine, so a lower minimum would flush too often.
+const FLUSH_LOG_BYTES_MIN: usize = 4 << 20;
+const FLUSH_LOG_BYTES_MAX: usize = 32 << 20;
 
-fn flush_log_bytes(memory: u64, shards: u32) -> usize {
-    let logs = usize::try_from(memory / PARTS_OF_MEMORY / u64::from(shards));
+fn flush_log_bytes(memory: u64, reactors: u32) -> usize {
+    let logs = usize::try_from(memory / LOG_MEMORY_DIVISOR / u64::from(reactors));
     let bytes = logs.unwrap_or(usize::MAX) / shard::LOGS_MAX;
-    bytes.clamp(FLUSH_LOG_LEAST, FLUSH_LOG_MOST)
+    bytes.clamp(FLUSH_LOG_BYTES_MIN, FLUSH_LOG_BYTES_MAX)
 }
 
-/// How frames leave the node; without one (a cluster of one) there is nobody to talk to.
+/// Sends frames to other nodes.
 pub trait Network: Send + Sync + 'static {
-    /// Never blocks; what can't be sent is dropped.
+    /// Sends frames without blocking. Frames that cannot be sent are dropped.
     fn send_all(&self, frames: Vec<(NodeId, Lane, Bytes)>);
 
-    /// Where the nodes are.
+    /// Replaces the addresses of the peers.
     fn set_peers(&self, addresses: HashMap<NodeId, String>);
 }
 
-/// A cluster of one has nobody to talk to.
+/// The [`Network`] of a single-node cluster. It discards all frames.
 #[derive(Debug)]
 pub struct NoNetwork;
 
@@ -76,13 +88,14 @@ impl Network for NoNetwork {
     fn set_peers(&self, _: HashMap<NodeId, String>) {}
 }
 
-/// What ends the node: called once, from any thread.
+/// Terminates the node. Called once, from any thread.
 pub type OnFatal = Arc<dyn Fn(FatalError) + Send + Sync>;
 
-/// Marks the disk with a version of the cluster, durably, and has frames say so; called from any thread, again for the same version.
+/// Durably records a cluster version on disk, and then announces it to peers. May be called from
+/// any thread, and repeatedly for the same version.
 pub type OnVersion = Arc<dyn Fn(u32) -> Result<(), FatalError> + Send + Sync>;
 
-/// What the threads call when something concerns the whole node.
+/// Callbacks for events that affect the whole node.
 #[derive(Clone)]
 pub struct Hooks {
     pub fatal: OnFatal,
@@ -90,18 +103,18 @@ pub struct Hooks {
     pub version: OnVersion,
 }
 
-/// Why the node can't go on.
+/// An error after which the node cannot continue.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FatalError {
     #[error(transparent)]
     Core(#[from] Fatal),
-    /// The engine or the log failed: the state of what was being written is unknown.
+    /// The engine or the log failed. The state of the write in progress is unknown.
     #[error("{0}")]
     Storage(String),
-    /// The disk is full, and what recovery needs could not be written either.
+    /// The disk is too full even for the writes that recovery needs.
     #[error("{0}")]
     Full(String),
-    /// Bytes on the disk are not what was written.
+    /// Data on disk differs from what was written.
     #[error("{0}")]
     Corrupt(String),
 }
@@ -118,39 +131,39 @@ impl From<kv_core::store::Error> for FatalError {
     }
 }
 
-/// What a runtime is told.
+/// The configuration of a [`Runtime`].
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
-    pub shards: u32,
+    pub reactors: u32,
     pub seed: u64,
     pub incarnation: u64,
     pub nonce: u64,
-    /// The version that the disk is marked with.
+    /// The cluster version that is recorded on disk.
     pub version: u32,
     pub seeds: Vec<NodeId>,
-    /// As [`shard::Config::replicas_max`].
+    /// See [`shard::Config::replicas_max`].
     pub replicas_max: u32,
-    /// As [`shard::Config::buffer_scale`].
+    /// See [`shard::Config::buffer_scale`].
     pub buffer_scale: usize,
-    /// Pause between two looks for expired items; zero: the default.
-    pub expire: std::time::Duration,
-    /// How long the phases of an index that is added to a table last at least.
+    /// The interval between scans for expired items. Zero selects the default.
+    pub ttl_interval: std::time::Duration,
+    /// The minimum duration of each phase of an index that is added to an existing table.
     pub index_phases: shard::IndexPhases,
 }
 
 impl Config {
-    fn of_shard(
+    fn for_reactor(
         &self,
-        shard: u32,
+        reactor: u32,
         flush_log_bytes: usize,
         territory: Arc<shard::Territory>,
         allowance: Arc<shard::Allowance>,
     ) -> shard::Config {
         shard::Config {
             node: self.node,
-            shard,
-            shards: self.shards,
+            shard: reactor,
+            shards: self.reactors,
             seed: self.seed,
             incarnation: self.incarnation,
             nonce: self.nonce,
@@ -160,7 +173,7 @@ impl Config {
             meta_page_bytes: kv_core::meta::watch::PAGE_BYTES,
             flush_log_bytes,
             buffer_scale: self.buffer_scale,
-            expire_us: self.expire.as_micros() as u64,
+            expire_us: self.ttl_interval.as_micros() as u64,
             tombstone_ms: 0,
             stream_ms: 0,
             fill_bytes: 0,
@@ -175,13 +188,13 @@ impl Config {
     }
 }
 
-/// The running threads of a node.
+/// The running reactors and threads of a node.
 pub struct Runtime {
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
-    shards: Vec<tokio::task::JoinHandle<()>>,
+    reactors: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
-    patience: Patience,
+    space_waiter: SpaceWaiter,
 }
 
 impl std::fmt::Debug for Runtime {
@@ -192,7 +205,8 @@ impl std::fmt::Debug for Runtime {
     }
 }
 
-/// Mailboxes of a runtime that is about to start, so that the transport can deliver into them.
+/// A runtime that has not started yet. Its mailboxes already exist, so the transport can deliver to
+/// them.
 pub struct Prepared {
     mailboxes: Arc<Mailboxes>,
     receivers: Vec<(flume::Receiver<Event>, flume::Receiver<Input>)>,
@@ -202,29 +216,31 @@ pub struct Prepared {
 
 impl Prepared {
     pub fn new(config: &Config) -> Prepared {
-        let (senders, receivers): (Vec<_>, Vec<_>) =
-            (0..config.shards).map(|_| bounded(MAILBOX_EVENTS)).unzip();
-        let (told, hears): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| unbounded()).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..config.reactors)
+            .map(|_| bounded(MAILBOX_EVENTS))
+            .unzip();
+        let (notifications, notification_receivers): (Vec<_>, Vec<_>) =
+            (0..config.reactors).map(|_| unbounded()).unzip();
         let (log_sender, log_receiver) = bounded(LOG_JOBS);
         let (revision, _) = watch::channel(0);
         let mailboxes = Arc::new(Mailboxes {
             node: config.node,
             senders,
-            told,
+            notifications,
             view: ArcSwap::from_pointee(View::default()),
             revision,
             clock: Clock,
-            page_memory: reads::PageMemory::new(Memory::here().ours()),
-            refuse_writes: AtomicBool::new(false),
+            page_memory: reads::PageMemory::new(Memory::detect().usable()),
+            reject_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
             dropped_frames: Default::default(),
             drop_log: Default::default(),
-            refuse_entries: AtomicBool::new(false),
+            reject_entries: AtomicBool::new(false),
         });
         Prepared {
             mailboxes,
-            receivers: receivers.into_iter().zip(hears).collect(),
+            receivers: receivers.into_iter().zip(notification_receivers).collect(),
             log_sender,
             log_receiver,
         }
@@ -234,7 +250,8 @@ impl Prepared {
         self.mailboxes.clone()
     }
 
-    /// Recovers the shards from the disk and starts them, and all threads; within a tokio runtime of the kind with workers.
+    /// Recovers the reactors from disk, and starts them and all threads. Must be called within a
+    /// multi-threaded tokio runtime.
     pub fn start(
         self,
         config: &Config,
@@ -254,27 +271,28 @@ impl Prepared {
             full,
             version,
         } = hooks;
-        let patience = Patience::new(full);
+        let space_waiter = SpaceWaiter::new(full);
         let logs = log.recover().map_err(StartError::Log)?;
         let territory = shard::Territory::recovered(&*store, &logs).map_err(StartError::Recover)?;
         let territory = Arc::new(territory);
         let allowance = Arc::new(shard::Allowance::default());
-        let log_bytes = flush_log_bytes(Memory::here().ours(), config.shards);
+        let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
-        let (mut shards, mut threads) = (Vec::new(), Vec::new());
+        let (mut reactors, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
-        // The first shard may publish another while the last is still being recovered.
+        // Load the view once, because the first reactor may publish a new one while the last is
+        // still recovering.
         let seen = mailboxes.view();
-        for (number, (receiver, told)) in receivers.into_iter().enumerate() {
+        for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
             let (territory, allowance) = (territory.clone(), allowance.clone());
-            let shard_config = config.of_shard(number as u32, log_bytes, territory, allowance);
-            let shard =
-                Shard::start(shard_config, &*store, &logs, now).map_err(StartError::Recover)?;
-            let task = shard_task::ShardTask {
-                shard,
+            let reactor_config = config.for_reactor(number as u32, log_bytes, territory, allowance);
+            let reactor =
+                Shard::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;
+            let task = shard_task::ReactorTask {
+                reactor,
                 number: number as u32,
                 receiver,
-                told,
+                notifications,
                 seen: seen.clone(),
                 mailboxes: mailboxes.clone(),
                 store: store.clone(),
@@ -283,33 +301,48 @@ impl Prepared {
                 network: network.clone(),
                 fatal: fatal.clone(),
                 version: version.clone(),
-                patience: patience.clone(),
-                waiting: HashMap::new(),
+                space_waiter: space_waiter.clone(),
+                responders: HashMap::new(),
                 snapshots: HashMap::new(),
                 next_token: 0,
                 reads: Default::default(),
             };
-            shards.push(tokio::spawn(task.run()));
+            reactors.push(tokio::spawn(task.run()));
         }
         let (purge, purges) = bounded(1);
-        let (boxes, purged, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
+        let (thread_mailboxes, purge_log, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
         threads.push(spawn("log purge".into(), move || {
-            log_thread::purge(&*purged, &purges, &boxes, &stop)
+            log_thread::purge(&*purge_log, &purges, &thread_mailboxes, &stop)
         })?);
-        let (boxes, stop, waits) = (mailboxes.clone(), fatal.clone(), patience.clone());
+        let (thread_mailboxes, stop, waiter) =
+            (mailboxes.clone(), fatal.clone(), space_waiter.clone());
         threads.push(spawn("log".into(), move || {
-            log_thread::run(&*log, &log_receiver, &purge, &boxes, &waits, &stop)
+            log_thread::run(
+                &*log,
+                &log_receiver,
+                &purge,
+                &thread_mailboxes,
+                &waiter,
+                &stop,
+            )
         })?);
-        let (boxes, engine, waits) = (mailboxes.clone(), store.clone(), patience.clone());
+        let (thread_mailboxes, engine, waiter) =
+            (mailboxes.clone(), store.clone(), space_waiter.clone());
         threads.push(spawn("engine".into(), move || {
-            engine_thread::run(&*engine, &engine_receiver, &boxes, &waits, &fatal)
+            engine_thread::run(
+                &*engine,
+                &engine_receiver,
+                &thread_mailboxes,
+                &waiter,
+                &fatal,
+            )
         })?);
         Ok(Runtime {
             mailboxes,
             store,
-            shards,
+            reactors,
             threads,
-            patience,
+            space_waiter,
         })
     }
 }
@@ -321,27 +354,28 @@ fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle
         .map_err(StartError::Thread)
 }
 
-/// Why a runtime can't start.
+/// An error from starting a runtime.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the log can't be read: {0}")]
+    #[error("cannot read the Raft log: {0}")]
     Log(#[source] kv_core::store::Error),
-    #[error("the node's state can't be recovered: {0}")]
+    #[error("cannot recover the node's state: {0}")]
     Recover(#[source] shard::RecoverError),
-    #[error("the system gives no thread: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
 }
 
 impl Runtime {
-    /// Ends all threads once they have done what they were told before, and makes the engine durable so that the next start is quick.
+    /// Stops all reactors and threads after their queued work, and flushes the engine so that the
+    /// next start is fast.
     pub async fn stop(self) {
-        self.patience.end();
+        self.space_waiter.stop_waiting();
         for sender in &self.mailboxes.senders {
-            // A shard that can't be told any more has ended already.
+            // This fails only if the reactor has already stopped.
             let _ = sender.send_async(Event::Stop).await;
         }
-        for shard in self.shards {
-            let _ = shard.await;
+        for reactor in self.reactors {
+            let _ = reactor.await;
         }
         let (threads, store) = (self.threads, self.store);
         let flushed = tokio::task::spawn_blocking(move || {
@@ -351,26 +385,27 @@ impl Runtime {
             store.flush()
         });
         if let Ok(Err(error)) = flushed.await {
-            tracing::warn!(%error, "the engine could not be flushed at the end; the next start replays more of the log");
+            tracing::warn!(%error, "cannot flush the engine at shutdown; the next start will replay more of the log");
         }
     }
 }
 
-/// Hands a frame to the shards that it is for; a shard with a full mailbox loses it, as a network would.
+/// Delivers a frame to the reactors that it addresses. If a mailbox is full, the frame is dropped,
+/// as on a lossy network.
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
-    let shards = mailboxes.senders.len() as u32;
+    let reactors = mailboxes.senders.len() as u32;
     if from != mailboxes.node {
         trace::hop(from, &frame);
     }
-    let receivers = match wire::receivers(&frame, shards) {
+    let receivers = match wire::receivers(&frame, reactors) {
         Ok(receivers) => receivers,
         Err(error) => {
-            tracing::warn!(%error, node = from.0, "a frame can't be read");
+            tracing::warn!(%error, node = from.0, "cannot decode a frame");
             return;
         }
     };
-    for shard in receivers {
-        let sender = &mailboxes.senders[shard as usize];
+    for reactor in receivers {
+        let sender = &mailboxes.senders[reactor as usize];
         let event = Event::Input(Input::Frame(from, frame.clone()));
         if let Err(flume::TrySendError::Full(_)) = sender.try_send(event) {
             mailboxes.dropped_frames.inc();

@@ -1,10 +1,11 @@
-//! Reads of the engine for those who have others waiting: a shard, which sends heartbeats, and a worker that carries frames and requests.
+//! Engine reads for threads that must stay responsive: reactors, which send heartbeats, and tokio
+//! workers, which handle frames and requests.
 //!
-//! ```text
-//!   in memory ──────────────────────────────► read at once
-//!   not, and this thread has read little ───► read at once: what the system has cached takes no longer than to wake another thread
-//!   not, and it has waited for disks lately ► NotCached: a thread of its own reads it, beside others
-//! ```
+//! - Data in memory is read inline.
+//! - Other data is also read inline while the thread has spent little time on reads. A read from
+//!   the page cache takes no longer than waking another thread.
+//! - Once the thread has used its time budget, the read fails with `NotCached`. The caller repeats
+//!   it on a blocking thread, concurrently with other reads.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -20,45 +21,48 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
-/// Of so long a time a thread reads at most that much, and what one read more takes: far less than it takes to miss a leader.
-const SPAN: Duration = Duration::from_millis(100);
-const READING_MAX: Duration = Duration::from_millis(50);
+/// In each window, a thread spends at most the budget plus one read on inline reads. That is far
+/// below the election timeout.
+const BUDGET_WINDOW: Duration = Duration::from_millis(100);
+const READ_BUDGET: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// Since when this thread counts, and how long it has read since then.
-    static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    /// The start of this thread's current window, and the time that it has spent reading since.
+    static READ_TIME: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
 }
 
-/// The engine, for a thread that must not wait for its disk for long: then it answers
-/// [`NotCached`](kv_core::store::Error::NotCached).
-pub struct Prompt<'s> {
+/// A reader for threads that must not block on the disk for long. It returns
+/// [`NotCached`](kv_core::store::Error::NotCached) once the thread has used its time budget.
+pub struct InlineReader<'s> {
     all: &'s dyn Reader,
     cached: &'s dyn Reader,
 }
 
-impl<'s> Prompt<'s> {
-    pub fn of(store: &'s dyn Store) -> Prompt<'s> {
-        Prompt {
+impl<'s> InlineReader<'s> {
+    pub fn new(store: &'s dyn Store) -> InlineReader<'s> {
+        InlineReader {
             all: store,
             cached: store.cached(),
         }
     }
 }
 
-impl Reader for Prompt<'_> {
+impl Reader for InlineReader<'_> {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
         let now = Instant::now();
-        let counted = READING.get().filter(|(since, _)| now < *since + SPAN);
-        let (since, reading) = counted.unwrap_or((now, Duration::ZERO));
-        if reading >= READING_MAX {
+        let window = READ_TIME
+            .get()
+            .filter(|(since, _)| now < *since + BUDGET_WINDOW);
+        let (since, spent) = window.unwrap_or((now, Duration::ZERO));
+        if spent >= READ_BUDGET {
             return self.cached.get(keyspace, key);
         }
         let found = self.all.get(keyspace, key);
-        READING.set(Some((since, reading + now.elapsed())));
+        READ_TIME.set(Some((since, spent + now.elapsed())));
         found
     }
 
-    /// Only from memory: it may look at many blocks.
+    /// Scans only cached data, because a scan may touch many blocks.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.cached.scan(range, reverse, visit)
     }
@@ -145,9 +149,9 @@ impl Reader for PageReader<'_> {
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.store.scan(range, reverse, &mut |key, row| {
             self.before_decoding(row);
-            let goes_on = visit(key, row);
+            let should_continue = visit(key, row);
             self.decoding.set(None);
-            goes_on
+            should_continue
         })
     }
 }
@@ -163,8 +167,9 @@ pub fn bytes_of(result: &ReadResult) -> usize {
     }
 }
 
-/// What a shard wants to know of the engine; `raw`: a row's record as it is.
-pub fn answer(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
+/// Executes a read for a reactor. If `raw` is set, a `Get` returns the stored record without
+/// decoding it.
+pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
     Ok(match operation {
         Operation::Get(get) if raw => ReadResult::Record(reader.get(Keyspace::Data, &get.row)?),
         Operation::Get(get) => ReadResult::Answer(Answer::Got(read::get(reader, get)?)),
@@ -180,7 +185,7 @@ pub fn answer(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<R
         }
         Operation::Rows(rows) => ReadResult::Answer(Answer::Rows(read::rows(reader, rows)?)),
         Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
-            ReadResult::Failed("a write is not read".into())
+            ReadResult::Failed("the operation is a write, not a read".into())
         }
     })
 }
@@ -191,23 +196,23 @@ mod tests {
 
     use super::*;
 
-    /// Takes so long for each read.
-    struct Disk(Duration);
+    /// A reader whose point reads each take the given time.
+    struct SlowDisk(Duration);
 
-    impl Reader for Disk {
+    impl Reader for SlowDisk {
         fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
             std::thread::sleep(self.0);
             Ok(None)
         }
 
         fn scan(&self, _: &KeyRange, _: bool, _: &mut Visitor<'_>) -> Result<()> {
-            panic!("nobody knows how long that takes")
+            panic!("scans must not reach the disk")
         }
     }
 
-    struct Nothing;
+    struct EmptyCache;
 
-    impl Reader for Nothing {
+    impl Reader for EmptyCache {
         fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
             Err(Error::NotCached)
         }
@@ -218,27 +223,27 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_others_wait_for_waits_little_for_disks() {
-        let disk = Disk(READING_MAX);
-        let prompt = Prompt {
+    fn inline_reads_stop_when_the_budget_is_used() {
+        let disk = SlowDisk(READ_BUDGET);
+        let inline = InlineReader {
             all: &disk,
-            cached: &Nothing,
+            cached: &EmptyCache,
         };
-        let read = || prompt.get(Keyspace::Data, b"k");
+        let read = || inline.get(Keyspace::Data, b"k");
         assert!(read().is_ok());
-        let (since, reading) = READING.get().unwrap();
-        assert!(reading >= READING_MAX);
-        // As if no time passed from now on.
-        READING.set(Some((since + SPAN * 1000, reading)));
+        let (since, spent) = READ_TIME.get().unwrap();
+        assert!(spent >= READ_BUDGET);
+        // Move the window far into the future, so that it cannot expire during the test.
+        READ_TIME.set(Some((since + BUDGET_WINDOW * 1000, spent)));
         assert!(matches!(read(), Err(Error::NotCached)));
-        READING.set(Some((since - SPAN, reading)));
-        assert!(read().is_ok(), "it has time again");
+        READ_TIME.set(Some((since - BUDGET_WINDOW, spent)));
+        assert!(read().is_ok(), "a new window resets the budget");
         let range = KeyRange {
             keyspace: Keyspace::Data,
             start: Bytes::new(),
             end: Bytes::new(),
         };
-        let scanned = prompt.scan(&range, false, &mut |_, _| true);
+        let scanned = inline.scan(&range, false, &mut |_, _| true);
         assert!(matches!(scanned, Err(Error::NotCached)));
     }
 }

@@ -1,7 +1,11 @@
-//! A shard's task: collects what has happened, steps the core, executes its outputs in their order.
+//! The task that drives one reactor. It collects events, steps the core, and executes the outputs
+//! in order.
 //!
-//! It runs on the workers that carry requests and frames, so neither has to wake another thread. Invariant: before it waits for the disk, or for a
-//! thread that does, it gives its worker's other tasks away (`block_in_place`); reads have a bound instead (`reads.rs`).
+//! It runs on the tokio workers that also handle requests and frames, so neither has to wake
+//! another thread.
+//!
+//! Invariant: the task uses `block_in_place` whenever it waits for the disk, or for a thread that
+//! does. Reads have a time budget instead (see `reads.rs`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -23,37 +27,38 @@ use tokio::sync::oneshot;
 use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::full::Patience;
+use super::full::SpaceWaiter;
 use super::mailbox::{Event, Mailboxes, TransactResult};
-use super::reads::{self, Prompt};
+use super::reads::{self, InlineReader};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
 
-/// Events that one step takes at most.
-const EVENTS_A_STEP: usize = 1024;
-/// Steps before other tasks have their turn. A write takes two: its row is read in between.
-const STEPS_A_TURN: usize = 3;
-/// After reads have returned this many bytes, further reads wait for the next step. A step evaluates
-/// what was read, so this limits both its memory and its duration.
-const READ_BYTES_A_STEP: usize = 1 << 20;
+/// The maximum number of events in one step.
+const EVENTS_PER_STEP: usize = 1024;
+/// The maximum number of steps before the task yields. A write takes two, because its row is read
+/// in between.
+const STEPS_PER_YIELD: usize = 3;
+/// After reads have returned this many bytes, further reads wait for the next step. A step
+/// evaluates what was read, so this limits both its memory and its duration.
+const READ_BYTES_PER_STEP: usize = 1 << 20;
 /// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
-const PAGE_WAIT: Duration = Duration::from_secs(1);
-/// Processor time is measured over so long at least, µs.
-const MEASURE_US: u64 = 1_000_000;
-/// Rows that a partition is sampled by when it is too large.
-const CUTS: usize = 15;
-/// The runtime's timers are no finer.
-const ALARM_GRAIN: Duration = Duration::from_millis(1);
-/// The longest sleep.
+const PAGE_MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The minimum interval over which CPU usage is measured.
+const CPU_INTERVAL_US: u64 = 1_000_000;
+/// The number of rows to sample from a partition that is too large.
+const SPLIT_SAMPLES: usize = 15;
+/// The resolution of tokio's timers.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+/// The maximum time for which the task sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
-/// Whoever waits for an answer of the core.
-pub enum Waiting {
+/// The channel on which a caller waits for the core's response.
+pub enum Responder {
     Request(oneshot::Sender<Result<Answer, Error>>),
     Meta(oneshot::Sender<Result<Outcome, MetaError>>),
     Transaction(oneshot::Sender<TransactResult>),
 }
 
-/// A snapshot of the engine that is being sent: what is left of it.
+/// An engine snapshot that is being sent, with a cursor into its ranges.
 pub struct OpenSnapshot {
     snapshot: Box<dyn Snapshot>,
     ranges: Vec<KeyRange>,
@@ -61,13 +66,13 @@ pub struct OpenSnapshot {
     from: Bytes,
 }
 
-pub struct ShardTask {
-    pub shard: Shard,
+pub struct ReactorTask {
+    pub reactor: Shard,
     pub number: u32,
     pub receiver: Receiver<Event>,
-    /// What it must hear, also with a full mailbox.
-    pub told: Receiver<Input>,
-    /// The last picture of the metadata that the shard was given.
+    /// Inputs that must be delivered even if the mailbox is full.
+    pub notifications: Receiver<Input>,
+    /// The last metadata view that the reactor has seen.
     pub seen: Arc<View>,
     pub mailboxes: Arc<Mailboxes>,
     pub store: Arc<dyn Store>,
@@ -76,8 +81,8 @@ pub struct ShardTask {
     pub network: Arc<dyn Network>,
     pub fatal: OnFatal,
     pub version: OnVersion,
-    pub patience: Patience,
-    pub waiting: HashMap<u64, Waiting>,
+    pub space_waiter: SpaceWaiter,
+    pub responders: HashMap<u64, Responder>,
     pub snapshots: HashMap<u64, OpenSnapshot>,
     pub next_token: u64,
     /// Reads that the core has asked for and that have not begun.
@@ -92,25 +97,26 @@ pub struct Read {
     raw: bool,
 }
 
-/// Processor time of this process so far, µs.
-fn processor_us() -> u64 {
+/// Returns the CPU time that this process has used, in microseconds.
+fn cpu_time_us() -> u64 {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
 }
 
-impl ShardTask {
+impl ReactorTask {
     pub async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut last_tick = self.mailboxes.clock.now().mono_us;
-        let (mut measured_at, mut measured) = (last_tick, processor_us());
-        // What the start itself wants done comes out with the first step, which replays the log.
+        let (mut measured_at, mut measured) = (last_tick, cpu_time_us());
+        // The first step replays the log and produces the outputs of the startup.
         let mut more = block_in_place(|| self.step(&mut inputs));
-        let mut alarm = pin!(sleep(Duration::ZERO));
+        let mut timer = pin!(sleep(Duration::ZERO));
         loop {
-            if !more && !self.wait(alarm.as_mut(), &mut inputs).await {
+            if !more && !self.wait(timer.as_mut(), &mut inputs).await {
                 return;
             }
-            // Whoever else is ready brings theirs first: all of it shares a step, its frames and its sync.
+            // Let other ready tasks submit their events first, so that all of them share one step,
+            // its frames and its fsync.
             yield_now().await;
             if !self.collect(&mut inputs) {
                 return;
@@ -120,57 +126,59 @@ impl ShardTask {
                 last_tick = now;
                 inputs.push(Input::Tick);
                 self.cancel_abandoned(&mut inputs);
-                if now >= measured_at + MEASURE_US {
-                    let (past, spent) = (now - measured_at, processor_us());
-                    let rate = spent.saturating_sub(measured) * 1_000_000 / past;
+                if now >= measured_at + CPU_INTERVAL_US {
+                    let (elapsed, spent) = (now - measured_at, cpu_time_us());
+                    let rate = spent.saturating_sub(measured) * 1_000_000 / elapsed;
                     inputs.push(Input::Processor(rate));
                     (measured_at, measured) = (now, spent);
                 }
             }
-            more = (0..STEPS_A_TURN).all(|_| self.step(&mut inputs));
+            more = (0..STEPS_PER_YIELD).all(|_| self.step(&mut inputs));
         }
     }
 
-    /// Sleeps until something happens or time is up; false at the end.
-    async fn wait(&mut self, mut alarm: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
-        if !self.told.is_empty() {
+    /// Sleeps until an event arrives or the timer fires. Returns `false` if the reactor must stop.
+    async fn wait(&mut self, mut timer: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
+        if !self.notifications.is_empty() {
             return true;
         }
         let now = self.mailboxes.clock.now().mono_us;
         let sleep =
-            Duration::from_micros(self.shard.next_time().saturating_sub(now)).min(SLEEP_MAX);
-        // One that rings too early costs a step, to set it anew after each step costs more.
+            Duration::from_micros(self.reactor.next_time().saturating_sub(now)).min(SLEEP_MAX);
+        // A timer that fires early costs one step, which is cheaper than resetting it after every
+        // step.
         let at = Instant::now() + sleep;
-        if alarm.is_elapsed() || at + ALARM_GRAIN < alarm.deadline() {
-            alarm.as_mut().reset(at);
+        if timer.is_elapsed() || at + TIMER_RESOLUTION < timer.deadline() {
+            timer.as_mut().reset(at);
         }
         let event = tokio::select! {
             biased;
             event = self.receiver.recv_async() => event,
-            () = alarm => return true,
+            () = timer => return true,
         };
-        event.is_ok_and(|event| self.take(event, inputs))
+        event.is_ok_and(|event| self.handle_event(event, inputs))
     }
 
     fn collect(&mut self, inputs: &mut Vec<Input>) -> bool {
-        inputs.extend(self.told.try_iter().take(EVENTS_A_STEP));
-        let mut goes_on = true;
-        while goes_on && inputs.len() < EVENTS_A_STEP {
+        inputs.extend(self.notifications.try_iter().take(EVENTS_PER_STEP));
+        let mut should_continue = true;
+        while should_continue && inputs.len() < EVENTS_PER_STEP {
             match self.receiver.try_recv() {
-                Ok(event) => goes_on = self.take(event, inputs),
+                Ok(event) => should_continue = self.handle_event(event, inputs),
                 Err(_) => break,
             }
         }
-        // Whoever sent one of these may have gone by it.
+        // The senders of these inputs may have used a newer view, so the reactor must see that view
+        // first.
         let view = self.mailboxes.view.load();
         if !Arc::ptr_eq(&view, &self.seen) {
             self.seen = Arc::clone(&view);
             inputs.insert(0, Input::View(self.seen.clone()));
         }
-        goes_on
+        should_continue
     }
 
-    fn take(&mut self, event: Event, inputs: &mut Vec<Input>) -> bool {
+    fn handle_event(&mut self, event: Event, inputs: &mut Vec<Input>) -> bool {
         match event {
             Event::Input(input) => inputs.push(input),
             Event::Request {
@@ -179,7 +187,7 @@ impl ShardTask {
                 deadline_us,
                 reply,
             } => {
-                let token = self.token(Waiting::Request(reply));
+                let token = self.register(Responder::Request(reply));
                 inputs.push(Input::Request(Request {
                     token,
                     caller,
@@ -192,7 +200,7 @@ impl ShardTask {
                 deadline_us,
                 reply,
             } => {
-                let token = self.token(Waiting::Meta(reply));
+                let token = self.register(Responder::Meta(reply));
                 inputs.push(Input::Meta {
                     token,
                     change,
@@ -200,14 +208,14 @@ impl ShardTask {
                 });
             }
             Event::Transact(transact, reply) => {
-                let token = self.token(Waiting::Transaction(reply));
+                let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::Transact(Transact { token, ..transact }));
             }
             Event::TransactRead(read, reply) => {
-                let token = self.token(Waiting::Transaction(reply));
+                let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::TransactRead(TransactRead { token, ..read }));
             }
-            Event::Inspect(look) => look(&self.shard),
+            Event::Inspect(inspect) => inspect(&self.reactor),
             Event::Wake => {}
             Event::Stop => return false,
         }
@@ -216,8 +224,8 @@ impl ShardTask {
 
     /// Tells the core to stop retrying the requests whose clients have left.
     fn cancel_abandoned(&mut self, inputs: &mut Vec<Input>) {
-        let abandoned = self.waiting.extract_if(
-            |_, waiting| matches!(waiting, Waiting::Request(reply) if reply.is_closed()),
+        let abandoned = self.responders.extract_if(
+            |_, responder| matches!(responder, Responder::Request(reply) if reply.is_closed()),
         );
         let tokens: BTreeSet<u64> = abandoned.map(|(token, _)| token).collect();
         if !tokens.is_empty() {
@@ -225,22 +233,24 @@ impl ShardTask {
         }
     }
 
-    fn token(&mut self, waiting: Waiting) -> u64 {
+    fn register(&mut self, responder: Responder) -> u64 {
         self.next_token += 1;
-        self.waiting.insert(self.next_token, waiting);
+        self.responders.insert(self.next_token, responder);
         self.next_token
     }
 
-    /// One step and its outputs; returns whether there are inputs from it already.
+    /// Runs one step and executes its outputs. Returns whether they have already produced new
+    /// inputs.
     fn step(&mut self, inputs: &mut Vec<Input>) -> bool {
         let outputs = self
-            .shard
+            .reactor
             .step(inputs.drain(..), self.mailboxes.clock.now());
         self.execute_all(outputs, inputs);
         !inputs.is_empty()
     }
 
-    /// In their order, but that frames for other nodes leave together: each link is woken once. They don't wait for the disk.
+    /// Executes outputs in order, except that frames for other nodes are batched so that each link
+    /// is woken once. The batch is sent before any output that may block on the disk.
     pub(super) fn execute_all(&mut self, outputs: Vec<Output>, inputs: &mut Vec<Input>) {
         let mut frames = Vec::new();
         for output in outputs {
@@ -249,7 +259,7 @@ impl ShardTask {
                     frames.push((to, lane, frame));
                 }
                 output => {
-                    if may_wait(&output) && !frames.is_empty() {
+                    if may_block(&output) && !frames.is_empty() {
                         self.network.send_all(std::mem::take(&mut frames));
                     }
                     self.execute(output, inputs);
@@ -265,7 +275,7 @@ impl ShardTask {
     /// Begins waiting reads. If some are left, `inputs` is not empty, so another step follows.
     fn begin_reads(&mut self, inputs: &mut Vec<Input>) {
         let mut bytes = 0;
-        while bytes < READ_BYTES_A_STEP
+        while bytes < READ_BYTES_PER_STEP
             && let Some(read) = self.reads.pop_front()
         {
             bytes += self.read(read.id, read.group, read.operation, read.raw, inputs);
@@ -274,17 +284,17 @@ impl ShardTask {
 
     fn execute(&mut self, output: Output, inputs: &mut Vec<Input>) {
         match output {
-            // For another shard of this node.
+            // The frame is for another reactor on this node.
             Output::Send { to, frame, .. } => deliver(&self.mailboxes, to, frame),
             Output::Append {
                 number,
                 writes,
                 sync,
             } => {
-                hand(
+                submit(
                     &self.log,
                     log_thread::Job {
-                        shard: self.number,
+                        reactor: self.number,
                         number,
                         writes,
                         sync,
@@ -292,11 +302,12 @@ impl ShardTask {
                 );
             }
             Output::Write(batch) => {
-                // Committed: it must be applied before anything else is, so the shard waits with it.
+                // The batch is committed and must be applied before anything else, so the reactor
+                // waits if necessary.
                 match self.store.write_at_once(&batch) {
                     Ok(true) => {}
                     Ok(false) | Err(store::Error::Full(_)) => {
-                        self.check("an apply", || self.store.write(&batch));
+                        self.write_blocking("an apply", || self.store.write(&batch));
                     }
                     Err(error) => (self.fatal)(error.into()),
                 }
@@ -313,24 +324,24 @@ impl ShardTask {
                 raw,
             }),
             Output::Reply { token, result } => {
-                if let Some(Waiting::Request(reply)) = self.waiting.remove(&token) {
-                    // A client that has gone needs no answer.
+                if let Some(Responder::Request(reply)) = self.responders.remove(&token) {
+                    // The client may have disconnected.
                     let _ = reply.send(result);
                 }
             }
             Output::MetaReply { token, result } => {
-                if let Some(Waiting::Meta(reply)) = self.waiting.remove(&token) {
+                if let Some(Responder::Meta(reply)) = self.responders.remove(&token) {
                     let _ = reply.send(result);
                 }
             }
             Output::Transacted { token, result } => {
-                if let Some(Waiting::Transaction(reply)) = self.waiting.remove(&token) {
+                if let Some(Responder::Transaction(reply)) = self.responders.remove(&token) {
                     let _ = reply.send(result);
                 }
             }
             Output::Flush(number) => {
-                let shard = self.number;
-                hand(&self.engine, engine_thread::Job::Flush { shard, number });
+                let reactor = self.number;
+                submit(&self.engine, engine_thread::Job::Flush { reactor, number });
             }
             Output::Install {
                 group,
@@ -338,10 +349,10 @@ impl ShardTask {
                 clear,
                 batch,
             } => {
-                hand(
+                submit(
                     &self.engine,
                     engine_thread::Job::Install {
-                        shard: self.number,
+                        reactor: self.number,
                         group,
                         stage,
                         clear,
@@ -350,9 +361,12 @@ impl ShardTask {
                 );
             }
             Output::Stage { stage, pairs } => {
-                self.check("a snapshot's piece", || self.store.stage(stage, &pairs));
+                self.write_blocking("a snapshot chunk", || self.store.stage(stage, &pairs));
             }
-            Output::Unstage(stage) => self.check("an unstage", || self.store.unstage(stage)),
+            Output::Unstage(stage) => self
+                .write_blocking("the removal of a staged snapshot", || {
+                    self.store.unstage(stage)
+                }),
             Output::OpenSnapshot { transfer, ranges } => match self.store.snapshot() {
                 Ok(snapshot) => {
                     let from = ranges.first().map(|r| r.start.clone()).unwrap_or_default();
@@ -373,7 +387,8 @@ impl ShardTask {
                 max_bytes,
             } => block_in_place(|| self.read_snapshot(transfer, max_bytes, inputs)),
             Output::CloseSnapshot(transfer) => drop(self.snapshots.remove(&transfer)),
-            // Waits for the disk: what comes behind may be of that version. It happens once a version.
+            // This blocks on the disk, because later outputs may use the new version. It happens
+            // once per version.
             Output::Mark(version) => {
                 if let Err(error) = block_in_place(|| (self.version)(version)) {
                     (self.fatal)(error);
@@ -387,9 +402,9 @@ impl ShardTask {
                 cut_above,
             } => self.measure(group, range, log, cut_above),
             Output::Birth(birth) => {
-                let shards = self.mailboxes.senders.len() as u32;
-                let shard = kv_core::wire::shard_of(birth.state.group(), shards);
-                self.mailboxes.tell(shard, Input::Birth(birth));
+                let reactors = self.mailboxes.senders.len() as u32;
+                let reactor = kv_core::wire::shard_of(birth.state.group(), reactors);
+                self.mailboxes.notify(reactor, Input::Birth(birth));
             }
             Output::Fatal(fatal) => (self.fatal)(match fatal {
                 Fatal::Inconsistent(why) => FatalError::Corrupt(why),
@@ -398,14 +413,14 @@ impl ShardTask {
         }
     }
 
-    fn check(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
-        if let Err(error) = block_in_place(|| self.patience.until_there_is_space(what, attempt)) {
+    fn write_blocking(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
+        if let Err(error) = block_in_place(|| self.space_waiter.retry_until_space(what, attempt)) {
             (self.fatal)(error.into());
         }
     }
 
-    /// What is quick is read at once, the rest by a thread of its own. Returns the bytes that were
-    /// read at once.
+    /// Executes a fast read inline, and any other read on a blocking thread. Returns the bytes that
+    /// were read inline.
     pub(super) fn read(
         &self,
         id: u64,
@@ -414,65 +429,68 @@ impl ShardTask {
         raw: bool,
         inputs: &mut Vec<Input>,
     ) -> usize {
-        // Pages are long, and one that reads from memory keeps others waiting too.
+        // A page takes long enough to delay other work, even if it is read from memory.
         let is_long = matches!(operation, Operation::Page(_));
         let found = match is_long {
             true => Err(store::Error::NotCached),
-            false => reads::answer(&Prompt::of(&*self.store), &operation, raw),
+            false => reads::execute(&InlineReader::new(&*self.store), &operation, raw),
         };
         let fatal = self.fatal.clone();
         if !matches!(found, Err(store::Error::NotCached)) {
-            let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
             let bytes = reads::bytes_of(&result);
             inputs.push(Input::Read { id, group, result });
             return bytes;
         }
-        let (store, mailboxes, shard) = (self.store.clone(), self.mailboxes.clone(), self.number);
-        // The feeder reads all of a partition, once; a snapshot keeps that from taking the place of what requests read.
-        let is_once = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
+        let (store, mailboxes, reactor) = (self.store.clone(), self.mailboxes.clone(), self.number);
+        // The changefeed worker reads a whole partition once. Reading through a snapshot keeps that
+        // from evicting the cached data of requests.
+        let is_full_scan = matches!(&operation, Operation::Rows(rows) if rows.of() == RowsOf::Data);
         let page = match &operation {
             Operation::Page(page) => Some(page.clone()),
             _ => None,
         };
         let run = move || {
-            let answer = |reader: &dyn Reader| reads::answer(reader, &operation, raw);
+            let execute_read = |reader: &dyn Reader| reads::execute(reader, &operation, raw);
             let found = match &operation {
-                Operation::Page(page) => answer(&mailboxes.page_memory.reader(&*store, page)),
-                _ if is_once => store.snapshot().and_then(|snapshot| answer(&*snapshot)),
-                _ => answer(&*store),
+                Operation::Page(page) => execute_read(&mailboxes.page_memory.reader(&*store, page)),
+                _ if is_full_scan => store
+                    .snapshot()
+                    .and_then(|snapshot| execute_read(&*snapshot)),
+                _ => execute_read(&*store),
             };
-            let result = found.unwrap_or_else(|error| unreadable(error, &fatal));
-            mailboxes.tell(shard, Input::Read { id, group, result });
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
+            mailboxes.notify(reactor, Input::Read { id, group, result });
         };
         let Some(page) = page else {
-            aside(run);
+            run_blocking(run);
             return 0;
         };
         let mailboxes = self.mailboxes.clone();
         tokio::spawn(async move {
-            let deadline = std::time::Instant::now() + PAGE_WAIT;
+            let deadline = std::time::Instant::now() + PAGE_MEMORY_TIMEOUT;
             match mailboxes.page_memory.reserve(&page, deadline).await {
-                Some(permit) => aside(move || {
+                Some(permit) => run_blocking(move || {
                     run();
                     drop(permit);
                 }),
                 None => {
                     let result = ReadResult::Failed("too many pages are being read".into());
-                    mailboxes.tell(shard, Input::Read { id, group, result });
+                    mailboxes.notify(reactor, Input::Read { id, group, result });
                 }
             }
         });
         0
     }
 
-    /// On a thread of its own: it may look at many files.
+    /// Measures a partition on a blocking thread, because it may touch many files.
     fn measure(&self, group: GroupId, range: KeyRange, log: Option<KeyRange>, cut_above: u64) {
         let (store, mailboxes) = (self.store.clone(), self.mailboxes.clone());
         let fatal = self.fatal.clone();
         let run = move || {
             let measured = store.approximate_bytes(&range).and_then(|bytes| {
                 let cuts = match bytes > cut_above {
-                    true => store.split_sample(&range, CUTS)?,
+                    true => store.split_sample(&range, SPLIT_SAMPLES)?,
                     false => Vec::new(),
                 };
                 let log_bytes = log.map_or(Ok(0), |log| store.approximate_bytes(&log))?;
@@ -484,12 +502,12 @@ impl ShardTask {
                 })
             });
             match measured {
-                // One that is lost is measured again.
+                // If the result is dropped, the partition is measured again.
                 Ok(measured) => drop(mailboxes.to_group(group, Event::Input(measured))),
                 Err(error) => (fatal)(error.into()),
             }
         };
-        aside(run);
+        run_blocking(run);
     }
 
     fn read_snapshot(&mut self, transfer: u64, max_bytes: usize, inputs: &mut Vec<Input>) {
@@ -518,7 +536,7 @@ impl ShardTask {
                 return (self.fatal)(error.into());
             }
             if full {
-                // Go on right behind the last key.
+                // Resume immediately after the last key.
                 let mut next = pairs
                     .last()
                     .map(|(_, key, _)| key.to_vec())
@@ -554,21 +572,23 @@ impl ShardTask {
         self.network.set_peers(addresses);
         self.seen = view.clone();
         self.mailboxes.view.store(view.clone());
-        // The other shards look there for themselves.
-        (0..self.mailboxes.shards()).for_each(|shard| self.mailboxes.wake(shard));
+        // The other reactors load the new view when they wake.
+        (0..self.mailboxes.reactors()).for_each(|reactor| self.mailboxes.wake(reactor));
         self.mailboxes.revision.send_replace(view.revision());
     }
 }
 
-/// Gives a job to the thread of the log or of the engine. These end only after the shards, unless they failed: then the process ends.
-fn hand<Job>(thread: &Sender<Job>, job: Job) {
+/// Submits a job to the log thread or the engine thread, and blocks if its queue is full. These
+/// threads outlive the reactors unless they fail, which terminates the process.
+fn submit<Job>(thread: &Sender<Job>, job: Job) {
     if let Err(TrySendError::Full(job)) = thread.try_send(job) {
         let _ = block_in_place(|| thread.send(job));
     }
 }
 
-/// Whether the shard may have to wait for the disk, or for another that does. Writes mostly go to memory, and there are too many of them.
-fn may_wait(output: &Output) -> bool {
+/// Returns whether the output may block on the disk, directly or through another thread. Writes are
+/// excluded, because they are frequent and usually go to memory.
+fn may_block(output: &Output) -> bool {
     matches!(
         output,
         Output::Append { .. }
@@ -579,16 +599,17 @@ fn may_wait(output: &Output) -> bool {
     )
 }
 
-/// Does what takes long on a thread of its own, where there is a runtime that has some.
-fn aside(run: impl FnOnce() + Send + 'static) {
+/// Runs `run` on tokio's blocking pool, or inline if there is no tokio runtime.
+fn run_blocking(run: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(run)),
         Err(_) => run(),
     }
 }
 
-/// A disk that can't be read, or not as it was written: nothing on it may be trusted any more, so the node ends (DESIGN §7).
-fn unreadable(error: store::Error, fatal: &OnFatal) -> ReadResult {
+/// Handles a failed or corrupt read. Nothing on the disk can be trusted after that, so the node
+/// terminates.
+fn fail_read(error: store::Error, fatal: &OnFatal) -> ReadResult {
     let message = error.to_string();
     fatal(error.into());
     ReadResult::Failed(message)

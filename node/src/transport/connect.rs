@@ -1,4 +1,4 @@
-//! Dialling a peer: name, TCP, TLS, and whether it is who we meant.
+//! Dials a peer: resolves its name, connects over TCP and TLS, and verifies its identity.
 
 use std::io;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use tokio_rustls::client::TlsStream;
 
 use super::tls::{IdentityError, identity_of};
 
-/// Why a peer can't be reached.
+/// An error from dialing a peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
-    #[error("can't resolve {address}")]
+    #[error("cannot resolve {address}")]
     Resolve { address: String, source: io::Error },
-    #[error("{address} resolves to nothing")]
+    #[error("{address} resolves to no IP address")]
     NoAddress { address: String },
-    #[error("can't connect to {address}")]
+    #[error("cannot connect to {address}")]
     Connect { address: String, source: io::Error },
     #[error("TLS with {address} failed")]
     Tls { address: String, source: io::Error },
-    #[error("the certificate of {address} names nobody")]
+    #[error("the certificate of {address} has no valid identity")]
     Identity {
         address: String,
         source: IdentityError,
     },
-    #[error("{address} is {found}, but {expected} was meant")]
+    #[error("{address} is {found}, but {expected} was expected")]
     OtherIdentity {
         address: String,
         found: Identity,
@@ -36,7 +36,7 @@ pub(super) enum DialError {
     },
 }
 
-/// Connects to `address` (`host:port`), resolved anew each time, and makes sure that `expected` answers.
+/// Resolves `address` (`host:port`), connects to it, and verifies that the peer is `expected`.
 pub(super) async fn dial(
     address: &str,
     config: Arc<ClientConfig>,

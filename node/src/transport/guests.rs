@@ -1,7 +1,8 @@
-//! Connections that this node has accepted and that are open, with the certificates that let them in.
+//! Tracks the open inbound connections and their client certificates.
 //!
-//! Invariant: once a CA is dropped, no connection stays open that only that CA vouched for. TLS looks at a certificate
-//! once, when a connection begins; so who is in is looked at again when the trust changes.
+//! Invariant: after a CA is removed, no connection stays open that was trusted only through that
+//! CA. TLS verifies a certificate only during the handshake, so open connections are verified again
+//! when the trusted CAs change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,84 +12,85 @@ use std::task::{Context, Waker};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
-/// Bounded by the connections that are accepted at a time.
+/// The open inbound connections. The connection limit bounds their number.
 #[derive(Debug, Default)]
-pub(super) struct Guests {
-    inside: Mutex<HashMap<u64, Arc<Guest>>>,
+pub(super) struct Connections {
+    open: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Guest {
+struct Connection {
     chain: Vec<CertificateDer<'static>>,
-    is_out: AtomicBool,
+    is_revoked: AtomicBool,
     reader: Mutex<Option<Waker>>,
 }
 
-/// One connection's place among the guests, given up when dropped.
+/// The registration of one connection. Dropping it unregisters the connection.
 #[derive(Debug)]
-pub(super) struct Pass {
+pub(super) struct Registration {
     number: u64,
-    guest: Arc<Guest>,
-    guests: Arc<Guests>,
+    connection: Arc<Connection>,
+    connections: Arc<Connections>,
 }
 
-impl Guests {
-    /// Notes a connection that was let in by these certificates, the leaf first.
-    pub(super) fn admit(self: &Arc<Self>, chain: Vec<CertificateDer<'static>>) -> Pass {
+impl Connections {
+    /// Registers a connection with its certificate chain, leaf first.
+    pub(super) fn admit(self: &Arc<Self>, chain: Vec<CertificateDer<'static>>) -> Registration {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let guest = Arc::new(Guest {
+        let connection = Arc::new(Connection {
             chain,
-            is_out: AtomicBool::new(false),
+            is_revoked: AtomicBool::new(false),
             reader: Mutex::new(None),
         });
-        self.inside.lock().insert(number, guest.clone());
-        Pass {
+        self.open.lock().insert(number, connection.clone());
+        Registration {
             number,
-            guest,
-            guests: self.clone(),
+            connection,
+            connections: self.clone(),
         }
     }
 
-    /// Ends all connections whose certificates are not accepted any more; answers how many.
+    /// Closes the connections whose certificates are no longer accepted, and returns their number.
     pub(super) fn recheck(&self, accepts: impl Fn(&[CertificateDer<'static>]) -> bool) -> usize {
-        let inside: Vec<_> = self.inside.lock().values().cloned().collect();
-        let refused = inside.iter().filter(|guest| !accepts(&guest.chain));
-        refused.map(|guest| guest.show_out()).count()
+        let open: Vec<_> = self.open.lock().values().cloned().collect();
+        let rejected = open.iter().filter(|connection| !accepts(&connection.chain));
+        rejected.map(|connection| connection.revoke()).count()
     }
 }
 
-impl Guest {
-    fn show_out(&self) {
-        self.is_out.store(true, Ordering::Release);
+impl Connection {
+    fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Release);
         if let Some(reader) = self.reader.lock().take() {
             reader.wake();
         }
     }
 }
 
-impl Pass {
+impl Registration {
     pub(super) fn chain(&self) -> &[CertificateDer<'static>] {
-        &self.guest.chain
+        &self.connection.chain
     }
 
-    /// Whether the connection is to end. If not, the reader is woken once it is.
-    pub(super) fn is_over(&self, context: &Context<'_>) -> bool {
-        if self.guest.is_out.load(Ordering::Acquire) {
+    /// Returns whether the connection must close. If not, the reading task is woken once it must.
+    pub(super) fn must_close(&self, context: &Context<'_>) -> bool {
+        if self.connection.is_revoked.load(Ordering::Acquire) {
             return true;
         }
-        let mut reader = self.guest.reader.lock();
+        let mut reader = self.connection.reader.lock();
         match &mut *reader {
             Some(reader) => reader.clone_from(context.waker()),
             reader => *reader = Some(context.waker().clone()),
         }
-        // Under the lock that `show_out` takes after it has set the flag: one of the two sees the other.
-        self.guest.is_out.load(Ordering::Acquire)
+        // `revoke` sets the flag before it takes this lock, so either it sees the waker or this
+        // load sees the flag.
+        self.connection.is_revoked.load(Ordering::Acquire)
     }
 }
 
-impl Drop for Pass {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.guests.inside.lock().remove(&self.number);
+        self.connections.open.lock().remove(&self.number);
     }
 }

@@ -1,4 +1,4 @@
-//! Accepting connections: TCP and TLS with the certificates that are in force at that moment.
+//! Accepts TCP connections and performs the TLS handshake with the current certificates.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,20 +20,21 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
 use super::Shared;
-use super::guests::Pass;
+use super::guests::Registration;
 use super::tls::{IdentityError, identity_of};
 
-/// A client that hasn't finished its handshake by then is dropped.
+/// A client that has not finished its handshake by this time is disconnected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most handshakes at a time. Anyone can begin one and make it buffer 64 KiB, so a new one
-/// replaces the oldest.
+/// The maximum number of concurrent handshakes. Anyone can begin one and make it buffer 64 KiB, so
+/// a new one replaces the oldest.
 const HANDSHAKES_MAX: usize = 128;
-/// After an `accept` that failed, as for want of file descriptors.
+/// The delay after a failed `accept`, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections whose handshake is done and that the server hasn't picked up.
+/// The maximum number of established connections that wait for the server to pick them up.
 const READY_MAX: usize = 16;
 
-/// Who is at the other end of a connection, by its verified certificate; in each request's extensions.
+/// The remote end of a connection, identified by its verified certificate. It is stored in the
+/// extensions of each request.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub identity: Result<Arc<Identity>, IdentityError>,
@@ -44,11 +45,11 @@ pub struct Caller {
 pub(super) struct Accepted {
     stream: TlsStream<TcpStream>,
     caller: Caller,
-    pass: Pass,
+    registration: Registration,
     _slot: OwnedSemaphorePermit,
 }
 
-/// Accepts until the transport stops; at most `limit` connections at a time.
+/// Accepts connections until the transport stops. At most `limit` are open at a time.
 pub(super) fn accept(
     listener: TcpListener,
     shared: Arc<Shared>,
@@ -66,7 +67,7 @@ pub(super) fn accept(
             let (tcp, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "can't accept a peer's connection");
+                    tracing::warn!(%error, "cannot accept a peer's connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -94,11 +95,11 @@ async fn handshake(
     ready: mpsc::Sender<io::Result<Accepted>>,
 ) {
     let config = shared.tls.current().server.clone();
-    let greet = async {
+    let tls_handshake = async {
         tcp.set_nodelay(true)?;
         TlsAcceptor::from(config).accept(tcp).await
     };
-    match timeout(HANDSHAKE_TIMEOUT, greet).await {
+    match timeout(HANDSHAKE_TIMEOUT, tls_handshake).await {
         Ok(Ok(stream)) => {
             let Ok(slot) = slots.try_acquire_owned() else {
                 return tracing::warn!(%address, "too many connections; one was dropped");
@@ -109,17 +110,17 @@ async fn handshake(
                 address,
             };
             let chain = chain.iter().map(|one| one.clone().into_owned());
-            let pass = shared.guests.admit(chain.collect());
-            // A CA that was dropped during the handshake: from here on `recheck` would see it.
-            if !shared.tls.current().accepts(pass.chain()) {
+            let registration = shared.connections.admit(chain.collect());
+            // A CA may have been removed during the handshake. `recheck` covers any later removal.
+            if !shared.tls.current().accepts(registration.chain()) {
                 return;
             }
-            // Fails only once the server is gone.
+            // This fails only if the server has stopped.
             let _ = ready
                 .send(Ok(Accepted {
                     stream,
                     caller,
-                    pass,
+                    registration,
                     _slot: slot,
                 }))
                 .await;
@@ -143,7 +144,7 @@ impl AsyncRead for Accepted {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.pass.is_over(context) {
+        if self.registration.must_close(context) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)

@@ -1,4 +1,5 @@
-//! What the transport counts. Counters a lane are resolved once, so that counting costs one atomic addition.
+//! The transport's metrics. Per-lane counters are resolved once, so that counting costs one atomic
+//! addition.
 
 use std::fmt::{self, Write};
 
@@ -23,20 +24,20 @@ struct DropLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RefusalLabel {
+struct RejectionLabel {
     reason: Reason,
 }
 
 /// Why a message was dropped before it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {
-    /// The lane's queue is at its bound.
+    /// The lane's queue is full.
     Full,
-    /// The peer can't be reached, or the link ended with messages waiting.
+    /// The peer is unreachable, or the link ended while messages were queued.
     Unreachable,
-    /// No address is known.
+    /// The peer's address is unknown.
     NoAddress,
-    /// Above the largest message.
+    /// The message exceeds the maximum size.
     TooLarge,
 }
 
@@ -69,7 +70,7 @@ impl EncodeLabelValue for Reason {
     }
 }
 
-/// Cheap to clone; all clones count together.
+/// The transport's metrics. Clones are cheap and share their values.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     sent_messages: Family<LaneLabel, Counter>,
@@ -78,8 +79,8 @@ pub struct Metrics {
     received_messages: Family<LaneLabel, Counter>,
     received_bytes: Family<LaneLabel, Counter>,
     dropped: Family<DropLabel, Counter>,
-    refused: Family<RefusalLabel, Counter>,
-    refused_by_peers: Family<RefusalLabel, Counter>,
+    rejected: Family<RejectionLabel, Counter>,
+    rejected_by_peers: Family<RejectionLabel, Counter>,
     pub(super) links: Gauge,
     pub(super) sessions: Gauge,
     pub(super) connect_failures: Counter,
@@ -98,7 +99,7 @@ pub(super) struct LaneMetrics {
 }
 
 impl Metrics {
-    /// Names all of it in the node's registry.
+    /// Registers all metrics with the prefix `peer`.
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("peer");
         registry.register(
@@ -108,7 +109,7 @@ impl Metrics {
         );
         registry.register(
             "sent_frames",
-            "Frames written to peers; messages a frame is how well they batch",
+            "Frames written to peers; messages per frame shows how well they are batched",
             self.sent_frames.clone(),
         );
         registry.register_with_unit(
@@ -135,13 +136,13 @@ impl Metrics {
         );
         registry.register(
             "refusals",
-            "Streams of peers that this node refused",
-            self.refused.clone(),
+            "Streams from peers that this node rejected",
+            self.rejected.clone(),
         );
         registry.register(
             "refused_by_peers",
-            "Streams of this node that peers refused",
-            self.refused_by_peers.clone(),
+            "Streams from this node that peers rejected",
+            self.rejected_by_peers.clone(),
         );
         registry.register(
             "links",
@@ -150,7 +151,7 @@ impl Metrics {
         );
         registry.register(
             "sessions",
-            "Streams of peers that are open for receiving",
+            "Open inbound streams from peers",
             self.sessions.clone(),
         );
         registry.register(
@@ -170,19 +171,21 @@ impl Metrics {
         );
     }
 
-    /// Messages dropped so far on a lane for a reason.
+    /// Returns the number of messages that were dropped on `lane` for `reason`.
     pub fn dropped(&self, lane: Lane, reason: DropReason) -> u64 {
         self.dropped
             .get_or_create(&DropLabel { lane, reason })
             .get()
     }
 
-    /// Streams refused so far for a reason.
-    pub fn refused(&self, reason: Reason) -> u64 {
-        self.refused.get_or_create(&RefusalLabel { reason }).get()
+    /// Returns the number of streams that this node rejected for `reason`.
+    pub fn rejected(&self, reason: Reason) -> u64 {
+        self.rejected
+            .get_or_create(&RejectionLabel { reason })
+            .get()
     }
 
-    /// Messages sent so far on a lane.
+    /// Returns the number of messages that were sent on `lane`.
     pub fn sent(&self, lane: Lane) -> u64 {
         self.sent_messages.get_or_create(&LaneLabel { lane }).get()
     }
@@ -193,13 +196,15 @@ impl Metrics {
             .inc();
     }
 
-    pub(super) fn count_refusal(&self, reason: Reason) {
-        self.refused.get_or_create(&RefusalLabel { reason }).inc();
+    pub(super) fn count_rejection(&self, reason: Reason) {
+        self.rejected
+            .get_or_create(&RejectionLabel { reason })
+            .inc();
     }
 
-    pub(super) fn count_refused_by_peer(&self, reason: Reason) {
-        self.refused_by_peers
-            .get_or_create(&RefusalLabel { reason })
+    pub(super) fn count_rejected_by_peer(&self, reason: Reason) {
+        self.rejected_by_peers
+            .get_or_create(&RejectionLabel { reason })
             .inc();
     }
 

@@ -1,9 +1,10 @@
-//! The rules of `promtool check metrics` and of Prometheus' "Metric and label naming", over an OpenMetrics text.
+//! Checks OpenMetrics text against the rules of `promtool check metrics` and of the Prometheus
+//! guide "Metric and label naming".
 
 use std::collections::BTreeMap;
 
 /// Units that are not base units, and their abbreviations.
-const NOT_BASE: [&str; 20] = [
+const NON_BASE_UNITS: [&str; 20] = [
     "milliseconds",
     "microseconds",
     "nanoseconds",
@@ -26,7 +27,7 @@ const NOT_BASE: [&str; 20] = [
     "permille",
 ];
 
-/// What is wrong, a sentence each.
+/// Returns one message per violation.
 pub fn lint(text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let mut types = BTreeMap::new();
@@ -34,7 +35,7 @@ pub fn lint(text: &str) -> Vec<String> {
     for line in text.lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
             if types.insert(name.to_owned(), kind.to_owned()).is_some() {
-                problems.push(format!("{name} is there twice"));
+                problems.push(format!("{name} is declared twice"));
             }
         } else if let Some((name, help)) =
             line.strip_prefix("# HELP ").and_then(|l| l.split_once(' '))
@@ -74,11 +75,12 @@ fn name_problems(name: &str, kind: &str) -> Vec<String> {
     {
         problems.push(format!("{name} is not snake case"));
     }
-    if let Some(unit) = name.split('_').find(|part| NOT_BASE.contains(part)) {
-        problems.push(format!("{name}: {unit} is no base unit"));
+    if let Some(unit) = name.split('_').find(|part| NON_BASE_UNITS.contains(part)) {
+        problems.push(format!("{name}: {unit} is not a base unit"));
     }
     for suffix in ["_total", "_count", "_sum", "_bucket", "_info"] {
-        // The encoder adds `_total` to samples; in the family's name it would be there twice.
+        // The encoder appends `_total` to samples, so it would be doubled if the family name had
+        // it.
         if name.ends_with(suffix) {
             problems.push(format!("{name} must not end in {suffix}"));
         }
@@ -95,7 +97,7 @@ fn name_problems(name: &str, kind: &str) -> Vec<String> {
     problems
 }
 
-/// A sample belongs to a family, and a counter's ends in `_total`.
+/// Checks that a sample belongs to a family, and that a counter's name ends in `_total`.
 fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<String>) {
     let name = line.split(['{', ' ']).next().unwrap_or_default();
     let family = |suffix: &str| {
@@ -117,7 +119,7 @@ fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<Strin
         }
     };
     if !known {
-        problems.push(format!("{name} has no TYPE that fits it"));
+        problems.push(format!("{name} has no matching TYPE"));
     }
     let labels = line
         .split_once('{')
@@ -138,15 +140,15 @@ fn sample(line: &str, types: &BTreeMap<String, String>, problems: &mut Vec<Strin
 }
 
 #[test]
-fn mistakes_are_found() {
+fn detects_violations() {
     let found = |text: &str| lint(text).join("\n");
     let head =
         "# HELP ringkv_a_ms Something long enough.\n# TYPE ringkv_a_ms gauge\nringkv_a_ms 1\n";
-    assert!(found(head).contains("ms is no base unit"));
+    assert!(found(head).contains("ms is not a base unit"));
     let counter = "# HELP ringkv_a Something long enough.\n# TYPE ringkv_a counter\nringkv_a 1\n";
     assert!(found(counter).contains("does not end in _total"));
-    let nobody = "ringkv_stray 1\n";
-    assert!(found(nobody).contains("no TYPE"));
+    let untyped = "ringkv_stray 1\n";
+    assert!(found(untyped).contains("no matching TYPE"));
     let unit = "# HELP ringkv_a Something long enough.\n# TYPE ringkv_a gauge\n# UNIT ringkv_a seconds\nringkv_a 1\n";
     assert!(found(unit).contains("does not end in its unit"));
     let twice = "# TYPE ringkv_a gauge\n# TYPE ringkv_a gauge\n";

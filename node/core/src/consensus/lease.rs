@@ -1,11 +1,14 @@
-//! A leader's lease: the time in which no other leader can have been elected (Raft thesis §6.4.1, with the sender's clock).
+//! The leader lease: a period in which no other leader can be elected (Raft thesis §6.4.1, using
+//! the sender's clock).
 //!
-//! Each heartbeat or append carries the leader's monotonic clock at sending; a follower that took it echoes the greatest one in
-//! what it answers. A voter whose echo is `s` started its election timer after `s`, so until `s + LEASE_US` it grants no vote. With
-//! such promises of a majority (of both majorities in a joint configuration) the leader may serve reads alone.
+//! Each heartbeat and append carries the leader's monotonic clock at the time of sending. A
+//! follower echoes the greatest value that it has received in its responses. A voter that echoes
+//! `s` reset its election timer after `s`, so it grants no vote before `s + LEASE_US`. With this
+//! promise from a majority (both majorities in a joint configuration), the leader may serve reads
+//! locally.
 //!
-//! From the first `MsgTimeoutNow` of a term on there is no lease until the term ends, since it lets its receiver campaign past
-//! everyone's promise, however late it arrives (raft-rs #234).
+//! After the first `MsgTimeoutNow` of a term, there is no lease for the rest of the term. That
+//! message lets its receiver campaign despite all promises, however late it arrives (raft-rs #234).
 
 use std::collections::BTreeMap;
 
@@ -16,16 +19,16 @@ use crate::ids::ReplicaId;
 use crate::mutants::{Mutant, active};
 use crate::time::LEASE_US;
 
-/// Promises of the voters in one term of leadership.
+/// The voters' promises to a leader in one term.
 #[derive(Debug, Default)]
 pub struct Lease {
     term: u64,
     echoes: BTreeMap<ReplicaId, u64>,
-    void: bool,
+    revoked: bool,
 }
 
 impl Lease {
-    /// Begins a term without any promise.
+    /// Starts a term without any promises.
     pub fn begin(&mut self, term: u64) {
         *self = Lease {
             term,
@@ -33,15 +36,15 @@ impl Lease {
         };
     }
 
-    /// Gives the lease up for the rest of the term.
-    pub fn void(&mut self) {
-        self.void = true;
+    /// Revokes the lease for the rest of the term.
+    pub fn revoke(&mut self) {
+        self.revoked = true;
     }
 
-    /// A transfer ended without a new leader.
+    /// Called when a leader transfer ends without a new leader. The lease stays revoked.
     pub fn transfer_aborted(&mut self) {
         if active(Mutant::LeaseAfterAbortedTransfer) {
-            self.void = false;
+            self.revoked = false;
         }
     }
 
@@ -52,26 +55,27 @@ impl Lease {
         }
     }
 
-    /// Until when the lease holds, on this node's monotonic clock; 0: there is none. A lone voter's never ends.
+    /// Returns the end of the lease in this node's monotonic µs, or 0 if there is no lease. The
+    /// lease of a sole voter never ends.
     pub fn until(&self, me: ReplicaId, voters: &ConfState) -> u64 {
-        if self.void {
+        if self.revoked {
             return 0;
         }
-        let incoming = self.majority(me, &voters.voters);
+        let incoming = self.majority_until(me, &voters.voters);
         if voters.voters_outgoing.is_empty() {
             incoming
         } else {
-            incoming.min(self.majority(me, &voters.voters_outgoing))
+            incoming.min(self.majority_until(me, &voters.voters_outgoing))
         }
     }
 
-    fn majority(&self, me: ReplicaId, voters: &[u64]) -> u64 {
+    fn majority_until(&self, me: ReplicaId, voters: &[u64]) -> u64 {
         let bound = |voter: u64| match self.echoes.get(&ReplicaId(voter)) {
             _ if voter == me.0 => u64::MAX,
             Some(sent_at) => sent_at + LEASE_US,
             None => 0,
         };
-        // Asked with every step of a group: the few voters that there are need no allocation.
+        // This runs on every step of a group, so avoid allocating for the usual few voters.
         let mut bounds: SmallVec<[u64; 8]> = voters.iter().copied().map(bound).collect();
         bounds.sort_unstable_by(|a, b| b.cmp(a));
         bounds.get(bounds.len() / 2).copied().unwrap_or(0)
@@ -91,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_the_majority_of_both_configurations() {
+    fn requires_both_majorities_of_a_joint_configuration() {
         let me = ReplicaId(1);
         let mut lease = Lease::default();
         lease.begin(4);
@@ -105,9 +109,9 @@ mod tests {
         assert_eq!(
             lease.until(me, &voters(&[1, 2, 3], &[])),
             100 + LEASE_US,
-            "an echo of another term counts for nothing"
+            "an echo from another term is ignored"
         );
-        lease.void();
+        lease.revoke();
         assert_eq!(lease.until(me, &voters(&[1], &[])), 0);
         lease.begin(5);
         assert_eq!(lease.until(me, &voters(&[1], &[])), u64::MAX);

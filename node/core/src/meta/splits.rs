@@ -1,7 +1,9 @@
-//! Splits in the metadata: intents, and the records that follow when a group's own log has split it.
+//! Splits in the metadata: records a pending split, and updates the records once the group's own
+//! log has applied it.
 //!
-//! Invariant: of one epoch of a group there is at most one intent, and its range version grows by nothing else. So whoever says that the
-//! group, or the child that the intent names, is at the next range version says that this very split was applied.
+//! Invariant: a group has at most one pending split per epoch, and only a split increases its range
+//! version. A report of the next range version, from the group or from the planned child, therefore
+//! proves that exactly this split was applied.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +12,18 @@ use kv_model::encoding::key::RowKey;
 use kv_ring::{Token, partition_position};
 
 use super::records::{Group, Member, Record, Split, TableState};
-use super::state::{Edit, MetaState, Result, refuse};
+use super::state::{Edit, MetaState, Result, reject};
 use super::topology::is_ahead;
 use super::wire::{BeginSplit, GroupReport, MetaRefusal};
 use crate::ids::{GroupId, ReplicaId};
 
-/// Partitions of one table or index.
+/// The maximum number of partitions of one table or index.
 const PARTITIONS_MAX: usize = 100_000;
-/// Bytes of a row before its partition key: table and token.
+/// The length of the table id and token that precede the partition key in a row key, in bytes.
 const TOKEN_END: usize = 24;
 
 impl Group {
-    /// The split that is wanted, unless the group has moved on since.
+    /// Returns the pending split, unless the group's epoch has changed since it was planned.
     pub fn valid_split(&self) -> Option<&Split> {
         self.split.as_ref().filter(|split| {
             (split.range_version, split.member_version) == (self.range_version, self.member_version)
@@ -30,8 +32,9 @@ impl Group {
 }
 
 impl BeginSplit {
-    /// Gives the part that is made a position, unless whoever asks has chosen one. It is one of its own: parts of one item collection, whose
-    /// rows have the same token, would lie on the same nodes for ever.
+    /// Assigns the child a placement token, unless the requester chose one. The token is derived
+    /// from the whole split key. All rows of an item collection have the same token, so using that
+    /// would keep the parts of a collection on the same nodes forever.
     pub fn placed(mut self) -> BeginSplit {
         if self.position.is_empty() {
             let position = Token::of(&self.at);
@@ -41,7 +44,8 @@ impl BeginSplit {
     }
 }
 
-/// The first row of the item collection that a row belongs to; the row itself if it is no whole one, and so lies between collections.
+/// Returns the first row of the item collection that contains `row`. An incomplete row key lies
+/// between collections and is returned unchanged.
 pub fn collection_start(row: &[u8]) -> &[u8] {
     match RowKey::parse(row) {
         Ok(key) => &row[..TOKEN_END + key.partition_key.len()],
@@ -50,23 +54,25 @@ pub fn collection_start(row: &[u8]) -> &[u8] {
 }
 
 impl MetaState {
-    /// The group that is to be split into itself and this one.
+    /// Returns the group whose pending split creates `child`.
     fn parent_of(&self, child: u64) -> Option<&Group> {
         let is_parent = |g: &&Group| g.split.as_ref().is_some_and(|split| split.child == child);
         self.groups.values().find(is_parent)
     }
 
-    /// The group that has a replica, or is to have it by a move or a split.
+    /// Returns the group that has this replica, or will have it after a pending move or split.
     pub fn group_with(&self, replica: ReplicaId) -> Option<GroupId> {
-        let names = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
+        let contains_replica = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
         self.groups.values().find_map(|group| match &group.split {
-            _ if names(&group.members) || names(&group.target) => Some(group.group()),
-            Some(split) if names(&split.members) => Some(GroupId(split.child)),
+            _ if contains_replica(&group.members) || contains_replica(&group.target) => {
+                Some(group.group())
+            }
+            Some(split) if contains_replica(&split.members) => Some(GroupId(split.child)),
             _ => None,
         })
     }
 
-    /// Whether a group's own word is ahead of its record.
+    /// Whether a group's report is newer than its record.
     pub fn is_news(&self, report: &GroupReport) -> bool {
         match self.groups.get(&report.group) {
             Some(known) => {
@@ -79,7 +85,7 @@ impl MetaState {
         }
     }
 
-    /// The row at which a partition may be cut for a row that was picked; none if that would leave one side empty.
+    /// Returns the split key to use for the proposed row, or `None` if one side would be empty.
     pub fn split_point(&self, group: &Group, picked: &[u8]) -> Option<Bytes> {
         let at = match self.splits_collections(group.table) {
             true => picked,
@@ -89,7 +95,7 @@ impl MetaState {
     }
 }
 
-/// Whether a group at this range version has applied the split that its record wants.
+/// Whether a group at this range version has applied the pending split in its record.
 fn is_split(group: &Group, range_version: u64) -> bool {
     group
         .valid_split()
@@ -97,33 +103,41 @@ fn is_split(group: &Group, range_version: u64) -> bool {
 }
 
 impl Edit<'_> {
-    pub(super) fn begin_split(&mut self, wanted: &BeginSplit) -> Result<u64> {
-        let Some(group) = self.state.groups.get(&wanted.group).filter(|g| g.table > 0) else {
-            return refuse(
+    pub(super) fn begin_split(&mut self, request: &BeginSplit) -> Result<u64> {
+        let Some(group) = self
+            .state
+            .groups
+            .get(&request.group)
+            .filter(|g| g.table > 0)
+        else {
+            return reject(
                 MetaRefusal::NotFound,
-                format!("there is no partition {}", wanted.group),
+                format!("there is no partition {}", request.group),
             );
         };
-        if wanted.range_version > 0
-            && (wanted.range_version, wanted.member_version)
+        if request.range_version > 0
+            && (request.range_version, request.member_version)
                 != (group.range_version, group.member_version)
         {
-            return refuse(
+            return reject(
                 MetaRefusal::Stale,
-                format!("partition {} has changed since", group.id),
+                format!(
+                    "partition {} has changed since the split was planned",
+                    group.id
+                ),
             );
         }
         if let Some(split) = &group.split {
-            if split.at == wanted.at {
+            if split.at == request.at {
                 return Ok(split.child);
             }
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("partition {} is being split", group.id),
             );
         }
-        let Some(at) = self.state.split_point(group, &wanted.at) else {
-            return refuse(
+        let Some(at) = self.state.split_point(group, &request.at) else {
+            return reject(
                 MetaRefusal::Invalid,
                 format!(
                     "partition {} can't be split there: one side would have no rows (a table with local indexes is split only between partition keys)",
@@ -132,19 +146,19 @@ impl Edit<'_> {
             );
         };
         let table = self.state.table_of_keyspace(group.table);
-        let lives = |state| matches!(state, TableState::Active | TableState::Updating);
-        if !table.is_some_and(|table| lives(table.state())) {
-            return refuse(MetaRefusal::InUse, "the table is being made or deleted");
+        let is_live = |state| matches!(state, TableState::Active | TableState::Updating);
+        if !table.is_some_and(|table| is_live(table.state())) {
+            return reject(MetaRefusal::InUse, "the table is being created or deleted");
         }
         if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
                 format!("a table has at most {PARTITIONS_MAX} partitions"),
             );
         }
         let nodes: BTreeSet<u64> = group.members.iter().map(|m| m.node).collect();
         if nodes.len() != group.members.len() {
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("members of partition {} are being changed", group.id),
             );
@@ -162,10 +176,10 @@ impl Edit<'_> {
             }
         });
         let members = members.collect();
-        let position = match wanted.position.len() {
-            16 => wanted.position.clone(),
-            // Of a leader of an older build: all builds do the same with it.
-            _ => position_of(group.table, &at),
+        let position = match request.position.len() {
+            16 => request.position.clone(),
+            // A leader on an older build sets no token. All builds derive the same one here.
+            _ => default_placement_token(group.table, &at),
         };
         group.split = Some(Split {
             at,
@@ -180,8 +194,9 @@ impl Edit<'_> {
         Ok(child)
     }
 
-    /// Splits the records of a group whose log has split it, by its own word or its child's.
-    pub(super) fn follow_split(&mut self, report: &GroupReport) {
+    /// Splits a group's record if a report from the group or its child shows that the split was
+    /// applied.
+    pub(super) fn complete_split(&mut self, report: &GroupReport) {
         let parent = match self.state.groups.get(&report.group) {
             Some(group) => Some(group),
             None => self.state.parent_of(report.group),
@@ -212,8 +227,8 @@ impl Edit<'_> {
     }
 }
 
-/// Where the ring places what begins at a row.
-fn position_of(table: u64, at: &[u8]) -> Bytes {
+/// Returns the default placement token of a partition that starts at row `at`.
+fn default_placement_token(table: u64, at: &[u8]) -> Bytes {
     let mut token = [0; 16];
     for (digit, byte) in token.iter_mut().zip(at.iter().skip(8)) {
         *digit = *byte;
@@ -303,16 +318,16 @@ mod tests {
         }
     }
 
-    fn follow(state: &mut MetaState, report: GroupReport) {
+    fn apply_report(state: &mut MetaState, report: GroupReport) {
         let groups = vec![report];
         apply(state, Change::Follow(Follow { groups }));
     }
 
     #[test]
-    fn an_intent_names_a_child_on_each_node_and_is_made_once() {
+    fn begin_split_allocates_replicas_and_is_idempotent() {
         let mut state = state();
-        let made = apply(&mut state, begin(row("m")));
-        assert_eq!(made.value, 8);
+        let outcome = apply(&mut state, begin(row("m")));
+        assert_eq!(outcome.value, 8);
         let split = state.groups[&7].split.clone().unwrap();
         let nodes: Vec<u64> = split.members.iter().map(|m| m.node).collect();
         assert_eq!(nodes, [1, 2, 3]);
@@ -320,38 +335,38 @@ mod tests {
         assert_eq!(
             apply(&mut state, begin(row("m"))).value,
             8,
-            "the same again"
+            "the command is idempotent"
         );
         assert_eq!(
             apply(&mut state, begin(row("n"))).refusal(),
             MetaRefusal::InUse
         );
-        assert!(!state.groups.contains_key(&8), "it is only wanted");
+        assert!(!state.groups.contains_key(&8), "the split is only pending");
     }
 
     #[test]
-    fn a_replica_is_found_before_its_group_has_it() {
+    fn finds_the_group_of_a_pending_replica() {
         let mut state = state();
-        let made = apply(&mut state, begin(row("m")));
+        let outcome = apply(&mut state, begin(row("m")));
         let group = state.groups.get_mut(&7).unwrap();
         group.target = vec![Member {
             node: 4,
             replica: 14,
             role: Role::Voter as i32,
         }];
-        let of_child = group.split.as_ref().unwrap().members[0].replica;
-        let found = [13, 14, of_child, 99].map(|replica| state.group_with(ReplicaId(replica)));
-        let child = Some(GroupId(made.value));
+        let child_replica = group.split.as_ref().unwrap().members[0].replica;
+        let found = [13, 14, child_replica, 99].map(|replica| state.group_with(ReplicaId(replica)));
+        let child = Some(GroupId(outcome.value));
         assert_eq!(found, [Some(GroupId(7)), Some(GroupId(7)), child, None]);
     }
 
     #[test]
-    fn parts_of_one_item_collection_have_places_of_their_own() {
+    fn splits_within_a_collection_get_distinct_tokens() {
         let key = partition_key(&[Part::S("m")]);
         let position = |sort: &[u8]| {
             let at = row_key(1, 1 << 127, &key, ITEM_INDEX, sort).into();
             let Change::BeginSplit(split) = begin(at) else {
-                panic!("it is a split");
+                panic!("expected a split");
             };
             let mut state = state();
             apply(&mut state, Change::BeginSplit(split.placed()));
@@ -366,12 +381,12 @@ mod tests {
     }
 
     #[test]
-    fn either_side_tells_that_the_split_was_applied() {
-        for teller in [7, 8] {
+    fn report_from_parent_or_child_completes_a_split() {
+        for reporter in [7, 8] {
             let mut state = state();
             apply(&mut state, begin(row("m")));
-            assert!(state.is_news(&report(teller, 2, 4)));
-            follow(&mut state, report(teller, 2, 4));
+            assert!(state.is_news(&report(reporter, 2, 4)));
+            apply_report(&mut state, report(reporter, 2, 4));
             let (parent, child) = (&state.groups[&7], &state.groups[&8]);
             assert_eq!(
                 (parent.end.clone(), child.start.clone()),
@@ -379,17 +394,21 @@ mod tests {
             );
             assert_eq!((parent.range_version, child.range_version), (2, 2));
             assert!(parent.split.is_none());
-            assert_eq!(child.members.len(), 3, "members of before are not followed");
+            assert_eq!(
+                child.members.len(),
+                3,
+                "the members of an older report are ignored"
+            );
         }
     }
 
     #[test]
-    fn an_intent_of_another_epoch_is_void() {
+    fn epoch_change_invalidates_a_pending_split() {
         let mut state = state();
         apply(&mut state, begin(row("m")));
-        follow(&mut state, report(7, 1, 5));
+        apply_report(&mut state, report(7, 1, 5));
         assert!(state.groups[&7].split.is_none());
-        follow(&mut state, report(8, 2, 4));
+        apply_report(&mut state, report(8, 2, 4));
         assert!(!state.groups.contains_key(&8));
         let stale = Change::BeginSplit(BeginSplit {
             group: 7,
@@ -402,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn collections_are_cut_only_where_no_local_index_needs_them_whole() {
+    fn local_indexes_keep_collections_whole() {
         let mut state = state();
         let group = state.groups[&7].clone();
         assert_eq!(state.split_point(&group, &row("m")), Some(row("m")));

@@ -1,7 +1,9 @@
-//! The metadata group's state machine: records in memory, changed by commands, each change a set of rows.
+//! The metadata group's state machine. It keeps the records in memory, and each command produces a
+//! set of changed rows.
 //!
-//! Deterministic: what a command does depends on the records and the command alone. Every row goes through
-//! [`MetaState::put_row`], whether it comes from a command, a snapshot, the disk or a watch, so all nodes agree.
+//! It is deterministic: the effect of a command depends only on the command and the records. Every
+//! row has the effect of [`MetaState::put_row`], whether it comes from a command, a snapshot, the
+//! disk or a watch, so all nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use kv_ring::{Member as RingMember, MemberState, Ring, Token};
 use prost::Message;
 
 use super::extras::{Extras, ExtrasChange};
-use super::indexes::forget_parts;
+use super::indexes::prune_index_settings;
 use super::records::{
     Cluster, Group, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
@@ -24,18 +26,18 @@ use crate::ids::{GroupId, NodeId};
 use crate::version::{self, Feature};
 use crate::wire::RequestId;
 
-/// Replies that are remembered for retries.
+/// The number of responses that are kept for retried requests.
 const REPLIES_MAX: usize = 1024;
-/// Tables of a cluster.
+/// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
-/// Partitions that a table may be made with.
+/// The maximum initial number of partitions of a table.
 pub const PARTITIONS_PER_TABLE_MAX: u32 = 4096;
 const PARTITIONS_PER_TABLE: u32 = 4;
-/// Units a second that one partition is made for (the service's own figures).
+/// The capacity units per second for which one partition is sized, as in DynamoDB.
 const READ_UNITS_PER_PARTITION: u64 = 3000;
 const WRITE_UNITS_PER_PARTITION: u64 = 1000;
 
-/// All records. Clones share them, so cloning is cheap at any size.
+/// All metadata records. Clones share them, so cloning is cheap at any size.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetaState {
     pub cluster: Cluster,
@@ -43,18 +45,18 @@ pub struct MetaState {
     pub tables: SharedMap<Table>,
     pub groups: SharedMap<Group>,
     replies: SharedMap<Reply>,
-    /// (account, name) → table id.
+    /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
-    answered: Arc<BTreeMap<RequestId, u64>>,
-    /// Keyspace of a global index → its table's id.
+    reply_numbers: Arc<BTreeMap<RequestId, u64>>,
+    /// Maps the keyspace of a global index to the id of its table.
     keyspaces: Arc<BTreeMap<u64, u64>>,
-    /// Tables of which streams alone are left.
+    /// The deleted tables whose streams remain.
     pub(super) deleted: BTreeSet<u64>,
 }
 
 pub(super) type Result<T> = std::result::Result<T, Outcome>;
 
-pub(super) fn refuse<T>(refusal: MetaRefusal, message: impl Into<String>) -> Result<T> {
+pub(super) fn reject<T>(refusal: MetaRefusal, message: impl Into<String>) -> Result<T> {
     Err(Outcome {
         refusal: refusal as i32,
         message: message.into(),
@@ -63,8 +65,9 @@ pub(super) fn refuse<T>(refusal: MetaRefusal, message: impl Into<String>) -> Res
 }
 
 impl MetaState {
-    /// The state of a cluster that begins. `nodes` have ids, names, places, addresses and tokens; the first `voters` of them
-    /// by id, over zones, vote on metadata.
+    /// Returns the initial state of a cluster. `nodes` must have ids, names, zones, hosts,
+    /// addresses and tokens. The metadata voters are chosen from them in order of id, spread over
+    /// zones.
     pub fn bootstrap(
         cluster_id: String,
         nodes: Vec<Node>,
@@ -122,12 +125,12 @@ impl MetaState {
         self.cluster.revision
     }
 
-    /// Whether the cluster has the version that a feature came with: before that nothing of it may be written.
+    /// Whether the cluster version allows the feature to be written.
     pub fn may_write(&self, feature: Feature) -> bool {
         self.cluster.cluster_version >= feature.since()
     }
 
-    /// Whether the cluster's records are here at all.
+    /// Whether any metadata has been loaded.
     pub fn is_known(&self) -> bool {
         self.revision() > 0
     }
@@ -137,12 +140,12 @@ impl MetaState {
         self.tables.get(id)
     }
 
-    /// How many tables there are, without those that are deleted.
+    /// Returns the number of tables, excluding deleted ones.
     pub fn table_count(&self) -> usize {
         self.names.len()
     }
 
-    /// Names of an account's tables after a name, in order.
+    /// Returns the names of an account's tables in order, starting after `after`.
     pub fn table_names<'a>(
         &'a self,
         account: &'a str,
@@ -158,7 +161,7 @@ impl MetaState {
             .map(|(_, name)| name.as_str())
     }
 
-    /// The table whose rows, or whose index's entries, are in a keyspace.
+    /// Returns the table whose items or index entries are stored in a keyspace.
     pub fn table_of_keyspace(&self, keyspace: u64) -> Option<&Table> {
         let table = self.keyspaces.get(&keyspace).unwrap_or(&keyspace);
         self.tables.get(table)
@@ -168,7 +171,8 @@ impl MetaState {
         self.groups.values().filter(move |g| g.table == table)
     }
 
-    /// The ring that the nodes' tokens make. A reserved id has no place on it until somebody says where its node is.
+    /// Builds the ring from the nodes' tokens. A node with a reserved id is left out until its zone
+    /// is set.
     pub fn ring(&self) -> std::result::Result<Ring, kv_ring::Error> {
         let members = self
             .nodes
@@ -196,7 +200,7 @@ impl MetaState {
         Ring::new(self.cluster.ring_epoch, members)
     }
 
-    /// All rows.
+    /// Encodes all rows.
     pub fn rows(&self) -> Vec<Row> {
         self.rows_from(0).collect()
     }
@@ -233,7 +237,8 @@ impl MetaState {
         }
     }
 
-    /// Takes a row over. Rows that can't be read are refused whole.
+    /// Stores a row, or removes it if `value` is `None`. Fails without any change if the value
+    /// cannot be decoded.
     pub fn put_row(
         &mut self,
         key: &[u8],
@@ -276,7 +281,7 @@ impl MetaState {
                 self.groups.insert(group.id, group);
             }
             Record::Reply(number, reply) => {
-                Arc::make_mut(&mut self.answered).insert(reply.id, number);
+                Arc::make_mut(&mut self.reply_numbers).insert(reply.id, number);
                 self.replies.insert(number, reply);
             }
         }
@@ -295,7 +300,7 @@ impl MetaState {
         }
     }
 
-    /// Unless a later table has it already.
+    /// Releases a table's name, unless a newer table already uses it.
     fn free_name(&mut self, table: &Table) {
         let name = (table.account.clone(), table.name.clone());
         if self.names.get(&name) == Some(&table.id) {
@@ -316,17 +321,17 @@ impl MetaState {
             b'g' => drop(self.groups.remove(&key.id)),
             b'r' => {
                 if let Some(reply) = self.replies.remove(&key.id) {
-                    Arc::make_mut(&mut self.answered).remove(&reply.id);
+                    Arc::make_mut(&mut self.reply_numbers).remove(&reply.id);
                 }
             }
             _ => {}
         }
     }
 
-    /// Applies a command; returns how it ended and the rows that changed.
+    /// Applies a command. Returns its outcome and the rows that it changed.
     pub fn apply(&mut self, request: &MetaRequest) -> (Outcome, Vec<Row>) {
         if let Some(reply) = self
-            .answered
+            .reply_numbers
             .get(&request.id)
             .and_then(|n| self.replies.get(n))
         {
@@ -355,15 +360,15 @@ impl MetaState {
             Some(Change::ChangeRing(c)) => edit.change_ring(c),
             Some(Change::NodeChange(c)) => edit.change_node(c),
             Some(Change::Configure(c)) => edit.configure(c),
-            Some(Change::Aim(c)) => edit.aim(c),
-            Some(Change::Follow(c)) => edit.follow(c),
-            Some(Change::TakePermit(c)) => edit.take_permit(c),
-            Some(Change::ReturnPermit(c)) => edit.return_permit(c),
+            Some(Change::Aim(c)) => edit.set_targets(c),
+            Some(Change::Follow(c)) => edit.apply_reports(c),
+            Some(Change::TakePermit(c)) => edit.acquire_restart_lock(c),
+            Some(Change::ReturnPermit(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
-            None => refuse(
+            None => reject(
                 MetaRefusal::Invalid,
-                "a command that this version does not know",
+                "this version does not support the command",
             ),
         };
         let mut outcome = match result {
@@ -384,7 +389,7 @@ impl MetaState {
             cluster.changed_by = request.proposed_by;
         }
         outcome.revision = cluster.revision;
-        edit.remember(request.id, &outcome, &mut cluster);
+        edit.store_reply(request.id, &outcome, &mut cluster);
         edit.set(Record::Cluster(cluster));
         let rows = edit.changed;
         (outcome, rows)
@@ -407,7 +412,7 @@ fn global_indexes(table: &Table) -> impl Iterator<Item = u64> {
     global.map(|index| index.id)
 }
 
-/// A command at work: every change is made to the state and noted as a row.
+/// A command in progress. Each change is applied to the state and recorded as a row.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut MetaState,
     changed: Vec<Row>,
@@ -439,7 +444,7 @@ impl Edit<'_> {
         })
     }
 
-    fn remember(&mut self, id: RequestId, outcome: &Outcome, cluster: &mut Cluster) {
+    fn store_reply(&mut self, id: RequestId, outcome: &Outcome, cluster: &mut Cluster) {
         let number = cluster.next_reply;
         cluster.next_reply += 1;
         self.set(Record::Reply(
@@ -462,9 +467,9 @@ impl Edit<'_> {
             return Ok(node.id);
         }
         if self.state.nodes.len() >= kv_ring::ring::MAX_MEMBERS {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
-                "the cluster has as many nodes as it can",
+                "the cluster has reached the maximum number of nodes",
             );
         }
         let mut cluster = self.state.cluster.clone();
@@ -487,10 +492,10 @@ impl Edit<'_> {
                 n.state() != NodeState::Removed && (!n.lost || self.state.is_missed(n.id))
             })
         else {
-            return refuse(
+            return reject(
                 MetaRefusal::UnknownNode,
                 format!(
-                    "node {} is not a member of this cluster any more: it was removed or given up for lost, and its partitions live on other nodes; keep its disk until you are sure that nothing is missed, then delete it",
+                    "node {} is not a member of this cluster any more: it was removed or marked failed, and its partitions are on other nodes; keep its disk until you are sure that no data is missing, then delete it",
                     start.node
                 ),
             );
@@ -498,10 +503,10 @@ impl Edit<'_> {
         if start.incarnation < node.incarnation
             || start.incarnation == node.incarnation && start.nonce != node.nonce
         {
-            return refuse(
+            return reject(
                 MetaRefusal::RolledBack,
                 format!(
-                    "node {} has started {} times, but its disk knows of {} only: it is an old copy",
+                    "node {} has started {} times, but its disk records only {} starts: it is an old copy",
                     node.id, node.incarnation, start.incarnation
                 ),
             );
@@ -511,7 +516,7 @@ impl Edit<'_> {
         }
         let version_max = start.version_max.max(version::FIRST);
         if version_max < self.state.cluster.cluster_version {
-            return refuse(
+            return reject(
                 MetaRefusal::OldBuild,
                 version::too_old(self.state.cluster.cluster_version, version_max),
             );
@@ -532,25 +537,27 @@ impl Edit<'_> {
 
     fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
         if let Some(table) = self.state.table_named(&new.table.account, &new.table.name) {
-            return refuse(
+            return reject(
                 MetaRefusal::InUse,
                 format!("Table already exists: {}", table.name),
             );
         }
         if self.state.table_count() >= TABLES_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Limit,
-                "Subscriber limit exceeded: the cluster has as many tables as it can",
+                "Subscriber limit exceeded: the cluster has reached the maximum number of tables",
             );
         }
         let partitions = match new.partitions {
             0 => self.partitions_for(new),
-            asked => asked,
+            requested => requested,
         };
         if partitions > PARTITIONS_PER_TABLE_MAX {
-            return refuse(
+            return reject(
                 MetaRefusal::Invalid,
-                format!("a table is made with at most {PARTITIONS_PER_TABLE_MAX} partitions"),
+                format!(
+                    "a table can be created with at most {PARTITIONS_PER_TABLE_MAX} partitions"
+                ),
             );
         }
         let extras = new.extras.as_ref().map(|change| {
@@ -561,7 +568,7 @@ impl Edit<'_> {
         let mut cluster = self.state.cluster.clone();
         let id = cluster.next_table;
         cluster.next_table += 1;
-        self.make_keyspace(&mut cluster, id, partitions)?;
+        self.create_keyspace(&mut cluster, id, partitions)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
         // Transactions on existing tables must keep working at the limit.
         if new.table.account != crate::transactions::ACCOUNT {
@@ -600,27 +607,27 @@ impl Edit<'_> {
         let reads = new.read_units.div_ceil(READ_UNITS_PER_PARTITION);
         let writes = new.write_units.div_ceil(WRITE_UNITS_PER_PARTITION);
         let useful = self.state.initial_partitions_max();
-        let most = useful.min(u64::from(PARTITIONS_PER_TABLE_MAX));
-        let wanted = reads.max(writes).min(most) as u32;
+        let limit = useful.min(u64::from(PARTITIONS_PER_TABLE_MAX));
+        let wanted = reads.max(writes).min(limit) as u32;
         wanted.max(self.state.cluster.partitions_per_table)
     }
 
-    pub(super) fn named(&self, name: &TableName) -> Result<Table> {
+    pub(super) fn require_table(&self, name: &TableName) -> Result<Table> {
         match self.state.table_named(&name.account, &name.name) {
             Some(table) => Ok(table.clone()),
-            None => refuse(MetaRefusal::NotFound, name.name.clone()),
+            None => reject(MetaRefusal::NotFound, name.name.clone()),
         }
     }
 
     fn update_table(&mut self, change: &UpdateTable) -> Result<u64> {
-        let mut table = self.named(&change.table)?;
-        // What is only kept with a table changes also while an index comes or goes.
-        let is_kept_only =
+        let mut table = self.require_table(&change.table)?;
+        // Settings that are only stored may also change while an index is being created or deleted.
+        let is_settings_only =
             change.billing.is_none() && change.index.is_none() && change.stream.is_none();
         match table.state() {
             TableState::Active => {}
-            TableState::Updating if is_kept_only => {}
-            _ => return refuse(MetaRefusal::InUse, table.name),
+            TableState::Updating if is_settings_only => {}
+            _ => return reject(MetaRefusal::InUse, table.name),
         }
         if let Some(NewBilling {
             read_units,
@@ -635,7 +642,8 @@ impl Edit<'_> {
             } else if on_demand(table.read_units, table.write_units)
                 && table.billing_changed_ms == 0
             {
-                // The table was made so; once it is not, its creation says since when it was.
+                // The table was created with on-demand billing. Keep that time when the mode
+                // changes.
                 table.billing_changed_ms = table.created_ms;
             }
             (table.read_units, table.write_units) = (read_units, write_units);
@@ -655,8 +663,8 @@ impl Edit<'_> {
         if let Some(stream) = &change.stream {
             self.change_stream(&mut table, stream)?;
         }
-        // Whoever asked may not know yet that the index went.
-        forget_parts(&mut table);
+        // The requester may not know yet that an index was deleted.
+        prune_index_settings(&mut table);
         let id = table.id;
         self.set(Record::Table(table));
         Ok(id)
@@ -670,13 +678,13 @@ impl Edit<'_> {
             .filter(|t| matches!(t.state(), TableState::Creating | TableState::Updating))
         {
             let mut table = table.clone();
-            let made = table.state() == TableState::Creating;
+            let is_new_table = table.state() == TableState::Creating;
             table.set_state(TableState::Active);
             for index in &mut table.indexes {
                 index.allocating = false;
-                // One that was added to the table is active by `IndexReady` alone: this may be said twice, and the second time come behind
-                // the change that added the index.
-                if made {
+                // Only `IndexReady` activates an index that was added later. `TableReady` may be
+                // duplicated, and the duplicate may arrive after the index was added.
+                if is_new_table {
                     index.set_state(TableState::Active);
                     index.backfilling = false;
                 }
@@ -687,7 +695,8 @@ impl Edit<'_> {
     }
 }
 
-/// A change that expects another policy is refused, with the revision of the one that is there.
+/// Applies a settings change. On a policy revision mismatch, the rejection carries the current
+/// revision.
 fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
     extras.apply(change).map_err(|mismatch| Outcome {
         refusal: MetaRefusal::Stale as i32,
@@ -697,17 +706,17 @@ fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
     })
 }
 
-/// The first row that a table can have.
+/// Returns the inclusive start of a table's row keys.
 pub fn table_start(table: u64) -> Bytes {
     Bytes::copy_from_slice(&table.to_be_bytes())
 }
 
-/// The first row behind a table.
+/// Returns the exclusive end of a table's row keys.
 pub fn table_end(table: u64) -> Bytes {
     Bytes::copy_from_slice(&(table + 1).to_be_bytes())
 }
 
-/// The first row of a token.
+/// Returns the first row key of a token in a table.
 pub fn token_row(table: u64, token: Token) -> Bytes {
     let mut row = Vec::with_capacity(24);
     row.extend_from_slice(&table.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Connects a shard's background work to its [scheduler](crate::admission::background).
+//! Connects a reactor's background work to its [scheduler](crate::admission::background).
 
 use super::Shard;
 use crate::admission::background::Work;
@@ -10,11 +10,13 @@ impl Shard {
         self.background.share_percent()
     }
 
-    /// Charges the work that was in flight since the previous step of the shard.
+    /// Charges the work that was in flight since the previous step of the reactor.
     pub(super) fn charge_background(&mut self) {
         self.background
             .advance(self.now.mono_us, |work| match work {
-                Work::IndexBuild | Work::Expiry => 100 * u32::from(self.feeder.is_running(work)),
+                Work::IndexBuild | Work::Expiry => {
+                    100 * u32::from(self.changefeed.is_running(work))
+                }
                 Work::Rebalance => self.senders.busy_percent(),
             });
         self.pause_moves();
@@ -26,8 +28,11 @@ impl Shard {
         let guaranteed = settings.map_or(0, |settings| settings.background_share_percent);
         // Followers count too, because they serve eventually consistent reads.
         let has_served_reads = || {
-            let tickets = self.replicas.keys().filter_map(|id| self.view.ticket(*id));
-            tickets.filter(|ticket| ticket.meter.take_served()).count() > 0
+            let delegates = self.replicas.keys().filter_map(|id| self.view.ticket(*id));
+            delegates
+                .filter(|delegate| delegate.meter.take_served())
+                .count()
+                > 0
         };
         self.background.tick(delay_us, guaranteed, has_served_reads);
     }

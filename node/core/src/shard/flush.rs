@@ -1,5 +1,7 @@
-//! When the engine is flushed, and what leaves the logs then: nothing but what a finished flush has made durable, and enough of that for their memory
-//! to have a bound.
+//! Engine flushes and Raft log truncation.
+//!
+//! A log is truncated only up to an index that a completed flush has made durable. Within that
+//! rule, logs are truncated far enough to bound their memory.
 
 use std::cmp::Reverse;
 
@@ -10,26 +12,33 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::store::LogWrite;
 
-/// Bytes of log that came since the last flush after which the engine is flushed, so that logs can be truncated.
+/// The engine is flushed after this many bytes were appended to the logs, so that they can be
+/// truncated.
 const FLUSH_LOG_BYTES: usize = 32 << 20;
-/// Bytes that the shard wrote to the engine since its last flush after which it is flushed. The engine does that by itself when a keyspace has
-/// little more, which lets no log be truncated: another flush would soon follow. That is for the smallest engine: see
+/// The engine is flushed after a reactor has written this many bytes to it. The engine would flush
+/// a column family by itself at a slightly larger size, but that allows no log truncation, so
+/// another flush would soon follow. The value is for the smallest write buffers; see
 /// [`Config::buffer_scale`](super::Config::buffer_scale).
 pub const FLUSH_ENGINE_BYTES: usize = 22 << 20;
-/// So much earlier some nodes are than others, so that replicas of a partition are flushed one after the other.
-const FLUSH_APART: usize = 2 << 20;
-/// Where the log's files want to be given back it is flushed after this part of that. They ask again and again for what is kept for somebody.
-const WANTED_PART: usize = 4;
-/// The engine is flushed this often even if little was written, µs.
+/// The engine limit differs between nodes by multiples of this many bytes, so that the replicas of
+/// a partition flush at different times.
+const FLUSH_STAGGER_BYTES: usize = 2 << 20;
+/// A request to free log files causes a flush only once the flush limit divided by this number was
+/// appended. Such requests repeat while entries are retained for a replica.
+const REQUESTED_FLUSH_DIVISOR: usize = 4;
+/// The maximum interval between flushes if anything was applied, in µs.
 const FLUSH_US: u64 = 60_000_000;
-/// The last entries stay in a follower's log, for others that are a little behind when it comes to lead: so many, and at most this part of the
-/// log that makes the shard flush.
-const LOG_KEPT: usize = 256;
-const LOG_KEPT_PART: usize = 32;
-/// Each cut is written, so a log is cut once there are more entries than that to drop, or it takes more than this part.
-const LOG_SMALL_PART: usize = 4096;
-/// All logs of a shard take at most so many times what makes it flush, once a flush has ended. A node that is away for a restart finds there
-/// what it lacks, unless more than that is written meanwhile.
+/// A follower retains this many entries, in case it becomes the leader of replicas that lag
+/// slightly.
+const RETAINED_ENTRIES: usize = 256;
+/// The retained entries take at most the flush limit divided by this number.
+const RETAINED_BYTES_DIVISOR: usize = 32;
+/// Each truncation costs a log write. A log is therefore truncated only if more than
+/// `RETAINED_ENTRIES` entries would be dropped, or if it exceeds the flush limit divided by this
+/// number.
+const SMALL_LOG_DIVISOR: usize = 4096;
+/// After a flush, all logs of a reactor take at most this multiple of the flush limit. A node that
+/// restarts catches up from the logs unless more than that was written in its absence.
 pub const LOGS_MAX: usize = 4;
 
 impl Shard {
@@ -40,20 +49,22 @@ impl Shard {
         let limit = self.flush_limit();
         let due = self.now.mono_us >= self.flushed_at + FLUSH_US
             && self.counts.applied > self.flushed_applied;
-        // What is kept all the same for somebody would be no less after another flush. What the start found counts as well.
-        let came = match self.flush {
+        // Count only new bytes, because another flush would not free the entries that are retained
+        // for other replicas. Before the first flush, the recovered entries count too.
+        let appended_bytes = match self.flush {
             0 => self.log_bytes(),
-            _ => self.log_came,
+            _ => self.unflushed_log_bytes,
         };
-        let is_wanted =
-            self.splitting.waits_for_flush || self.want_flush && came >= limit / WANTED_PART;
+        let is_wanted = self.splitting.waits_for_flush
+            || self.want_flush && appended_bytes >= limit / REQUESTED_FLUSH_DIVISOR;
         let scale = self.config.buffer_scale;
-        let is_full = came >= limit * scale || self.engine_came >= self.engine_limit() * scale;
+        let is_full = appended_bytes >= limit * scale
+            || self.unflushed_engine_bytes >= self.engine_limit() * scale;
         if !is_wanted && !due && !is_full {
             return;
         }
-        self.log_came = 0;
-        self.engine_came = 0;
+        self.unflushed_log_bytes = 0;
+        self.unflushed_engine_bytes = 0;
         self.flushed_applied = self.counts.applied;
         self.want_flush = false;
         self.flush += 1;
@@ -67,7 +78,7 @@ impl Shard {
         self.out.push(Output::Flush(self.flush));
     }
 
-    /// Bytes of log at which the engine is flushed.
+    /// The number of log bytes at which the engine is flushed.
     pub(super) fn flush_limit(&self) -> usize {
         if self.config.flush_log_bytes > 0 {
             self.config.flush_log_bytes
@@ -76,9 +87,10 @@ impl Shard {
         }
     }
 
-    /// Each flush is one of what all shards wrote, so they take turns: the first comes the earlier the lower a shard's number.
+    /// A flush covers the writes of all reactors, so they take turns. The lower a reactor's index,
+    /// the earlier its first flush.
     fn engine_limit(&self) -> usize {
-        let limit = FLUSH_ENGINE_BYTES - (self.config.node.0 % 3) as usize * FLUSH_APART;
+        let limit = FLUSH_ENGINE_BYTES - (self.config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES;
         match self.flush {
             0 => limit * (self.config.shard as usize + 1) / self.config.shards as usize,
             _ => limit,
@@ -97,40 +109,44 @@ impl Shard {
         for (group, index) in &applied {
             self.truncate(*group, *index);
         }
-        self.relieve_logs(&applied);
+        self.enforce_log_limit(&applied);
         self.splits_flushed(&applied);
     }
 
-    /// Drops what is durable in the engine from a log, but for what somebody still wants from there.
+    /// Truncates a log up to the index that is durable in the engine, but retains the entries that
+    /// other replicas still need.
     pub(super) fn truncate(&mut self, id: GroupId, durable: u64) {
         let limit = self.flush_limit();
         let Some(Replica { group, .. }) = self.replicas.get(&id) else {
             return;
         };
         if active(Mutant::TruncatesAboveFlushed) {
-            return self.cut(id, durable);
+            return self.truncate_to(id, durable);
         }
         let (log, base) = (group.log(), group.log().base().0);
-        // Who gets a snapshot finds what follows in the engine, and who lacks what is gone already gets one.
+        // A replica that is receiving a snapshot catches up from the engine. A replica that lacks
+        // truncated entries needs a snapshot anyway.
         let needs_none = |other| {
             let progress = group.progress(other);
-            self.tails.serve(id, other) || progress.is_some_and(|p| p.next_idx <= base)
+            self.catch_up_logs.has_receiver(id, other)
+                || progress.is_some_and(|p| p.next_idx <= base)
         };
         let needed = group
             .matched_by_all(needs_none)
-            .unwrap_or_else(|| log.before_last(LOG_KEPT, limit / LOG_KEPT_PART));
+            .unwrap_or_else(|| log.before_last(RETAINED_ENTRIES, limit / RETAINED_BYTES_DIVISOR));
         let target = durable.min(needed);
-        if target > base + LOG_KEPT as u64 || log.bytes() > limit / LOG_SMALL_PART {
-            self.cut(id, target);
+        if target > base + RETAINED_ENTRIES as u64 || log.bytes() > limit / SMALL_LOG_DIVISOR {
+            self.truncate_to(id, target);
         }
     }
 
-    /// Keeps the memory that all logs take within its bound, whoever still wants something from them. Those of followers go first, since hardly anybody
-    /// will ask for them; then the largest, so that few replicas need a snapshot.
-    fn relieve_logs(&mut self, durable: &[(GroupId, u64)]) {
-        let most = LOGS_MAX * self.flush_limit();
+    /// Bounds the memory of all logs, even if other replicas still need the entries. Followers'
+    /// logs are truncated first, because they are rarely needed. The largest logs follow, so that
+    /// few replicas need a snapshot.
+    fn enforce_log_limit(&mut self, durable: &[(GroupId, u64)]) {
+        let limit_bytes = LOGS_MAX * self.flush_limit();
         let mut bytes = self.log_bytes();
-        if bytes <= most {
+        if bytes <= limit_bytes {
             return;
         }
         let logs = durable.iter().filter_map(|(id, index)| {
@@ -140,24 +156,24 @@ impl Shard {
         let mut logs: Vec<_> = logs.collect();
         logs.sort_unstable();
         for (_, Reverse(before), id, index) in logs {
-            if bytes <= most {
+            if bytes <= limit_bytes {
                 break;
             }
-            self.cut(id, index);
+            self.truncate_to(id, index);
             let after = self.replicas.get(&id).map_or(0, |r| r.group.log().bytes());
             bytes -= before - after;
         }
     }
 
-    fn cut(&mut self, id: GroupId, index: u64) {
+    fn truncate_to(&mut self, id: GroupId, index: u64) {
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
         };
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         if let Some(truncated) = replica.group.log_mut().truncate(index) {
             self.counts.truncations += 1;
             self.writes.push(LogWrite {
-                replica: name,
+                replica: replica_id,
                 truncate: Some(truncated),
                 ..Default::default()
             });
@@ -178,7 +194,7 @@ mod tests {
     use crate::ids::{NodeId, ReplicaId};
     use crate::partition::Partition;
     use crate::partition::command::{Remembered, ReplicaState};
-    use crate::shard::groups::Machine;
+    use crate::shard::groups::StateMachine;
     use crate::shard::{Config, Input, example};
     use crate::store::memory::MemoryStore;
     use crate::time::{Now, TICK_US};
@@ -200,7 +216,8 @@ mod tests {
         Shard::start(config, &MemoryStore::default(), &[], NOW).unwrap()
     }
 
-    /// A replica that has applied `last` entries, all of which but the first are in its log. One that leads has a learner that is away.
+    /// Adds a replica that has applied `last` entries. All but the first are in its log. If it
+    /// leads, it has an unreachable learner.
     fn add(shard: &mut Shard, group: u64, last: u64, leads: bool) {
         let entry = |index| Entry {
             index,
@@ -227,7 +244,7 @@ mod tests {
             applied_term: 1,
             ..Default::default()
         };
-        let machine = Machine::Partition(Box::new(Partition::new(state)));
+        let machine = StateMachine::Partition(Box::new(Partition::new(state)));
         let id = GroupId(group);
         assert!(shard.add_replica(id, ReplicaId(1), log, BTreeMap::new(), false, machine));
         let group = &mut shard.replicas.get_mut(&id).unwrap().group;
@@ -248,34 +265,37 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_frees_nothing_is_not_followed_by_another() {
+    fn does_not_repeat_flush_that_frees_nothing() {
         let mut shard = start();
         add(&mut shard, 1, 200, true);
         assert!(shard.log_bytes() > LIMIT && flushes(&mut shard));
         shard.on_flushed(1);
-        assert!(shard.log_bytes() > LIMIT, "kept for who is away");
+        assert!(
+            shard.log_bytes() > LIMIT,
+            "retained for the unreachable learner"
+        );
         assert!(!flushes(&mut shard));
         shard.want_flush = true;
         assert!(!flushes(&mut shard));
-        shard.log_came = LIMIT / WANTED_PART;
+        shard.unflushed_log_bytes = LIMIT / REQUESTED_FLUSH_DIVISOR;
         assert!(flushes(&mut shard));
         shard.on_flushed(2);
-        shard.log_came = LIMIT;
+        shard.unflushed_log_bytes = LIMIT;
         assert!(flushes(&mut shard));
     }
 
     #[test]
-    fn more_log_gathers_before_a_flush_where_buffers_are_larger() {
+    fn flush_limit_scales_with_buffers() {
         let mut shard = start();
         (shard.config.buffer_scale, shard.flush) = (3, 1);
-        shard.log_came = 3 * LIMIT - 1;
+        shard.unflushed_log_bytes = 3 * LIMIT - 1;
         assert!(!flushes(&mut shard));
-        shard.log_came += 1;
+        shard.unflushed_log_bytes += 1;
         assert!(flushes(&mut shard));
     }
 
     #[test]
-    fn shards_and_nodes_take_turns_to_flush_the_engine() {
+    fn staggers_flushes_across_reactors_and_nodes() {
         let flushes_at = |node, shard, buffer_scale| {
             let config = Config {
                 node: NodeId(node),
@@ -288,7 +308,7 @@ mod tests {
             [1, 2].map(|flush| {
                 let mut mib = 0;
                 while !flushes(&mut shard) {
-                    shard.engine_came += 1 << 20;
+                    shard.unflushed_engine_bytes += 1 << 20;
                     mib += 1;
                 }
                 shard.on_flushed(flush);
@@ -303,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_keeps_little_of_large_entries() {
+    fn follower_retains_few_large_entries() {
         let mut shard = start();
         add(&mut shard, 1, 60, false);
         assert!(shard.log_bytes() < LIMIT / 2);
@@ -312,22 +332,22 @@ mod tests {
     }
 
     #[test]
-    fn all_logs_together_have_a_bound_and_few_replicas_pay_for_it() {
+    fn log_limit_truncates_followers_and_largest_logs() {
         let mut shard = start();
         for group in 1..=9 {
             add(&mut shard, group, if group == 4 { 62 } else { 60 }, true);
         }
         add(&mut shard, 10, 40, false);
-        let most = 4 * LIMIT;
-        assert!(shard.log_bytes() > most);
+        let limit_bytes = 4 * LIMIT;
+        assert!(shard.log_bytes() > limit_bytes);
         let durable: Vec<(GroupId, u64)> = (1..=10).map(|group| (GroupId(group), 40)).collect();
-        shard.relieve_logs(&durable);
-        assert!(shard.log_bytes() <= most);
+        shard.enforce_log_limit(&durable);
+        assert!(shard.log_bytes() <= limit_bytes);
         let cut: Vec<u64> = (1..=10).filter(|group| base(&shard, *group) > 1).collect();
-        assert_eq!(cut, [4, 10], "the largest, and the follower's");
+        assert_eq!(cut, [4, 10], "the largest log and the follower's log");
     }
 
-    /// Has a leader write one more entry; returns its index.
+    /// Makes a leader write one more entry, and returns its index.
     fn write(shard: &mut Shard, group: u64) -> u64 {
         let group = &mut shard.replicas.get_mut(&GroupId(group)).unwrap().group;
         let (last, term) = group.propose(vec![0; ENTRY_BYTES].into()).unwrap();
@@ -339,13 +359,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_for_who_lacks_what_is_gone() {
+    fn retains_no_entries_for_replica_that_needs_snapshot() {
         let mut shard = start();
         add(&mut shard, 1, 600, true);
         let last = write(&mut shard, 1);
         shard.truncate(GroupId(1), last);
-        assert_eq!(base(&shard, 1), 1, "the learner may want it");
-        shard.relieve_logs(&[(GroupId(1), last)]);
+        assert_eq!(base(&shard, 1), 1, "the learner may need the entries");
+        shard.enforce_log_limit(&[(GroupId(1), last)]);
         assert_eq!(base(&shard, 1), last);
         let last = write(&mut shard, 1);
         shard.truncate(GroupId(1), last);
@@ -353,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_nobody_writes_to_any_more_forgets_its_last_requests() {
+    fn idle_partition_expires_dedup_entries() {
         let mut shard = start();
         shard.registered = true;
         add(&mut shard, 1, 2, true);
@@ -386,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_keeps_nothing_of_the_frame_that_it_came_in() {
+    fn entry_does_not_pin_its_frame() {
         let mut shard = start();
         add(&mut shard, 1, 2, false);
         let mut message = Message {

@@ -1,11 +1,11 @@
-//! Driving the groups of a shard: from raft's ready to appends, applies and messages.
+//! The Raft ready loop: turns each group's ready state into appends, applied entries and messages.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::io::{Lane, Output};
 use super::metadata::{Metadata, Sends};
-use super::piggyback::Answered;
+use super::piggyback::AcknowledgedIndex;
 use super::{RAFT_FRAME_BYTES, Shard};
 use crate::consensus::{Group, GroupLog, Tick, Work, is_hand_over, is_vote};
 use crate::ids::{GroupId, NodeId};
@@ -18,136 +18,143 @@ use crate::time::{EVENTUAL_US, Now};
 use crate::version;
 use crate::wire::{RaftFrame, RaftMessage};
 
-/// Partitions are asked so often whether they remember requests for nothing, and told to forget more than this part of the log that makes the
-/// shard flush.
-const FORGET_TICKS: u64 = 100;
-const REMEMBERED_PART: usize = 2048;
+/// Ticks between checks for expired entries in the partitions' dedup tables.
+const DEDUP_EXPIRY_TICKS: u64 = 100;
+/// A dedup table is cleaned up once it exceeds the flush limit divided by this number.
+const DEDUP_LIMIT_DIVISOR: usize = 2048;
 
-/// That a replica has all that was committed is told to readers this often, µs; they go by it for [`EVENTUAL_US`].
-const FRESH_AGAIN_US: u64 = EVENTUAL_US / 5;
+/// How often a replica publishes that it has all committed entries, in µs. Readers rely on that for
+/// [`EVENTUAL_US`].
+const FRESHNESS_INTERVAL_US: u64 = EVENTUAL_US / 5;
 
-/// What a group's log commands change.
+/// The state machine to which a group's log is applied.
 #[derive(Debug)]
-pub(super) enum Machine {
+pub(super) enum StateMachine {
     Partition(Box<Partition>),
     Metadata(Box<Metadata>),
 }
 
-impl Machine {
-    /// Whether nobody waits for anything here.
+impl StateMachine {
+    /// Whether no request is waiting.
     fn is_idle(&self) -> bool {
         match self {
-            Machine::Partition(partition) => partition.is_idle(),
-            Machine::Metadata(metadata) => metadata.is_idle(),
+            StateMachine::Partition(partition) => partition.is_idle(),
+            StateMachine::Metadata(metadata) => metadata.is_idle(),
         }
     }
 }
 
-/// One replica.
+/// A local replica: a Raft group and its state machine.
 #[derive(Debug)]
 pub(super) struct Replica {
     pub group: Group,
-    pub machine: Machine,
-    pub(super) eager: u32,
-    /// A snapshot's append that waits for the installation: the log write.
+    pub machine: StateMachine,
+    /// The remaining ticks in which the replica campaigns if it knows no leader.
+    pub(super) campaign_ticks: u32,
+    /// The log write that must follow once the snapshot in progress is installed.
     pub(super) installing: Option<LogWrite>,
     was_leader: bool,
     had_lease: bool,
-    /// When its ticket was last published, and until when its lease was to hold then, µs.
+    /// When the read delegate was last published, and the lease expiry at that time, in µs.
     published: (u64, u64),
-    /// The step in which it began to serve, or in which it last applied something while there were intents.
+    /// The step in which the replica began to serve, or last applied entries while it had intents.
+    /// The read delegate allows no strong reads in that step.
     guarded_at: Option<u64>,
-    answered: Answered,
+    acknowledged: AcknowledgedIndex,
 }
 
 impl Replica {
-    pub fn new(group: Group, machine: Machine) -> Replica {
+    pub fn new(group: Group, machine: StateMachine) -> Replica {
         Replica {
             group,
             machine,
-            eager: 0,
+            campaign_ticks: 0,
             installing: None,
             was_leader: false,
             had_lease: false,
             published: (0, 0),
             guarded_at: None,
-            answered: Answered::default(),
+            acknowledged: AcknowledgedIndex::default(),
         }
     }
 
-    /// Whether only its leader, or a request, gives it something to do.
+    /// Whether the replica has no work until its leader or a request gives it some.
     pub(super) fn is_idle(&self) -> bool {
-        self.eager == 0
+        self.campaign_ticks == 0
             && self.installing.is_none()
             && self.guarded_at.is_none()
             && self.machine.is_idle()
     }
 
-    /// A tick. True if there is something to do for the group now.
+    /// Ticks the replica. Returns whether the group has work to do.
     pub(super) fn tick(&mut self, tick: Tick) -> bool {
         let now = tick.now;
-        // Asked for only where it counts: of a group at rest as little as possible is looked at.
+        // Check for idleness only when it matters, to touch as little as possible of a quiesced
+        // group.
         let is_asked = tick.is_due() && self.group.is_leader();
         let is_idle = !is_asked || self.is_idle();
         if self.group.tick_or_rest(tick, is_idle) {
             return false;
         }
-        if self.eager > 0 {
-            self.eager -= 1;
+        if self.campaign_ticks > 0 {
+            self.campaign_ticks -= 1;
             if self.group.leader().is_none() {
                 self.group.campaign(now);
             } else {
-                self.eager = 0;
+                self.campaign_ticks = 0;
             }
         }
-        // Most groups have nothing to do at most ticks.
+        // Most groups have nothing to do in most ticks.
         self.group.has_work()
             || self.partition().is_some_and(|p| p.load() > 0)
-            || self.lease_ran_out(now)
+            || self.lease_expired(now)
             || self.guarded_at.is_some()
     }
 
     pub fn state(&self) -> &ReplicaState {
         match &self.machine {
-            Machine::Partition(partition) => &partition.state,
-            Machine::Metadata(metadata) => &metadata.replica,
+            StateMachine::Partition(partition) => &partition.state,
+            StateMachine::Metadata(metadata) => &metadata.replica,
         }
     }
 
-    /// A heartbeat or its answer changed nothing else: whether readers have to know of it now.
-    pub(super) fn is_to_publish(&self, now: Now) -> bool {
+    /// Whether the read delegate must be republished after a heartbeat or heartbeat response that
+    /// changed nothing else.
+    pub(super) fn needs_publish(&self, now: Now) -> bool {
         let (at_us, until_us) = self.published;
-        now.mono_us >= at_us + FRESH_AGAIN_US || self.group.lease_until() > until_us
+        now.mono_us >= at_us + FRESHNESS_INTERVAL_US || self.group.lease_until() > until_us
     }
 
-    /// The lease that was published has ended meanwhile.
-    fn lease_ran_out(&self, now: Now) -> bool {
+    /// Whether the published lease has expired.
+    fn lease_expired(&self, now: Now) -> bool {
         self.had_lease && self.group.lease_until() <= now.mono_us
     }
 
     pub fn partition(&self) -> Option<&Partition> {
         match &self.machine {
-            Machine::Partition(partition) => Some(partition),
-            Machine::Metadata(_) => None,
+            StateMachine::Partition(partition) => Some(partition),
+            StateMachine::Metadata(_) => None,
         }
     }
 
     pub fn partition_mut(&mut self) -> Option<&mut Partition> {
         match &mut self.machine {
-            Machine::Partition(partition) => Some(partition),
-            Machine::Metadata(_) => None,
+            StateMachine::Partition(partition) => Some(partition),
+            StateMachine::Metadata(_) => None,
         }
     }
 
     pub fn metadata(&self) -> Option<&Metadata> {
         match &self.machine {
-            Machine::Metadata(metadata) => Some(metadata),
-            Machine::Partition(_) => None,
+            StateMachine::Metadata(metadata) => Some(metadata),
+            StateMachine::Partition(_) => None,
         }
     }
 }
 
 impl Shard {
+    /// Runs `act` on a partition, marks its group dirty and emits the effects. Does nothing if the
+    /// partition has no replica here.
     pub(super) fn with_partition(
         &mut self,
         id: GroupId,
@@ -159,7 +166,7 @@ impl Shard {
         };
         let Some(Replica {
             group,
-            machine: Machine::Partition(partition),
+            machine: StateMachine::Partition(partition),
             ..
         }) = self.replicas.get_mut(&id)
         else {
@@ -167,9 +174,10 @@ impl Shard {
         };
         act(partition, group, self.now, &mut fx);
         self.dirty.insert(id);
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
     }
 
+    /// Like [`Self::with_partition`], for the metadata replica.
     pub(super) fn with_metadata(
         &mut self,
         act: impl FnOnce(&mut Metadata, &mut Group, &mut Sends),
@@ -177,7 +185,7 @@ impl Shard {
         let mut sends = Vec::new();
         let Some(Replica {
             group,
-            machine: Machine::Metadata(metadata),
+            machine: StateMachine::Metadata(metadata),
             ..
         }) = self.replicas.get_mut(&GroupId::META)
         else {
@@ -190,12 +198,12 @@ impl Shard {
 
     pub(super) fn on_raft(&mut self, from: NodeId, mut message: RaftMessage) {
         let id = message.group;
-        if !self.takes_part(id) {
+        if !self.is_active(id) {
             self.counts.votes_held += u64::from(is_vote(message.message.get_msg_type()));
             return;
         }
-        if !self.replicas.contains_key(&id) && !self.meet_metadata(&message) {
-            return self.keep_early(from, message);
+        if !self.replicas.contains_key(&id) && !self.create_metadata_replica(&message) {
+            return self.buffer_early_vote(from, message);
         }
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
@@ -204,18 +212,19 @@ impl Shard {
             return;
         }
         if message.message.get_msg_type() == MessageType::MsgSnapshot {
-            // Snapshots come in chunks.
+            // Snapshots arrive only as chunks.
             return;
         }
-        if self.mood.refuse_entries && id != GroupId::META && brings_entries(&message) {
+        if self.admission.refuse_entries && id != GroupId::META && carries_entries(&message) {
             return;
         }
         if replica.group.has_forgotten(&message.message) {
             let why = format!(
-                "the log of replica {} of group {id} has lost entries that its leader counts on",
+                "the log of replica {} of group {id} has lost entries that it had acknowledged",
                 replica.group.replica
             );
-            // The register refuses an old copy of a disk. A leader of the metadata may be quicker than its answer, and the node's end is the same.
+            // Registration rejects an old copy of a disk, but a message from the metadata leader
+            // may arrive before that response. Both must lead to the same error.
             let fatal = match self.registered {
                 true => super::Fatal::Inconsistent(why),
                 false => super::Fatal::DiskRolledBack(format!("{why}: it is an old copy")),
@@ -227,10 +236,11 @@ impl Shard {
             u64::from(is_vote(message.message.get_msg_type()) && replica.group.is_silent(self.now));
         replica.group.rouse(self.ticks);
         detach(message.message.mut_entries());
-        let is_handed_over = is_hand_over(&message.message);
+        let is_leader_transfer = is_hand_over(&message.message);
         replica.group.step(from, message, self.now);
-        // It takes a few syncs: requests that were sent away would come back later than that.
-        if is_handed_over
+        // A leader transfer takes only a few syncs. Hold requests meanwhile, because a retry would
+        // take longer.
+        if is_leader_transfer
             && replica.group.leader().is_none()
             && let Some(partition) = replica.partition_mut()
         {
@@ -239,35 +249,37 @@ impl Shard {
         self.dirty.insert(id);
     }
 
-    // ---- the ready loop ----
+    // ---- The ready loop ----
 
-    /// Takes what a group has to do until there is nothing left.
+    /// Processes a group's ready state until none is left.
     pub(super) fn drive(&mut self, id: GroupId) {
-        // The metadata's leader does something at each tick, mostly without their log.
+        // Do not wake the metadata group. Its leader is driven in every tick, usually without
+        // writing to the log.
         if let Some(replica) = self.replicas.get_mut(&id)
             && id != GroupId::META
         {
             replica.group.rouse(self.ticks);
-            self.rounds.is_stale = true;
+            self.tick_sets.is_stale = true;
         }
-        self.rounds.awake.insert(id);
+        self.tick_sets.awake.insert(id);
         while let Some(replica) = self.replicas.get_mut(&id) {
             let Some(work) = replica.group.ready(self.append + 1) else {
                 break;
             };
-            self.work(id, work);
+            self.handle_ready(id, work);
         }
-        self.work_tail(id);
-        self.with_partition_if(id);
-        self.work_feeds(id);
-        self.publish_ticket(id);
+        self.advance_catch_up(id);
+        self.process_queued_requests(id);
+        self.start_changefeed_jobs(id);
+        self.publish_read_delegate(id);
     }
 
-    /// Lets a partition ask for confirmations and serve what had to wait; its effects may make the group dirty again.
-    fn with_partition_if(&mut self, id: GroupId) {
+    /// Lets a partition start a ReadIndex and retry its queued requests. This may make the group
+    /// dirty again.
+    fn process_queued_requests(&mut self, id: GroupId) {
         let Some(Replica {
             group,
-            machine: Machine::Partition(partition),
+            machine: StateMachine::Partition(partition),
             ..
         }) = self.replicas.get_mut(&id)
         else {
@@ -281,20 +293,20 @@ impl Shard {
         partition.confirm(group, self.now, &mut fx);
         partition.end_hope(group, self.now, &mut fx);
         self.counts.read_indexes += fx.next_read - before;
-        let asked = fx.next_read != before;
+        let started_read_index = fx.next_read != before;
         let waiting = partition.take_waiting(group);
-        let mood = self.mood;
-        let again = asked || !waiting.is_empty();
+        let admission = self.admission;
+        let again = started_read_index || !waiting.is_empty();
         for (forward, to) in waiting {
-            partition.on_request(group, forward, to, mood, self.now, &mut fx);
+            partition.on_request(group, forward, to, admission, self.now, &mut fx);
         }
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
         if again {
             self.dirty.insert(id);
         }
     }
 
-    fn work(&mut self, id: GroupId, work: Work) {
+    fn handle_ready(&mut self, id: GroupId, work: Work) {
         let Work {
             messages,
             entries,
@@ -306,24 +318,24 @@ impl Shard {
             turned,
         } = work;
         if turned {
-            self.on_turn(id);
+            self.on_role_change(id);
         }
         self.send_raft(id, messages);
         let Some(replica) = self.replicas.get(&id) else {
             return;
         };
-        let name = replica.group.replica;
+        let replica_id = replica.group.replica;
         if snapshot.is_some() {
             self.install(id, hard_state);
         } else if !entries.is_empty() || hard_state.is_some() {
-            self.log_came += entries.iter().map(GroupLog::size).sum::<usize>();
+            self.unflushed_log_bytes += entries.iter().map(GroupLog::size).sum::<usize>();
             self.writes.push(LogWrite {
-                replica: name,
+                replica: replica_id,
                 entries,
                 hard_state,
                 ..Default::default()
             });
-            self.wrote.insert(id);
+            self.groups_written.insert(id);
             self.sync |= sync;
         }
         self.apply(id, &committed);
@@ -334,7 +346,7 @@ impl Shard {
         }
     }
 
-    fn on_turn(&mut self, id: GroupId) {
+    fn on_role_change(&mut self, id: GroupId) {
         let mut fx = Effects {
             next_read: self.next_read,
             ..Effects::default()
@@ -349,19 +361,19 @@ impl Shard {
         }
         replica.was_leader = leads;
         match &mut replica.machine {
-            Machine::Partition(partition) => partition.on_turn(&replica.group, &mut fx),
-            Machine::Metadata(metadata) => metadata.on_turn(&replica.group, &mut sends),
+            StateMachine::Partition(partition) => partition.on_turn(&replica.group, &mut fx),
+            StateMachine::Metadata(metadata) => metadata.on_role_change(&replica.group, &mut sends),
         }
         let leader = replica.group.leader().map(|(_, node)| node);
-        if let Some(ticket) = self.view.ticket(id) {
-            ticket.turn();
-            ticket.set_leader(leader);
+        if let Some(delegate) = self.view.ticket(id) {
+            delegate.turn();
+            delegate.set_leader(leader);
         }
         if id == GroupId::META && leader.is_some() {
             self.meta_hint = leader;
             self.publish_meta_leader(leader);
         }
-        self.realise(id, fx);
+        self.apply_effects(id, fx);
         self.send_all(sends);
     }
 
@@ -376,7 +388,7 @@ impl Shard {
         };
         let mut sends = Vec::new();
         let mut changed = false;
-        let mut began = false;
+        let mut began_serving = false;
         let mut raised = version::FIRST;
         let steps = self.steps;
         let Some(Replica {
@@ -389,23 +401,25 @@ impl Shard {
             return;
         };
         match machine {
-            Machine::Partition(partition) => {
+            StateMachine::Partition(partition) => {
                 let served = partition.is_serving();
                 let had_intents = partition.has_intents();
                 partition.apply(group, committed, &mut fx);
                 partition.hear_time(self.now);
-                // What was applied is in the engine only once the outputs of this step are executed, and a ticket is at once.
+                // Applied entries reach the engine only when the outputs of this step are executed,
+                // but the read delegate takes effect immediately.
                 if had_intents || partition.has_intents() || partition.is_serving() != served {
                     *guarded_at = Some(steps);
                 }
-                // Duplicates that were answered without the log since the last time are among them.
+                // These include the duplicates that were answered without the log since the last
+                // apply.
                 self.counts.not_applied += std::mem::take(&mut partition.not_applied);
                 self.counts.duplicate_requests += std::mem::take(&mut partition.duplicates);
                 self.counts.misdated += std::mem::take(&mut partition.misdated);
                 self.counts.ids_full += std::mem::take(&mut partition.ids_full);
-                began = partition.is_serving() && !served;
+                began_serving = partition.is_serving() && !served;
             }
-            Machine::Metadata(metadata) => {
+            StateMachine::Metadata(metadata) => {
                 changed = metadata.apply(group, committed, &mut fx.batch, self.now, &mut sends);
                 raised = metadata.state.cluster.cluster_version;
                 #[cfg(feature = "next")]
@@ -414,20 +428,20 @@ impl Shard {
                 }
             }
         }
-        self.tails.keep(id, committed, &mut fx.batch);
-        // Before what was applied: it may be of the new version already.
+        self.catch_up_logs.keep(id, committed, &mut fx.batch);
+        // This must precede the batch, which may already use the new version.
         self.learn_version(raised);
-        let born = std::mem::take(&mut fx.born);
-        self.realise(id, fx);
+        let split_children = std::mem::take(&mut fx.born);
+        self.apply_effects(id, fx);
         self.send_all(sends);
-        if !born.is_empty() {
-            self.on_births(id, born);
+        if !split_children.is_empty() {
+            self.on_splits_applied(id, split_children);
         }
         if changed {
             self.publish_own_metadata();
         }
-        if began {
-            self.report_lead(id);
+        if began_serving {
+            self.report_new_leader(id);
         }
         if active(Mutant::TruncatesAboveFlushed) {
             let index = committed.last().map_or(0, |e| e.index);
@@ -436,8 +450,8 @@ impl Shard {
     }
 
     pub(super) fn on_appended(&mut self, number: u64) {
-        let later = self.awaiting.split_off(&(number + 1));
-        let done = std::mem::replace(&mut self.awaiting, later);
+        let later = self.awaiting_append.split_off(&(number + 1));
+        let done = std::mem::replace(&mut self.awaiting_append, later);
         for id in done
             .into_values()
             .flatten()
@@ -450,8 +464,8 @@ impl Shard {
             self.send_raft(id, messages);
             self.dirty.insert(id);
         }
-        self.release_births(number);
-        self.finish_leaving(number);
+        self.release_split_children(number);
+        self.finish_destroying(number);
     }
 
     pub(super) fn send_raft(&mut self, id: GroupId, messages: Vec<Message>) {
@@ -471,14 +485,15 @@ impl Shard {
                 continue;
             }
             let (sent_at, echo) = replica.group.stamps(&message, now);
-            // What the metadata group commits, all nodes act on.
-            if !replica.answered.is_news(&message) && id != GroupId::META {
-                let stamps = (sent_at, echo);
-                self.piggyback.wait(to, id, message, stamps, now);
+            // Messages of the metadata group are never delayed, because all nodes act on its
+            // commits.
+            if !replica.acknowledged.is_urgent(&message) && id != GroupId::META {
+                let lease_times = (sent_at, echo);
+                self.piggyback.delay(to, id, message, lease_times, now);
                 continue;
             }
             if message.get_msg_type() == MessageType::MsgAppend {
-                self.piggyback.forget(to, id);
+                self.piggyback.cancel(to, id);
             }
             let frame = self
                 .frames
@@ -497,16 +512,16 @@ impl Shard {
         }
     }
 
-    /// Publishes what readers outside the shard may rely on.
-    pub(super) fn publish_ticket(&mut self, id: GroupId) {
-        let unfed = self.is_unfed(id);
+    /// Publishes the read delegate: the state that readers outside the reactor may rely on.
+    pub(super) fn publish_read_delegate(&mut self, id: GroupId) {
+        let has_index_lag = self.has_index_lag(id);
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
         };
         let Some(partition) = replica.partition() else {
             return;
         };
-        let Some(ticket) = self.view.ticket(id) else {
+        let Some(delegate) = self.view.ticket(id) else {
             return;
         };
         let until = if partition.is_serving() || active(Mutant::EvaluatesBeforeOwnTerm) {
@@ -515,15 +530,16 @@ impl Shard {
             0
         };
         let guarded = partition.has_intents() || replica.guarded_at == Some(self.steps);
-        ticket.set_guarded(guarded);
-        ticket.set_unfed(unfed);
-        // Who has yet to hear that a table was deleted must not find it empty: there may be another of its name.
-        ticket.set_range(match partition.is_emptied() {
+        delegate.set_guarded(guarded);
+        delegate.set_unfed(has_index_lag);
+        // A reader that does not know yet that the table was deleted must not find it empty,
+        // because another table of the same name may exist.
+        delegate.set_range(match partition.is_emptied() {
             true => 0,
             false => partition.state.range_version,
         });
-        ticket.set_lease(until.max(replica.group.borrowed_until()));
-        ticket.set_fresh(replica.group.fresh_at(self.now));
+        delegate.set_lease(until.max(replica.group.borrowed_until()));
+        delegate.set_fresh(replica.group.fresh_at(self.now));
         if !guarded {
             replica.guarded_at = None;
         }
@@ -535,15 +551,15 @@ impl Shard {
         replica.published = (self.now.mono_us, until);
     }
 
-    /// Has partitions that nobody writes to any more forget the last requests.
-    pub(super) fn forget_requests(&mut self) {
-        if !self.ticks.is_multiple_of(FORGET_TICKS) {
+    /// Cleans up the dedup tables of partitions that no longer receive writes.
+    pub(super) fn expire_dedup_entries(&mut self) {
+        if !self.ticks.is_multiple_of(DEDUP_EXPIRY_TICKS) {
             return;
         }
-        let bytes = self.flush_limit() / REMEMBERED_PART;
+        let bytes = self.flush_limit() / DEDUP_LIMIT_DIVISOR;
         for (id, replica) in &mut self.replicas {
             let Replica { group, machine, .. } = replica;
-            if let Machine::Partition(partition) = machine
+            if let StateMachine::Partition(partition) = machine
                 && partition.is_serving()
                 && partition.forget_requests(group, bytes, self.now)
             {
@@ -552,10 +568,10 @@ impl Shard {
         }
     }
 
-    // ---- snapshots ----
+    // ---- Leader transfer ----
 
-    /// Gives leadership of every group to someone else.
-    pub(super) fn hand_over(&mut self) {
+    /// Transfers the leadership of every group to another replica.
+    pub(super) fn transfer_all_leaders(&mut self) {
         let ids: Vec<GroupId> = self.replicas.keys().copied().collect();
         for id in ids {
             let Some(replica) = self.replicas.get_mut(&id) else {
@@ -569,8 +585,8 @@ impl Shard {
     }
 }
 
-/// The request ids of rows by their numbers.
-pub(super) fn requests_of_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
+/// Builds a dedup table from its numbered rows.
+pub(super) fn dedup_table_from_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
     let mut table = RequestTable::default();
     for (number, remembered) in rows {
         table.load(number, remembered);
@@ -578,8 +594,9 @@ pub(super) fn requests_of_rows(rows: Vec<(u64, Remembered)>) -> RequestTable {
     table
 }
 
-/// Gives entries that came in a frame bytes of their own. They stay in memory for long, and would keep all of it there, with what was for others.
-/// One that is as large as a frame had one to itself.
+/// Copies entries out of the frame in which they arrived. They stay in memory for a long time, and
+/// would pin the whole frame, including the messages for other groups. An entry as large as a frame
+/// is not copied, because it had the frame to itself.
 fn detach(entries: &mut [Entry]) {
     for entry in entries {
         if entry.data.len() < RAFT_FRAME_BYTES {
@@ -588,8 +605,8 @@ fn detach(entries: &mut [Entry]) {
     }
 }
 
-/// Whether a leader wants entries to be kept here.
-fn brings_entries(message: &RaftMessage) -> bool {
+/// Whether the message is an append that carries entries.
+fn carries_entries(message: &RaftMessage) -> bool {
     message.message.get_msg_type() == MessageType::MsgAppend
         && !message.message.get_entries().is_empty()
 }

@@ -1,4 +1,5 @@
-//! How hard the partitions are driven that are led here, told to the metadata's leader, which may want them led elsewhere.
+//! Measures the load of the partitions that this reactor leads, and reports it to the metadata
+//! leader. The scheduler may respond with a leader transfer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,46 +15,49 @@ use crate::partition::{Partition, ReadResult};
 use crate::ticket::Ticket;
 use crate::wire::{Forward, Lead};
 
-/// Ticks between two halvings of what samples hold.
+/// Ticks between halvings of the counts in the row samples.
 const DECAY_TICKS: u64 = 10;
-/// A partition with fewer small requests a second, or as much in larger ones, is never too much for its node, unless set.
+/// The default threshold for a hot partition, in small requests per second. Larger requests count
+/// proportionally more.
 const HOT_REQUESTS: u32 = 500;
-/// A load that has grown by so much since it was told is told at once: by this factor, and by as much as is worth a look.
-const GROWN: f64 = 1.5;
-/// A cut is told once it has divided the load for so long, µs. Where rows are written in their order, or scanned, the load has left it behind by then.
+/// Load is reported immediately once it exceeds the last reported load times this factor, plus the
+/// sampling threshold.
+const GROWTH_FACTOR: f64 = 1.5;
+/// A split key is reported once it has divided the load for this long, in µs. Sequential writes and
+/// scans have moved past the key by then.
 const STEADY_US: u64 = 1_500_000;
-/// With fewer requests a second a partition is looked at every so many ticks.
+/// A partition with fewer requests per second is updated only every `IDLE_TICKS` ticks.
 const IDLE_REQUESTS: f64 = 1.0;
 const IDLE_TICKS: u64 = 2;
-/// Partitions told of at once in one tick.
-const TOLD_MAX: usize = 16;
+/// The maximum number of immediate reports per tick.
+const REPORTS_PER_TICK_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-struct Led {
+struct LedPartition {
     term: u64,
-    ticket: Arc<Ticket>,
+    delegate: Arc<Ticket>,
     rates: Rates,
-    told: f64,
-    /// Where the load was to be cut at a moment, µs.
+    reported: f64,
+    /// The candidate split key, and when it was chosen, in µs.
     cut: Option<(Bytes, u64)>,
-    /// The cut before it still divided the load then.
+    /// Whether the previous candidate still divided the load at that time.
     is_steady: bool,
 }
 
-/// What is known of partitions led here.
+/// The load of the partitions that this reactor leads.
 #[derive(Debug, Default)]
-pub(super) struct Heats {
-    led: BTreeMap<GroupId, Led>,
+pub(super) struct HeatTracker {
+    led: BTreeMap<GroupId, LedPartition>,
 }
 
 impl Shard {
-    /// A request that this node's replica is asked to serve.
+    /// Records a request to a local leader.
     pub(super) fn meter(&self, group: GroupId, forward: &Forward) {
         let leads = |id| self.replicas.get(&id).is_some_and(|r| r.group.is_leader());
-        let Some(ticket) = self.view.ticket(group).filter(|_| leads(group)) else {
+        let Some(delegate) = self.view.ticket(group).filter(|_| leads(group)) else {
             return;
         };
-        let meter = &ticket.meter;
+        let meter = &delegate.meter;
         match &forward.operation {
             Some(operation @ (Operation::Write(_) | Operation::Prepare(_))) => {
                 if let Some(write) = operation.write() {
@@ -71,19 +75,19 @@ impl Shard {
         }
     }
 
-    /// A read that was metered when it came has been made.
-    pub(super) fn meter_found(&self, group: GroupId, result: &ReadResult) {
+    /// Records the bytes returned by a read, which was counted when it arrived.
+    pub(super) fn meter_read_result(&self, group: GroupId, result: &ReadResult) {
         let bytes = match result {
             ReadResult::Answer(Answer::Got(got)) => got.item.as_ref().map_or(0, |item| item.len()),
             ReadResult::Answer(Answer::Paged(paged)) => paged.bytes as usize,
             _ => return,
         };
-        if let Some(ticket) = self.view.ticket(group) {
-            ticket.meter.found(bytes);
+        if let Some(delegate) = self.view.ticket(group) {
+            delegate.meter.found(bytes);
         }
     }
 
-    /// Requests a second, small ones, from which on a partition may be too much for its node.
+    /// The rate of small requests per second at which a partition may be too hot for its node.
     pub(super) fn hot_requests(&self) -> f64 {
         f64::from(match self.config.hot_requests {
             0 => HOT_REQUESTS,
@@ -91,26 +95,26 @@ impl Shard {
         })
     }
 
-    /// Requests a second from which on a partition's load is looked at row by row.
-    fn look_at(&self) -> f64 {
+    /// The rate of requests per second at which a partition's load is analyzed row by row.
+    fn sampling_threshold(&self) -> f64 {
         self.hot_requests() / 5.0
     }
 
-    /// Other partitions may be led here than before, or in other terms.
-    pub(super) fn follow_led(&mut self) {
+    /// Updates the set of tracked partitions after leaders or terms may have changed.
+    pub(super) fn refresh_led_partitions(&mut self) {
         let mut known = std::mem::take(&mut self.heats.led);
         for (id, replica) in &self.replicas {
             let leads = replica.group.is_leader() && replica.partition().is_some();
-            let Some(ticket) = self.view.ticket(*id).filter(|_| leads) else {
+            let Some(delegate) = self.view.ticket(*id).filter(|_| leads) else {
                 continue;
             };
             let term = replica.group.term();
             let led = known.remove(id).filter(|led| led.term == term);
-            let led = led.unwrap_or_else(|| Led {
+            let led = led.unwrap_or_else(|| LedPartition {
                 term,
-                ticket: ticket.clone(),
-                rates: Rates::new(&ticket.meter, self.now.mono_us),
-                ..Led::default()
+                delegate: delegate.clone(),
+                rates: Rates::new(&delegate.meter, self.now.mono_us),
+                ..LedPartition::default()
             });
             self.heats.led.insert(*id, led);
         }
@@ -118,7 +122,7 @@ impl Shard {
 
     pub(super) fn tick_heat(&mut self) {
         let now = self.now.mono_us;
-        let look_at = self.look_at();
+        let sampling_threshold = self.sampling_threshold();
         let mut grown = Vec::new();
         let mut led = std::mem::take(&mut self.heats.led);
         let all = self.ticks.is_multiple_of(IDLE_TICKS);
@@ -126,28 +130,30 @@ impl Shard {
             if !all && known.rates.cost() < IDLE_REQUESTS {
                 continue;
             }
-            known.rates.update(&known.ticket.meter, now);
+            known.rates.update(&known.delegate.meter, now);
             if self.ticks.is_multiple_of(DECAY_TICKS) {
-                known.ticket.meter.decay();
+                known.delegate.meter.decay();
             }
-            let has_grown = known.rates.cost() > known.told * GROWN + look_at;
-            let is_looked_at = known.rates.cost() >= look_at;
-            let is_new = self.look_for_cut(*id, known, is_looked_at);
-            if (has_grown || is_new) && grown.len() < TOLD_MAX {
+            let has_grown =
+                known.rates.cost() > known.reported * GROWTH_FACTOR + sampling_threshold;
+            let is_sampled = known.rates.cost() >= sampling_threshold;
+            let is_new = self.update_split_key(*id, known, is_sampled);
+            if (has_grown || is_new) && grown.len() < REPORTS_PER_TICK_MAX {
                 grown.push(*id);
             }
         }
         self.heats.led = led;
         for id in grown {
             self.report_group(id);
-            self.told_heat(id);
+            self.note_heat_reported(id);
         }
     }
 
-    /// Looks where the load halves, and whether the last cut still divides it; returns whether that is news.
-    fn look_for_cut(&self, id: GroupId, led: &mut Led, is_looked_at: bool) -> bool {
+    /// Finds the key that halves the load, and checks whether the previous one still divides it.
+    /// Returns whether the split key has just become stable.
+    fn update_split_key(&self, id: GroupId, led: &mut LedPartition, is_sampled: bool) -> bool {
         let was_steady = led.is_steady;
-        if !is_looked_at {
+        if !is_sampled {
             (led.cut, led.is_steady) = (None, false);
             return false;
         }
@@ -163,14 +169,14 @@ impl Shard {
         led.is_steady && !was_steady
     }
 
-    /// The metadata's leader has been told of a group.
-    pub(super) fn told_heat(&mut self, id: GroupId) {
+    /// Notes that a group's load was reported to the metadata leader.
+    pub(super) fn note_heat_reported(&mut self, id: GroupId) {
         if let Some(led) = self.heats.led.get_mut(&id) {
-            led.told = led.rates.cost();
+            led.reported = led.rates.cost();
         }
     }
 
-    /// What is to be told of a group led here.
+    /// The load to report for a group that this reactor leads.
     pub(super) fn heat_of(&self, id: GroupId) -> Option<Heat> {
         let led = self.heats.led.get(&id)?;
         let rates = led.rates;
@@ -180,7 +186,7 @@ impl Shard {
             bytes_per_second: rates.bytes,
             ..Default::default()
         };
-        if rates.cost() >= self.look_at() {
+        if rates.cost() >= self.sampling_threshold() {
             let (_, shape) = self.shape_of(id).unwrap_or_default();
             heat.cut = shape.cut.filter(|_| led.is_steady).unwrap_or_default();
             heat.third = shape.third.filter(|_| led.is_steady).unwrap_or_default();
@@ -190,7 +196,7 @@ impl Shard {
         Some(heat)
     }
 
-    /// The rows that are asked for most, and what that says.
+    /// The most requested rows, and the distribution of load that they imply.
     fn shape_of(&self, id: GroupId) -> Option<(Vec<(Bytes, u64)>, Shape)> {
         let rows = self.view.ticket(id)?.meter.rows();
         let record = self.view.group(id)?;
@@ -199,8 +205,8 @@ impl Shard {
         Some((rows, shape))
     }
 
-    /// The metadata's leader wants this group to be led elsewhere.
-    pub(super) fn on_lead(&mut self, lead: &Lead) {
+    /// Handles the metadata leader's request for a leader transfer.
+    pub(super) fn on_transfer_request(&mut self, lead: &Lead) {
         let (id, to) = (GroupId(lead.group), ReplicaId(lead.replica));
         let now = self.now;
         let Some(replica) = self.replicas.get_mut(&id) else {
@@ -214,8 +220,9 @@ impl Shard {
             && group.voters().contains(&to.0)
             && group.is_close(to, now)
             && !is_splitting
-            // What is kept for a copy that is being made is here alone: it would begin again.
-            && !self.tails.hold(id);
+            // The catch-up log exists only on this leader, so a transfer would restart the
+            // snapshot.
+            && !self.catch_up_logs.exists(id);
         if may {
             self.counts.leads_moved += 1;
             replica.group.transfer(to);

@@ -1,7 +1,7 @@
-//! What a gateway has learned from partitions about themselves before the metadata told it.
+//! The gateway's cache of routes that it has learned from partitions before the metadata has them.
 //!
-//! A partition that was split answers an old route with its record and its child's. They are used at once, and forgotten when the view is as
-//! new.
+//! A partition that was split responds to a stale route with its own record and its child's. The
+//! gateway uses them immediately, and drops them once the view has caught up.
 
 use std::collections::BTreeMap;
 
@@ -9,43 +9,44 @@ use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::Group;
 
-/// Records kept; a node learns the metadata within a fraction of a second, and with them all that happened meanwhile.
+/// The maximum number of cached records. Few are needed, because the view catches up within a
+/// fraction of a second.
 const RECORDS_MAX: usize = 256;
 
-/// Where a row is served, as far as known.
+/// The partition that serves a row, and its presumed leader.
 #[derive(Debug)]
-pub(super) struct Way {
+pub(super) struct CachedRoute {
     pub group: Group,
     pub leader: Option<NodeId>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Learned {
-    /// With the leader as far as known.
+pub(super) struct RouteCache {
+    /// The records, each with its presumed leader.
     records: BTreeMap<GroupId, (Group, Option<NodeId>)>,
 }
 
 fn is_newer(record: &Group, view: &View) -> bool {
     match view.group(record.group()) {
         Some(known) => record.range_version > known.range_version,
-        None => is_to_come(record.id, view),
+        None => is_future_group(record.id, view),
     }
 }
 
-/// Whether a group that the view does not name is one that it has yet to hear of.
-pub(super) fn is_to_come(group: u64, view: &View) -> bool {
-    group >= view.state.cluster.next_group || is_wanted(group, view)
+/// Whether a group that is missing from the view is newer than the view, rather than deleted.
+pub(super) fn is_future_group(group: u64, view: &View) -> bool {
+    group >= view.state.cluster.next_group || is_pending_child(group, view)
 }
 
-/// Whether a split is wanted that makes this group; without one it is a group of the past.
-fn is_wanted(child: u64, view: &View) -> bool {
+/// Whether a pending split will create this group.
+fn is_pending_child(child: u64, view: &View) -> bool {
     let mut groups = view.state.groups.values();
     groups.any(|g| g.split.as_ref().is_some_and(|split| split.child == child))
 }
 
-impl Learned {
-    /// The way to a row of a table; `back`: to the last row before it.
-    pub fn way(&self, view: &View, table: u64, row: &[u8], back: bool) -> Option<Way> {
+impl RouteCache {
+    /// The route to a row of a table, or to the last row before it if `back` is set.
+    pub fn lookup(&self, view: &View, table: u64, row: &[u8], back: bool) -> Option<CachedRoute> {
         let holds = |group: &Group| {
             let (start, end) = (&group.start[..], &group.end[..]);
             match back {
@@ -58,7 +59,7 @@ impl Learned {
             false => view.route(row),
         };
         let route = route.filter(|route| route.group.table == table);
-        let learned = self
+        let cached = self
             .records
             .values()
             .filter(|(group, _)| group.table == table && holds(group))
@@ -66,12 +67,12 @@ impl Learned {
             .filter(|(group, _)| {
                 route.is_none_or(|route| route.group.range_version < group.range_version)
             });
-        match (learned, route) {
-            (Some((group, leader)), _) => Some(Way {
+        match (cached, route) {
+            (Some((group, leader)), _) => Some(CachedRoute {
                 group: group.clone(),
                 leader: *leader,
             }),
-            (None, Some(route)) => Some(Way {
+            (None, Some(route)) => Some(CachedRoute {
                 group: Group::clone(&route.group),
                 leader: route.ticket.leader(),
             }),
@@ -79,7 +80,8 @@ impl Learned {
         }
     }
 
-    /// Takes records over that the view does not know; returns whether there were any. Who told is likely to lead them.
+    /// Caches the records that are newer than the view, and returns whether there were any. Their
+    /// sender is presumed to be their leader.
     pub fn learn(&mut self, view: &View, records: Vec<Group>, from: NodeId) -> bool {
         let mut news = false;
         for record in records {
@@ -89,7 +91,8 @@ impl Learned {
             if record.table == 0 || !is_newer(&record, view) {
                 continue;
             }
-            // Known already, but not to whoever asked by the older route.
+            // Even if the record is already cached, it is news to the request that used the stale
+            // route.
             news = true;
             if !older {
                 continue;
@@ -106,12 +109,12 @@ impl Learned {
         if let Some((_, known)) = self.records.get_mut(&group) {
             *known = leader;
         }
-        if let Some(ticket) = view.ticket(group) {
-            ticket.set_leader(leader);
+        if let Some(delegate) = view.ticket(group) {
+            delegate.set_leader(leader);
         }
     }
 
-    /// Forgets what the view knows as well.
+    /// Drops the records that the view has caught up with.
     pub fn on_view(&mut self, view: &View) {
         self.records.retain(|_, (record, _)| is_newer(record, view));
     }
@@ -143,25 +146,27 @@ mod tests {
     }
 
     #[test]
-    fn what_partitions_say_counts_until_the_view_is_as_new() {
+    fn uses_cached_routes_until_view_catches_up() {
         let old = view(vec![group(5, "a", "z", 1)], 6);
-        let mut learned = Learned::default();
-        let way = |learned: &Learned, view: &View, row: &[u8], back| {
-            learned.way(view, 1, row, back).map(|way| way.group.id)
+        let mut cache = RouteCache::default();
+        let lookup = |cache: &RouteCache, view: &View, row: &[u8], back| {
+            cache.lookup(view, 1, row, back).map(|route| route.group.id)
         };
-        assert_eq!(way(&learned, &old, b"p", false), Some(5));
+        assert_eq!(lookup(&cache, &old, b"p", false), Some(5));
         let records = vec![group(5, "a", "m", 2), group(6, "m", "z", 2)];
-        assert!(learned.learn(&old, records.clone(), NodeId(3)));
-        assert_eq!(way(&learned, &old, b"p", false), Some(6));
-        assert_eq!(way(&learned, &old, b"m", false), Some(6));
-        assert_eq!(way(&learned, &old, b"m", true), Some(5));
-        assert_eq!(way(&learned, &old, b"c", false), Some(5));
-        let child = learned.way(&old, 1, b"p", false).expect("a way");
+        assert!(cache.learn(&old, records.clone(), NodeId(3)));
+        assert_eq!(lookup(&cache, &old, b"p", false), Some(6));
+        assert_eq!(lookup(&cache, &old, b"m", false), Some(6));
+        assert_eq!(lookup(&cache, &old, b"m", true), Some(5));
+        assert_eq!(lookup(&cache, &old, b"c", false), Some(5));
+        let child = cache
+            .lookup(&old, 1, b"p", false)
+            .expect("the row has a route");
         assert_eq!(child.leader, Some(NodeId(3)));
-        assert!(!learned.learn(&old, vec![group(5, "a", "z", 1)], NodeId(3)));
+        assert!(!cache.learn(&old, vec![group(5, "a", "z", 1)], NodeId(3)));
         let new = view(records, 7);
-        learned.on_view(&new);
-        assert!(learned.records.is_empty());
-        assert_eq!(way(&learned, &new, b"p", false), Some(6));
+        cache.on_view(&new);
+        assert!(cache.records.is_empty());
+        assert_eq!(lookup(&cache, &new, b"p", false), Some(6));
     }
 }

@@ -1,11 +1,15 @@
-//! Raft messages that nobody waits for go along with others to the same node, or alone after a few milliseconds.
+//! Delays Raft messages that no request waits for. They are sent with the next frame to the same
+//! node, or on their own after a few milliseconds.
 //!
 //! ```text
-//!   commit ──► reply to whoever wrote ──► frame ──┬─► the node that asked: it shows what was written, as the writer expects
-//!      └─────► "this is committed" ───── waits ──┘
+//!   commit ──► response to the writer ──► frame ──┬─► the gateway's node, which shows the write
+//!      └─────► commit notification ───── delayed ─┘
 //! ```
-//! Each write makes four messages that tell little: each follower is told what is committed, and answers that it has no more than before. Sent at
-//! once they are about two fifths of the messages between nodes that are read and written by half, each with its wake-ups on both sides. Raft allows any delay of any message.
+//!
+//! Each write causes four messages with little information: each follower is sent the new commit
+//! index, and responds with an unchanged last index. If sent immediately, they are about two fifths
+//! of the messages between nodes under a load of half reads and half writes. Each causes wake-ups
+//! on both sides. Raft tolerates any delay of any message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,42 +21,43 @@ use crate::ids::{GroupId, NodeId};
 use crate::time::Now;
 use crate::wire::RaftFrame;
 
-/// How long a message waits for company, µs. So much older is what a follower shows to eventual reads.
-const WAIT_US: u64 = 5_000;
+/// The maximum delay of a message, in µs. Eventually consistent reads on a follower are this much
+/// staler.
+const DELAY_US: u64 = 5_000;
 
-/// What waits; a message a group and node at most.
+/// The delayed messages, at most one per node and group.
 #[derive(Debug, Default)]
 pub(super) struct Piggyback {
-    waiting: BTreeMap<(NodeId, GroupId), Waiting>,
-    /// When the first of them have waited long enough, at the latest, monotonic µs.
+    delayed: BTreeMap<(NodeId, GroupId), Delayed>,
+    /// The time by which the oldest message must be sent, in monotonic µs.
     due_us: Option<u64>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Delayed {
     message: Message,
-    /// As of when it was made: what leases rest on.
-    stamps: (u64, u64),
+    /// The send time and the echo as of the message's creation. Leases depend on them.
+    lease_times: (u64, u64),
 }
 
-/// The highest index that a replica has answered to have, and in which term.
+/// The highest index that a replica has acknowledged, and the term in which it did so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answered {
+pub(super) struct AcknowledgedIndex {
     term: u64,
     index: u64,
 }
 
-impl Answered {
-    /// Whether somebody may wait for a message; notes what it says.
-    pub fn is_news(&mut self, message: &Message) -> bool {
+impl AcknowledgedIndex {
+    /// Whether a request may be waiting for the message. Records the index that it acknowledges.
+    pub fn is_urgent(&mut self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgAppend => !message.entries.is_empty(),
             MessageType::MsgAppendResponse if !message.reject => {
-                let is_news = (message.term, message.index) > (self.term, self.index);
-                if is_news {
+                let is_urgent = (message.term, message.index) > (self.term, self.index);
+                if is_urgent {
                     (self.term, self.index) = (message.term, message.index);
                 }
-                is_news
+                is_urgent
             }
             _ => true,
         }
@@ -60,23 +65,28 @@ impl Answered {
 }
 
 impl Piggyback {
-    /// Keeps a message, in place of an older one.
-    pub fn wait(
+    /// Delays a message. It replaces an older one for the same node and group.
+    pub fn delay(
         &mut self,
         to: NodeId,
         group: GroupId,
         message: Message,
-        stamps: (u64, u64),
+        lease_times: (u64, u64),
         now: Now,
     ) {
-        self.due_us.get_or_insert(now.mono_us + WAIT_US);
-        self.waiting
-            .insert((to, group), Waiting { message, stamps });
+        self.due_us.get_or_insert(now.mono_us + DELAY_US);
+        self.delayed.insert(
+            (to, group),
+            Delayed {
+                message,
+                lease_times,
+            },
+        );
     }
 
-    /// Entries are on their way, and with them what is committed.
-    pub fn forget(&mut self, to: NodeId, group: GroupId) {
-        self.waiting.remove(&(to, group));
+    /// Drops a delayed message because an append, which carries the commit index, is being sent.
+    pub fn cancel(&mut self, to: NodeId, group: GroupId) {
+        self.delayed.remove(&(to, group));
     }
 
     pub fn next_time(&self) -> Option<u64> {
@@ -85,8 +95,8 @@ impl Piggyback {
 }
 
 impl Shard {
-    /// Adds what waits to the frames of this step: all of it once the first has waited for long enough, else what is for nodes that get something
-    /// anyhow.
+    /// Adds delayed messages to the frames of this step: all of them if the oldest is due, and
+    /// otherwise those for nodes to which a frame is sent anyway.
     pub(super) fn add_piggyback(&mut self) {
         let Some(due_us) = self.piggyback.due_us else {
             return;
@@ -102,13 +112,20 @@ impl Shard {
         });
         let receivers: BTreeSet<NodeId> = sends.chain(self.frames.keys().copied()).collect();
         let goes = |to: &NodeId| is_due || receivers.contains(to);
-        let going = self.piggyback.waiting.extract_if(.., |(to, _), _| goes(to));
-        for ((to, group), Waiting { message, stamps }) in going {
+        let going = self.piggyback.delayed.extract_if(.., |(to, _), _| goes(to));
+        for (
+            (to, group),
+            Delayed {
+                message,
+                lease_times,
+            },
+        ) in going
+        {
             let frame = self.frames.entry(to);
             let frame = frame.or_insert_with(|| RaftFrame::new(self.now.wall_ms));
-            frame.push(group, stamps.0, stamps.1, &message);
+            frame.push(group, lease_times.0, lease_times.1, &message);
         }
-        if self.piggyback.waiting.is_empty() {
+        if self.piggyback.delayed.is_empty() {
             self.piggyback.due_us = None;
         }
     }
@@ -118,7 +135,7 @@ impl Shard {
 mod tests {
     use super::*;
 
-    fn answer(term: u64, index: u64) -> Message {
+    fn response(term: u64, index: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppendResponse);
         (message.term, message.index) = (term, index);
@@ -126,14 +143,19 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_news_once() {
-        let mut answered = Answered::default();
-        assert!(answered.is_news(&answer(1, 5)));
-        assert!(!answered.is_news(&answer(1, 5)) && !answered.is_news(&answer(1, 4)));
-        assert!(answered.is_news(&answer(1, 6)));
-        assert!(answered.is_news(&answer(2, 4)), "to another leader");
-        let mut refusal = answer(2, 4);
-        refusal.reject = true;
-        assert!(answered.is_news(&refusal));
+    fn repeated_acknowledgement_is_not_urgent() {
+        let mut acknowledged = AcknowledgedIndex::default();
+        assert!(acknowledged.is_urgent(&response(1, 5)));
+        assert!(
+            !acknowledged.is_urgent(&response(1, 5)) && !acknowledged.is_urgent(&response(1, 4))
+        );
+        assert!(acknowledged.is_urgent(&response(1, 6)));
+        assert!(
+            acknowledged.is_urgent(&response(2, 4)),
+            "a new term resets the index"
+        );
+        let mut rejection = response(2, 4);
+        rejection.reject = true;
+        assert!(acknowledged.is_urgent(&rejection));
     }
 }

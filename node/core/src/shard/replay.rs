@@ -1,25 +1,27 @@
-//! Recognises requests that the network delivers a second time.
+//! Detects forwarded requests that the network delivers a second time.
 //!
-//! A request that was refused leaves no trace, and its client was told that nothing happened. Were the same frame to arrive again later,
-//! when it would be served, the refusal would have been a lie. So each sender numbers the requests that it forwards, and a receiver takes a
-//! number once: the sliding window of RFC 4303 §3.4.3, which takes what comes late within the window and drops what is older.
+//! A rejected request leaves no trace, and its client is told that it had no effect. If the same
+//! frame arrived again later and succeeded, that response would be wrong. Each sender therefore
+//! numbers the requests that it forwards, and the receiver accepts each number once. This is the
+//! sliding window of RFC 4303 §3.4.3, which accepts late arrivals within the window and drops older
+//! ones.
 
 use std::collections::BTreeMap;
 
 use crate::ids::NodeId;
 
-/// Numbers below the greatest that may still come.
+/// How many sequence numbers below the greatest are still accepted.
 const WINDOW: u64 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
-/// Shards of a node that are told apart; more make older ones forgotten, whose requests are then dropped and asked again.
-const SHARDS_MAX: usize = 256;
+/// The maximum number of sending reactors that are tracked. Beyond that, a window is evicted.
+const SENDERS_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Window {
-    /// Start of the sender.
+    /// The sender's incarnation.
     incarnation: u64,
     greatest: u64,
-    /// Bit `n % WINDOW`: number `n` has come.
+    /// Bit `n % WINDOW` is set if number `n` has arrived.
     seen: [u64; WORDS],
 }
 
@@ -54,16 +56,17 @@ impl Window {
     }
 }
 
-/// What every sender has sent here.
+/// The sequence numbers received from each sending reactor.
 #[derive(Debug, Default)]
-pub struct Replays {
+pub struct ReplayFilter {
     windows: BTreeMap<(NodeId, u32), Window>,
 }
 
-impl Replays {
-    /// Whether request `number` of this start of a sender's shard comes for the first time. Requests of an earlier start are nobody's any more.
+impl ReplayFilter {
+    /// Whether request `number` from this reactor and incarnation arrives for the first time.
+    /// Requests from an earlier incarnation are rejected, because no client waits for them.
     pub fn admit(&mut self, from: NodeId, shard: u32, incarnation: u64, number: u64) -> bool {
-        if self.windows.len() >= SHARDS_MAX && !self.windows.contains_key(&(from, shard)) {
+        if self.windows.len() >= SENDERS_MAX && !self.windows.contains_key(&(from, shard)) {
             self.windows.pop_first();
         }
         let window = self
@@ -82,12 +85,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_each_number_once_in_any_order_within_the_window() {
-        let mut replays = Replays::default();
+    fn accepts_each_number_once_within_window() {
+        let mut replays = ReplayFilter::default();
         let mut admit = |number| replays.admit(NodeId(2), 1, 7, number);
         assert!(admit(1) && admit(3) && admit(2));
         assert!(!admit(1) && !admit(2) && !admit(3));
-        assert!(admit(WINDOW + 2), "a jump leaves what is in between open");
+        assert!(admit(WINDOW + 2), "skipped numbers remain acceptable");
         assert!(admit(4) && !admit(4));
         assert!(!admit(3) && !admit(2), "seen, and too old");
         assert!(admit(10 * WINDOW));
@@ -95,14 +98,17 @@ mod tests {
     }
 
     #[test]
-    fn senders_and_their_starts_are_apart() {
-        let mut replays = Replays::default();
+    fn separates_senders_and_incarnations() {
+        let mut replays = ReplayFilter::default();
         assert!(replays.admit(NodeId(2), 0, 7, 5));
         assert!(replays.admit(NodeId(2), 1, 7, 5) && replays.admit(NodeId(3), 0, 7, 5));
-        assert!(replays.admit(NodeId(2), 0, 8, 5), "a new start counts anew");
+        assert!(
+            replays.admit(NodeId(2), 0, 8, 5),
+            "a new incarnation resets the window"
+        );
         assert!(
             !replays.admit(NodeId(2), 0, 7, 6),
-            "an earlier start is over"
+            "an earlier incarnation is rejected"
         );
     }
 }

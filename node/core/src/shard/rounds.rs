@@ -1,32 +1,34 @@
-//! What each tick of a shard goes through, found by one pass over its replicas after something has happened to any of them: most do nothing
-//! most of the time, and a pass costs more than what there is to do.
+//! The sets of groups that a tick must visit. One pass over all replicas rebuilds them after any
+//! replica was active. Most replicas are idle most of the time, so a pass in every tick would cost
+//! more than the work itself.
 
 use std::collections::BTreeSet;
 
 use super::Shard;
 use crate::ids::GroupId;
 
-/// Partitions here by what there is to do for them without being asked.
+/// The local groups, by the periodic work that they need.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
-    /// Groups that do not rest: raft is asked at each tick.
+pub(super) struct TickSets {
+    /// The groups that are not quiesced. Raft is ticked for them in every tick.
     pub awake: BTreeSet<GroupId>,
-    /// Something has happened since the lists below were made.
+    /// Whether the lists below must be rebuilt.
     pub is_stale: bool,
-    /// Led here, with readers of the change log or items that expire; in order.
-    pub readers: Vec<GroupId>,
-    /// Hold intents of transactions.
+    /// The led partitions that have change log consumers or TTL, in ascending order.
+    pub with_consumers: Vec<GroupId>,
+    /// The serving partitions that hold transaction intents.
     pub intents: Vec<GroupId>,
 }
 
 impl Shard {
-    pub(super) fn look_over(&mut self) {
-        if !std::mem::take(&mut self.rounds.is_stale) {
+    /// Rebuilds the lists if they are stale.
+    pub(super) fn refresh_tick_sets(&mut self) {
+        if !std::mem::take(&mut self.tick_sets.is_stale) {
             return;
         }
-        let (state, rounds) = (&self.view.state, &mut self.rounds);
-        rounds.readers.clear();
-        rounds.intents.clear();
+        let (state, sets) = (&self.view.state, &mut self.tick_sets);
+        sets.with_consumers.clear();
+        sets.intents.clear();
         for (id, replica) in &mut self.replicas {
             let leads = replica.group.is_leader();
             let Some(partition) = replica.partition_mut() else {
@@ -40,13 +42,14 @@ impl Shard {
                 continue;
             }
             if leads && partition.has_readers() {
-                rounds.readers.push(*id);
+                sets.with_consumers.push(*id);
             }
             if partition.has_intents() {
-                rounds.intents.push(*id);
+                sets.intents.push(*id);
             }
         }
-        self.feeder.keep_groups(&self.rounds.readers);
-        self.follow_led();
+        self.changefeed
+            .retain_groups(&self.tick_sets.with_consumers);
+        self.refresh_led_partitions();
     }
 }

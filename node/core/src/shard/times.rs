@@ -1,7 +1,8 @@
-//! What a gateway has learned of partitions' hybrid time, where it is not what the wall clock here shows.
+//! The gateway's estimates of partitions' HLCs, for those that differ from the local wall clock.
 //!
-//! A deadline is hybrid time of the partition. A wall clock that was set back since something was written there, or that is wrong here, would
-//! make deadlines that have passed already, or ids that are remembered for hours: the leader refuses them and tells its time.
+//! A request's deadline is a timestamp of the partition's HLC. If the local clock is wrong, or a
+//! clock was set back after a write to the partition, deadlines would already have passed, or would
+//! keep ids in the dedup table for hours. The leader rejects such requests and reports its time.
 
 use std::collections::BTreeMap;
 
@@ -9,40 +10,42 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::time::{Hybrid, Now};
 
-/// Partitions remembered; one that is forgotten refuses one more request.
+/// The maximum number of cached partitions. Evicting one costs one more rejected request.
 const GROUPS_MAX: usize = 4096;
-/// A partition that is behind the wall clock by less is as good as not, ms.
+/// A partition that is behind the wall clock by less than this counts as in sync, in ms.
 const BEHIND_MS: u64 = 1000;
 
 #[derive(Debug)]
-struct Told {
+struct ReportedTime {
     time: Hybrid,
-    /// Monotonic µs.
+    /// When the time was reported, in monotonic µs.
     at_us: u64,
-    /// The wall clock here was far ahead of it, and so is no help.
+    /// Whether the partition was far behind the local wall clock, which must then be ignored.
     is_behind: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Times {
-    by_group: BTreeMap<GroupId, Told>,
+pub(super) struct PartitionClocks {
+    by_group: BTreeMap<GroupId, ReportedTime>,
 }
 
-impl Times {
-    /// A partition's time, as far as known; it may be later there.
+impl PartitionClocks {
+    /// Estimates a partition's HLC. The actual value may be later.
     pub fn of(&self, group: GroupId, now: Now) -> Hybrid {
         let wall = Hybrid::from_wall(now.wall_ms);
-        let Some(told) = self.by_group.get(&group) else {
+        let Some(reported) = self.by_group.get(&group) else {
             return wall;
         };
-        let time = told.time.passed(now.mono_us.saturating_sub(told.at_us));
-        match told.is_behind {
+        let time = reported
+            .time
+            .passed(now.mono_us.saturating_sub(reported.at_us));
+        match reported.is_behind {
             true => time,
             false => time.max(wall),
         }
     }
 
-    /// A partition's leader says its time.
+    /// Records the time that a partition's leader has reported.
     pub fn learn(&mut self, group: GroupId, time: Hybrid, now: Now) {
         self.by_group.remove(&group);
         let is_behind = time.wall_ms() + BEHIND_MS < now.wall_ms;
@@ -53,12 +56,12 @@ impl Times {
         if self.by_group.len() >= GROUPS_MAX {
             self.by_group.pop_first();
         }
-        let told = Told {
+        let reported = ReportedTime {
             time,
             at_us: now.mono_us,
             is_behind,
         };
-        self.by_group.insert(group, told);
+        self.by_group.insert(group, reported);
     }
 }
 
@@ -73,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_ahead_is_until_the_wall_clock_has_caught_up() {
-        let mut times = Times::default();
+    fn tracks_partition_ahead_until_wall_clock_catches_up() {
+        let mut times = PartitionClocks::default();
         assert_eq!(times.of(GROUP, at(0, 7)), Hybrid::from_wall(7));
         times.learn(GROUP, Hybrid::from_wall(90_000), at(0, 7));
         assert_eq!(times.of(GROUP, at(0, 8)), Hybrid::from_wall(90_000));
@@ -86,8 +89,8 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_far_behind_is_until_it_says_otherwise() {
-        let mut times = Times::default();
+    fn tracks_partition_behind_until_next_report() {
+        let mut times = PartitionClocks::default();
         times.learn(GROUP, Hybrid::from_wall(90_000), at(0, 4_000_000));
         assert_eq!(times.of(GROUP, at(0, 4_000_000)), Hybrid::from_wall(90_000));
         times.learn(GROUP, Hybrid::from_wall(91_000), at(1_000_000, 91_010));
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_number_of_partitions_is_bounded() {
-        let mut times = Times::default();
+        let mut times = PartitionClocks::default();
         for group in 0..2 * GROUPS_MAX as u64 {
             times.learn(GroupId(group), Hybrid::from_wall(90_000), Now::default());
         }

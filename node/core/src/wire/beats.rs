@@ -1,4 +1,5 @@
-//! Heartbeats of groups at rest, and their answers: many in a frame, in a few numbers each.
+//! Coalesced heartbeats: a compact encoding for the heartbeats of quiesced groups and their
+//! responses.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Message, MessageType};
@@ -6,34 +7,35 @@ use raft::eraftpb::{Message, MessageType};
 use super::{Error, HEADER_BYTES, RaftMessage, header};
 use crate::ids::{GroupId, ReplicaId};
 
-/// Kind of the frames that hold them.
+/// The frame kind of coalesced heartbeats.
 pub(super) const KIND: u8 = 3;
-const STAMPS_BYTES: usize = 16;
-const BEAT_BYTES: usize = 40;
+const TIMESTAMPS_BYTES: usize = 16;
+const HEARTBEAT_BYTES: usize = 40;
 
-/// A heartbeat, or the answer to one. It stands for a raft message, which is made of it again where it finds anything but rest.
+/// A heartbeat or a heartbeat response. It is expanded into a Raft message if the receiving replica
+/// cannot handle it while quiesced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Beat {
     pub group: GroupId,
     pub from: ReplicaId,
     pub to: ReplicaId,
     pub term: u64,
-    /// Last entry of the log, which is committed.
+    /// The last log index, which is also the commit index.
     pub commit: u64,
 }
 
-/// Beats that travel together.
+/// The heartbeats or heartbeat responses of one frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beats {
-    /// The sender's monotonic clock, if it leads the groups; 0: these are answers.
+    /// For heartbeats, the leader's monotonic clock. 0 for responses.
     pub sent_at: u64,
-    /// With answers, `sent_at` of what they answer.
+    /// For responses, the `sent_at` of the heartbeats.
     pub echo: u64,
     pub beats: Vec<Beat>,
 }
 
 impl Beat {
-    /// What a follower says to it that stands where its leader does.
+    /// Returns the response of a follower whose log matches its leader's.
     pub fn answer(self) -> Beat {
         Beat {
             from: self.to,
@@ -42,7 +44,7 @@ impl Beat {
         }
     }
 
-    /// The raft message that it stands for.
+    /// Returns the equivalent Raft message.
     pub fn message(self, sent_at: u64, echo: u64) -> RaftMessage {
         let mut message = Message {
             from: self.from.0,
@@ -65,12 +67,12 @@ impl Beat {
     }
 }
 
-/// Collects beats for one node.
+/// Collects heartbeats for one node into one frame.
 #[derive(Debug)]
 pub struct BeatFrame(BytesMut);
 
 impl BeatFrame {
-    /// See [`Beats`] for what the stamps mean.
+    /// See [`Beats`] for the meaning of `sent_at` and `echo`.
     pub fn new(wall_ms: u64, sent_at: u64, echo: u64) -> BeatFrame {
         let mut out = header(crate::version::FIRST as u8, KIND, wall_ms, 512);
         out.put_u64(sent_at);
@@ -79,7 +81,7 @@ impl BeatFrame {
     }
 
     pub fn push(&mut self, beat: &Beat) {
-        self.0.reserve(BEAT_BYTES);
+        self.0.reserve(HEARTBEAT_BYTES);
         self.0.put_u64(beat.group.0);
         self.0.put_u64(beat.from.0);
         self.0.put_u64(beat.to.0);
@@ -92,30 +94,30 @@ impl BeatFrame {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.len() == HEADER_BYTES + STAMPS_BYTES
+        self.0.len() == HEADER_BYTES + TIMESTAMPS_BYTES
     }
 
-    /// The frame of a sender that writes in `version`.
+    /// Returns the encoded frame, labelled with the given version.
     pub fn finish(mut self, version: u32) -> Bytes {
         self.0[0] = version as u8;
         self.0.freeze()
     }
 }
 
-/// The groups that a frame's body is about.
+/// Returns the groups that a frame body has heartbeats for.
 pub(super) fn groups(body: &[u8]) -> Result<impl Iterator<Item = GroupId> + '_, Error> {
-    let beats = beats_of(body)?;
+    let beats = heartbeat_chunks(body)?;
     Ok(beats.map(|mut beat| GroupId(beat.get_u64())))
 }
 
-/// Reads a frame's body; of the beats only those that `mine` wants.
-pub(super) fn decode(body: &[u8], mine: impl Fn(GroupId) -> bool) -> Result<Beats, Error> {
-    let all = beats_of(body)?;
-    // Nearly always all of them.
+/// Decodes a frame body. Skips the groups for which `is_wanted` is false.
+pub(super) fn decode(body: &[u8], is_wanted: impl Fn(GroupId) -> bool) -> Result<Beats, Error> {
+    let all = heartbeat_chunks(body)?;
+    // Almost always, all heartbeats are for this reactor.
     let mut beats = Vec::with_capacity(all.len());
     for mut beat in all {
         let group = GroupId(beat.get_u64());
-        if mine(group) {
+        if is_wanted(group) {
             beats.push(Beat {
                 group,
                 from: ReplicaId(beat.get_u64()),
@@ -125,17 +127,19 @@ pub(super) fn decode(body: &[u8], mine: impl Fn(GroupId) -> bool) -> Result<Beat
             });
         }
     }
-    let mut stamps = body;
+    let mut timestamps = body;
     Ok(Beats {
-        sent_at: stamps.get_u64(),
-        echo: stamps.get_u64(),
+        sent_at: timestamps.get_u64(),
+        echo: timestamps.get_u64(),
         beats,
     })
 }
 
-fn beats_of(body: &[u8]) -> Result<impl ExactSizeIterator<Item = &[u8]>, Error> {
-    match body.get(STAMPS_BYTES..) {
-        Some(beats) if beats.len().is_multiple_of(BEAT_BYTES) => Ok(beats.chunks_exact(BEAT_BYTES)),
+fn heartbeat_chunks(body: &[u8]) -> Result<impl ExactSizeIterator<Item = &[u8]>, Error> {
+    match body.get(TIMESTAMPS_BYTES..) {
+        Some(beats) if beats.len().is_multiple_of(HEARTBEAT_BYTES) => {
+            Ok(beats.chunks_exact(HEARTBEAT_BYTES))
+        }
         _ => Err(Error::Short(body.len())),
     }
 }
@@ -146,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beats_come_back_and_each_shard_takes_its_own() {
+    fn heartbeats_round_trip_and_filter_by_group() {
         let beat = |group| Beat {
             group: GroupId(group),
             from: ReplicaId(2),
@@ -169,9 +173,9 @@ mod tests {
         };
         assert_eq!(read, Frame::Beats { wall_ms: 77, beats });
         for cut in 0..bytes.len() {
-            // Between two beats it is a shorter frame.
-            let is_whole = cut >= HEADER_BYTES + STAMPS_BYTES
-                && (cut - HEADER_BYTES - STAMPS_BYTES).is_multiple_of(BEAT_BYTES);
+            // Truncating between two heartbeats leaves a valid frame.
+            let is_whole = cut >= HEADER_BYTES + TIMESTAMPS_BYTES
+                && (cut - HEADER_BYTES - TIMESTAMPS_BYTES).is_multiple_of(HEARTBEAT_BYTES);
             let cut = bytes.slice(..cut);
             assert_eq!(super::super::decode(&cut, |_| true).is_ok(), is_whole);
             assert_eq!(receivers(&cut, 4).is_ok(), is_whole);
@@ -179,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beat_and_its_answer_are_raft_messages() {
+    fn heartbeats_expand_to_raft_messages() {
         let beat = Beat {
             group: GroupId(4),
             from: ReplicaId(2),
@@ -187,12 +191,12 @@ mod tests {
             term: 4,
             commit: 5,
         };
-        let said = beat.message(11, 0);
-        assert_eq!(said.message.get_msg_type(), MessageType::MsgHeartbeat);
-        assert_eq!((said.message.from, said.message.commit), (2, 5));
-        let answer = beat.answer().message(0, 11);
+        let heartbeat = beat.message(11, 0);
+        assert_eq!(heartbeat.message.get_msg_type(), MessageType::MsgHeartbeat);
+        assert_eq!((heartbeat.message.from, heartbeat.message.commit), (2, 5));
+        let response = beat.answer().message(0, 11);
         let kind = MessageType::MsgHeartbeatResponse;
-        assert_eq!(answer.message.get_msg_type(), kind);
-        assert_eq!((answer.message.from, answer.echo), (3, 11));
+        assert_eq!(response.message.get_msg_type(), kind);
+        assert_eq!((response.message.from, response.echo), (3, 11));
     }
 }

@@ -1,7 +1,8 @@
-//! Raft's messages out of what peers send.
+//! Decodes Raft messages from peers.
 //!
-//! The codec that they come with skips groups, a way to nest that protobuf gave up, by recursion without a bound (RUSTSEC-2024-0437): a few
-//! hundred kilobytes of them would end this process. Raft's messages have none, so what has one is refused before it is decoded.
+//! The protobuf library of raft-rs skips groups, a deprecated form of nesting, with unbounded
+//! recursion (RUSTSEC-2024-0437). A few hundred kilobytes of nested groups would crash the process.
+//! Raft messages never contain groups, so input with a group is rejected before decoding.
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -10,7 +11,7 @@ use raft::eraftpb::{ConfChangeV2, Message};
 
 use super::Error;
 
-/// Which fields of a message are messages, and of what shape.
+/// The tags of a message's fields that are messages themselves, each with its own shape.
 struct Shape(&'static [(u32, Shape)]);
 
 const ENTRY: Shape = Shape(&[]);
@@ -28,14 +29,14 @@ pub fn conf_change(bytes: &Bytes) -> Result<ConfChangeV2, Error> {
 }
 
 fn decode<M: protobuf::Message>(bytes: &Bytes, shape: &Shape) -> Result<M, Error> {
-    refuse_groups(bytes, shape)?;
+    reject_groups(bytes, shape)?;
     let mut message = M::new();
     let mut input = CodedInputStream::from_carllerche_bytes(bytes);
     message.merge_from(&mut input)?;
     Ok(message)
 }
 
-fn refuse_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
+fn reject_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
     while !bytes.is_empty() {
         let (field, wire_type) = decode_key(&mut bytes)?;
         let length = match wire_type {
@@ -50,7 +51,7 @@ fn refuse_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
         let value = value.ok_or(Error::Short(bytes.len()))?;
         let inner = shape.0.iter().find(|(message, _)| *message == field);
         if let Some((_, inner)) = inner.filter(|_| wire_type == WireType::LengthDelimited) {
-            refuse_groups(value, inner)?;
+            reject_groups(value, inner)?;
         }
         bytes.advance(value.len());
     }
@@ -65,26 +66,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_raft_sends_is_read() {
+    fn decodes_raft_messages() {
         let mut snapshot = Snapshot::default();
         snapshot.mut_metadata().set_conf_state(ConfState {
             voters: vec![1, 2, 300],
             ..Default::default()
         });
-        let mut said = Message {
+        let mut sent = Message {
             to: 7,
             reject: true,
             priority: -1,
             context: Bytes::from_static(&[0x0b; 9]),
             ..Default::default()
         };
-        said.set_snapshot(snapshot);
-        said.entries.push(Entry {
+        sent.set_snapshot(snapshot);
+        sent.entries.push(Entry {
             data: Bytes::from_static(&[0x0b; 9]),
             ..Default::default()
         });
-        let bytes = Bytes::from(said.write_to_bytes().unwrap());
-        assert_eq!(message(&bytes).unwrap(), said);
+        let bytes = Bytes::from(sent.write_to_bytes().unwrap());
+        assert_eq!(message(&bytes).unwrap(), sent);
         for cut in 0..bytes.len() {
             let _ = message(&bytes.slice(..cut));
         }
@@ -95,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_refused_wherever_the_codec_would_look_at_them() {
-        // A million groups, each in the one before.
+    fn rejects_protobuf_groups_at_every_depth() {
+        // A million nested groups.
         let deep = [0xa3, 0x01].repeat(1_000_000);
         let within = |fields: &[u8]| {
             fields.iter().rev().fold(deep.clone(), |inner, field| {
@@ -107,12 +108,12 @@ mod tests {
             })
         };
         for fields in [&[][..], &[7], &[9], &[9, 2], &[9, 2, 1]] {
-            let refused = message(&within(fields).into());
-            assert!(matches!(refused, Err(Error::Group)), "{fields:?}");
+            let result = message(&within(fields).into());
+            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
         }
         for fields in [&[][..], &[2]] {
-            let refused = conf_change(&within(fields).into());
-            assert!(matches!(refused, Err(Error::Group)), "{fields:?}");
+            let result = conf_change(&within(fields).into());
+            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! ARNs of tables, and of backups, exports and imports, of which there are none here: what the service says of them.
+//! Parses ARNs, and returns DynamoDB's errors for the ARNs of backups, exports and imports, none of
+//! which exist in ringkv.
 
 use super::Context;
 use super::replicas::REGIONS;
@@ -12,7 +13,7 @@ pub struct Arn<'a> {
     service: &'a str,
     region: &'a str,
     account: &'a str,
-    /// `table/NAME`, and what is below it.
+    /// `table/NAME`, optionally followed by a subresource.
     pub resource: &'a str,
 }
 
@@ -28,19 +29,19 @@ impl<'a> Arn<'a> {
         })
     }
 
-    /// What has the ARN of a table, and below it a name of this kind.
-    fn below_table(text: &'a str, kind: &str) -> Option<Self> {
+    /// Parses an ARN whose resource has the form `table/NAME/{kind}/ID`.
+    fn parse_subresource(text: &'a str, kind: &str) -> Option<Self> {
         let arn = Arn::parse(text)?;
         let parts: Vec<&str> = arn.resource.split('/').collect();
         let &["table", table, found, id] = &parts[..] else {
             return None;
         };
-        let is_right = (3..=255).contains(&table.len()) && found == kind && !id.is_empty();
-        is_right.then_some(arn)
+        let is_valid = (3..=255).contains(&table.len()) && found == kind && !id.is_empty();
+        is_valid.then_some(arn)
     }
 
-    /// Whether it is of the region that is asked, if that has a name.
-    pub fn is_of(&self, region: &str) -> bool {
+    /// Returns whether the ARN is in `region`. An empty `region` matches every ARN.
+    pub fn is_in_region(&self, region: &str) -> bool {
         region.is_empty() || self.region == region
     }
 
@@ -49,60 +50,62 @@ impl<'a> Arn<'a> {
     }
 }
 
-/// Checks the ARN of a backup, which may have any region that there is (ack-api-quirks, DDB-BACKUP-012, DDB-TABLE-442).
+/// Validates a backup ARN, which may be in any existing region (ack-api-quirks, DDB-BACKUP-012,
+/// DDB-TABLE-442).
 ///
 /// # Errors
-/// It names none, or one that the caller may not see.
+/// Fails if the ARN is not a backup's, or if the caller may not access it.
 pub fn check_backup<'t, D: Database>(
     context: &Context<'_, D>,
     text: &'t str,
 ) -> Result<Arn<'t>, Error> {
-    let Some(arn) = Arn::below_table(text, "backup") else {
+    let Some(arn) = Arn::parse_subresource(text, "backup") else {
         return Err(Error::validation("Invalid Backup ARN"));
     };
-    let is_here = arn.is_of(context.region);
-    let is_known = is_here || arn.region.is_empty() || REGIONS.contains(&arn.region);
+    let is_local = arn.is_in_region(context.region);
+    let is_known = is_local || arn.region.is_empty() || REGIONS.contains(&arn.region);
     match () {
         () if arn.partition != "aws" || arn.service != "dynamodb" || !is_known => {
             Err(Error::validation("Invalid Request: BackupArn is not valid"))
         }
-        () if !arn.is_own(context) || !is_here && arn.region.is_empty() => Err(denied()),
+        () if !arn.is_own(context) || !is_local && arn.region.is_empty() => Err(denied()),
         () => Ok(arn),
     }
 }
 
-/// Checks the ARN behind which a list of backups goes on, whether that one is there or not (ack-api-quirks, DDB-BACKUP-012, -014,
-/// DDB-TABLE-442).
+/// Validates `ExclusiveStartBackupArn`. The backup need not exist (ack-api-quirks, DDB-BACKUP-012,
+/// -014, DDB-TABLE-442).
 ///
 /// # Errors
-/// It names no backup, or one of another region.
+/// Fails if the ARN is not a backup's, or if it is in another region.
 pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
-    match Arn::below_table(text, "backup") {
+    match Arn::parse_subresource(text, "backup") {
         None => Err(Error::validation("Invalid Backup ARN")),
-        Some(arn) if !arn.is_of(region) => Err(Error::validation(
+        Some(arn) if !arn.is_in_region(region) => Err(Error::validation(
             "Invalid Request: The supplied ExclusiveStartBackupArn does not match the region",
         )),
         Some(_) => Ok(()),
     }
 }
 
-/// Why there is no export of an ARN. The service tells of it twice (ack-api-quirks, DDB-EXPORT-006).
-pub fn no_export<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
-    let why = match Arn::below_table(text, "export") {
+/// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,
+/// DDB-EXPORT-006).
+pub fn export_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+    let detail = match Arn::parse_subresource(text, "export") {
         None => return Error::validation("Invalid Export ARN"),
         Some(arn) if !arn.is_own(context) => return denied(),
-        Some(arn) if !arn.is_of(context.region) => "Invalid export arn".to_owned(),
+        Some(arn) if !arn.is_in_region(context.region) => "Invalid export arn".to_owned(),
         Some(_) => format!("Export not found: {text}"),
     };
     Error::Named(
         "ExportNotFoundException",
-        format!("Export not found: {why}"),
+        format!("Export not found: {detail}"),
     )
 }
 
-/// Why there is no import of an ARN.
-pub fn no_import<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
-    match Arn::below_table(text, "import") {
+/// Returns the error for an import ARN.
+pub fn import_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+    match Arn::parse_subresource(text, "import") {
         None => Error::validation("Invalid Import ARN"),
         Some(arn) if !arn.is_own(context) => denied(),
         Some(_) => Error::Named(
@@ -112,7 +115,7 @@ pub fn no_import<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
     }
 }
 
-/// To whoever names another account's.
+/// Returns the error for an ARN of another account.
 pub fn denied() -> Error {
     Error::AccessDenied("Access is denied".into())
 }

@@ -1,6 +1,7 @@
-//! How many items a table and its indexes have: the sum of what the leaders of their partitions count.
+//! Computes the item counts and sizes of a table and its indexes from their partition leaders.
 //!
-//! The service's own figures are up to six hours old. So a partition that can't be asked at once is left out rather than waited for.
+//! DynamoDB's own figures are up to six hours old, so a partition that does not respond promptly is
+//! left out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use tokio::task::JoinSet;
 use super::{Context, streams};
 use crate::database::Database;
 
-/// Partitions that are asked at a time.
-pub(super) const ASKED_MAX: usize = 32;
-/// How long the answers may take in all.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The maximum number of partitions that are queried concurrently.
+pub(super) const CONCURRENCY_MAX: usize = 32;
+/// The total time to wait for the partitions.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The table with its counts as of now.
-pub(super) async fn counted<D: Database>(
+/// Returns the table with its current counts.
+pub(super) async fn with_counts<D: Database>(
     context: &Context<'_, D>,
     table: &Arc<Table>,
 ) -> Arc<Table> {
@@ -52,27 +53,27 @@ pub(super) async fn counted<D: Database>(
     Arc::new(counted)
 }
 
-/// Sums by keyspace and index within it.
+/// Returns the totals per keyspace and index number.
 async fn sums<D: Database>(
     context: &Context<'_, D>,
     keyspaces: &[u64],
 ) -> BTreeMap<(u64, u32), Count> {
-    let deadline = context.deadline.min(Instant::now() + PATIENCE);
+    let deadline = context.deadline.min(Instant::now() + TIMEOUT);
     let mut left = keyspaces.iter().flat_map(|keyspace| {
         let groups = context.database.partitions(*keyspace);
         groups.into_iter().map(|(group, _)| (*keyspace, group))
     });
     let mut sums: BTreeMap<(u64, u32), Count> = BTreeMap::new();
-    let mut asked = JoinSet::new();
+    let mut tasks = JoinSet::new();
     loop {
-        for (keyspace, group) in left.by_ref().take(ASKED_MAX - asked.len()) {
+        for (keyspace, group) in left.by_ref().take(CONCURRENCY_MAX - tasks.len()) {
             let (database, caller) = (Arc::clone(context.database), context.caller.clone());
-            asked.spawn(async move {
+            tasks.spawn(async move {
                 let log = streams::log_of(&*database, &caller, group, deadline).await;
                 (keyspace, log)
             });
         }
-        match asked.join_next().await {
+        match tasks.join_next().await {
             Some(Ok((keyspace, Ok(log)))) => {
                 for count in log.counts {
                     let sum = sums.entry((keyspace, count.index)).or_default();

@@ -18,14 +18,14 @@ use crate::dynamo::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
 use crate::dynamo::policy::{Document, Kind, canonical};
 use crate::dynamo::{describe, output};
 
-/// What the service allows at most, units a second.
+/// DynamoDB's maximum provisioned throughput, in units per second.
 const UNITS_MAX: i64 = 1_000_000_000_000;
-/// What one partition of the service serves, units a second.
+/// The throughput of one DynamoDB partition, in units per second.
 const PARTITION_READ_UNITS: u64 = 3000;
 const PARTITION_WRITE_UNITS: u64 = 1000;
-/// What is said of a key of two attributes that are not both defined.
+/// The error message for a two-attribute key with an undefined attribute.
 pub(super) const UNDEFINED: &str = "Invalid KeySchema: Some index key attribute have no definition";
-/// Most partitions that a new table asks for.
+/// The maximum initial number of partitions that a table requests.
 const PARTITIONS_MAX: u64 = 128;
 
 #[derive(Deserialize)]
@@ -81,7 +81,7 @@ pub(super) struct KeyElement<'a> {
     pub key_type: Text<'a>,
 }
 
-/// Units a second.
+/// Provisioned throughput, in units per second.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Throughput {
@@ -135,7 +135,8 @@ pub async fn run<D: Database>(
         request.provisioned_throughput,
     )?;
     table_checks::check_on_demand(request.on_demand_throughput, billing, None, true)?;
-    let warm = table_checks::warm_of_new(request.warm_throughput.as_ref(), billing, "table")?;
+    let warm =
+        table_checks::validate_initial_warm(request.warm_throughput.as_ref(), billing, "table")?;
     let indexed = request.local_secondary_indexes.is_some()
         || request.global_secondary_indexes.is_some()
         || request.vector_indexes.is_some();
@@ -145,7 +146,7 @@ pub async fn run<D: Database>(
         indexed,
         billing,
     )?;
-    let indexes = indexes::of_new_table(
+    let indexes = indexes::validate_for_new_table(
         request.local_secondary_indexes.as_deref(),
         request.global_secondary_indexes.as_deref(),
         request.vector_indexes.as_deref(),
@@ -159,22 +160,22 @@ pub async fn run<D: Database>(
     let stream = request
         .stream_specification
         .as_ref()
-        .map(|stream| stream.view(&STREAM_WORDS))
+        .map(|stream| stream.view(&STREAM_ERRORS))
         .transpose()?
         .flatten();
-    let tags = tags::kept(request.tags.as_deref().unwrap_or_default())?;
+    let tags = tags::validate(request.tags.as_deref().unwrap_or_default())?;
     let policy = request.resource_policy.as_deref();
     let extras = ExtrasChange {
         tag: tags,
         policy: policy
-            .map(|text| policy_of_new(text, context.database.now_ms()))
+            .map(|text| initial_policy(text, context.database.now_ms()))
             .transpose()?,
-        encryption: encryption::of_new(
+        encryption: encryption::for_new_table(
             request.sse_specification.as_ref(),
             context,
             &request.table_name,
         )?,
-        parts: indexes::kept_of_new(
+        parts: indexes::settings_for_new(
             request
                 .global_secondary_indexes
                 .as_deref()
@@ -187,7 +188,7 @@ pub async fn run<D: Database>(
             warm,
         )
     };
-    refuse_later(&request)?;
+    reject_unsupported(&request)?;
     context.check_own(&request.table_name)?;
     let new = NewTable {
         account: context.caller.account.clone(),
@@ -204,12 +205,12 @@ pub async fn run<D: Database>(
         .database
         .create_table(&context.caller, new, context.deadline)
         .await?;
-    let table = begun(&table);
+    let table = as_creating(&table);
     let view = describe::View {
         is_billing_new: true,
         warm: match request.warm_throughput {
-            Some(_) => describe::Warming::Table,
-            None => describe::Warming::Nothing,
+            Some(_) => describe::WarmStatus::Table,
+            None => describe::WarmStatus::Nothing,
         },
         ..context.view()
     };
@@ -219,8 +220,8 @@ pub async fn run<D: Database>(
     Ok(())
 }
 
-/// The table as it was when its making began: it may be made by the time it is looked at.
-fn begun(table: &Table) -> Table {
+/// Returns the table in the status `CREATING`, even if its creation has already finished.
+fn as_creating(table: &Table) -> Table {
     let mut table = table.clone();
     table.status = TableStatus::Creating;
     for index in &mut table.indexes {
@@ -229,7 +230,7 @@ fn begun(table: &Table) -> Table {
     table
 }
 
-fn policy_of_new(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
+fn initial_policy(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
     Document::parse(text, Kind::Table)?;
     Ok(PolicyChange {
         stream: 0,
@@ -239,7 +240,7 @@ fn policy_of_new(text: &str, now_ms: u64) -> Result<PolicyChange, Error> {
     })
 }
 
-/// How the table is paid for.
+/// Validates the billing mode together with the provisioned throughput.
 pub(super) fn billing(
     mode: Option<&str>,
     throughput: Option<Throughput>,
@@ -250,7 +251,7 @@ pub(super) fn billing(
             "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST",
         )),
         (_, Some(throughput)) => throughput.billing(),
-        // Without a mode the service means PROVISIONED.
+        // The default mode is PROVISIONED.
         (_, None) => Err(Error::invalid(
             "ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED",
         )),
@@ -258,7 +259,7 @@ pub(super) fn billing(
 }
 
 impl Throughput {
-    /// The checked units.
+    /// Validates the units and converts them to provisioned billing.
     pub(super) fn billing(self) -> Result<Billing, Error> {
         let units = |name: &str, units: Int| {
             u64::try_from(units.0)
@@ -278,7 +279,7 @@ impl Throughput {
     }
 }
 
-/// The key, in the order of the service's checks.
+/// Validates the key schema, in the order of DynamoDB's checks.
 pub(super) fn schema(
     definitions: &[Definition<'_>],
     keys: &[KeyElement<'_>],
@@ -304,7 +305,7 @@ pub(super) fn schema(
     };
     let same = keys.len() == 2 && *keys[0].attribute_name == *keys[1].attribute_name;
     let undefined = keys.iter().any(|key| kind(&key.attribute_name).is_none());
-    // The second as dynalite recorded it, of tables that are paid by request only.
+    // dynalite recorded the error for empty definitions only for on-demand tables.
     let none_defined = definitions.is_empty() && billing == Billing::PayPerRequest;
     if keys.len() == 2 && (undefined || same && definitions.len() == 1) || none_defined {
         return Err(Error::validation(UNDEFINED));
@@ -344,7 +345,7 @@ pub(super) fn schema(
             kind: kind(&key.attribute_name)?,
         })
     });
-    // The constraints have seen to it that there is one.
+    // Input validation guarantees at least one key element.
     let hash = attributes
         .next()
         .ok_or_else(|| Error::validation("Invalid KeySchema"))?;
@@ -354,8 +355,8 @@ pub(super) fn schema(
     })
 }
 
-/// Refuses what a later version brings, after the checks that the service makes of it.
-fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
+/// Rejects parameters that are not supported yet. Runs after DynamoDB's own checks.
+fn reject_unsupported(request: &Request<'_>) -> Result<(), Error> {
     let given = [
         (
             "GlobalTableSourceArn",
@@ -367,40 +368,43 @@ fn refuse_later(request: &Request<'_>) -> Result<(), Error> {
         ),
     ];
     match given.iter().find(|(_, given)| *given) {
-        Some((name, _)) => Err(Error::later(name)),
+        Some((name, _)) => Err(Error::unsupported_parameter(name)),
         None => Ok(()),
     }
 }
 
-/// What an operation says of a stream that is asked for without its view, and of a view without a stream.
-pub(super) struct StreamWords {
+/// An operation's error messages for an enabled stream without a view type, and for a disabled
+/// stream with one.
+pub(super) struct StreamErrors {
     pub view_missing: &'static str,
     pub view_given: &'static str,
 }
 
-/// Of `CreateTable` (paritysuite/dynamodb-conformance, `error-messages/createTable`, has the second; the first is its twin in a catalogue of
-/// the service's messages of October 2026).
-const STREAM_WORDS: StreamWords = StreamWords {
+/// The messages of `CreateTable`. The second is from paritysuite/dynamodb-conformance
+/// (`error-messages/createTable`), and the first from a catalogue of DynamoDB's messages of October
+/// 2026.
+const STREAM_ERRORS: StreamErrors = StreamErrors {
     view_missing: "Table is being created with a stream enabled, UpdateViewType is required",
     view_given: "Table is being created with a stream disabled, UpdateViewType should not be specified",
 };
 
 impl Stream<'_> {
-    /// The view of a stream that is to run; none if there shall be none.
-    pub(super) fn view(&self, words: &StreamWords) -> Result<Option<StreamView>, Error> {
+    /// Returns the view type of an enabled stream, or `None` if the stream is disabled.
+    pub(super) fn view(&self, errors: &StreamErrors) -> Result<Option<StreamView>, Error> {
         match (self.stream_enabled.0, self.stream_view_type.as_deref()) {
             (true, Some("KEYS_ONLY")) => Ok(Some(StreamView::KeysOnly)),
             (true, Some("NEW_IMAGE")) => Ok(Some(StreamView::NewImage)),
             (true, Some("OLD_IMAGE")) => Ok(Some(StreamView::OldImage)),
             (true, Some(_)) => Ok(Some(StreamView::NewAndOldImages)),
-            (true, None) => Err(Error::invalid(words.view_missing)),
-            (false, Some(_)) => Err(Error::invalid(words.view_given)),
+            (true, None) => Err(Error::invalid(errors.view_missing)),
+            (false, Some(_)) => Err(Error::invalid(errors.view_given)),
             (false, None) => Ok(None),
         }
     }
 }
 
-/// What is kept with the table and shown; the class gets its time where the change is made.
+/// Returns the settings that are only stored and reported. The timestamp of the table class is set
+/// when the change is applied.
 pub(super) fn extras(
     class: Option<&str>,
     on_demand: Option<OnDemand>,
@@ -411,13 +415,13 @@ pub(super) fn extras(
             infrequent: class == "STANDARD_INFREQUENT_ACCESS",
             at_ms: 0,
         }),
-        on_demand: table_checks::bounds(on_demand, None),
+        on_demand: table_checks::merge_limits(on_demand, None),
         warm,
         ..Default::default()
     }
 }
 
-/// As many partitions as the throughput asked for needs; 0 leaves it to the cluster.
+/// Returns the number of partitions that the warm throughput needs. 0 lets the cluster decide.
 fn partitions(warm: Option<&Warm>) -> u32 {
     let Some(warm) = warm else { return 0 };
     let units = |units: Option<Int>| {

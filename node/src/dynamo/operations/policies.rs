@@ -1,4 +1,4 @@
-//! `PutResourcePolicy`, `GetResourcePolicy` and `DeleteResourcePolicy`: policies of tables and of their streams.
+//! `PutResourcePolicy`, `GetResourcePolicy` and `DeleteResourcePolicy`, for tables and streams.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use kv_core::api;
 use kv_core::tables::{ExtrasChange, PolicyChange, Stream, Table, TableChange};
 use serde::Deserialize;
 
-use super::{Context, named, read};
+use super::{Context, read, table_error};
 use crate::database::Database;
 use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
@@ -14,7 +14,7 @@ use crate::dynamo::input::{Bool, Text, of_generated};
 use crate::dynamo::output;
 use crate::dynamo::policy::{Document, Kind, Part, canonical, shown};
 
-/// What is expected where no policy is there yet.
+/// The `ExpectedRevisionId` which requires that no policy exists.
 const NO_POLICY: &str = "NO_POLICY";
 
 #[derive(Deserialize)]
@@ -29,15 +29,15 @@ struct Request<'a> {
     confirm_remove_self_resource_access: Option<Bool>,
 }
 
-/// What an ARN names.
+/// The table or stream that an ARN identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Resource<'a> {
     table: &'a str,
-    /// Label of its stream, if that is meant.
+    /// The stream's label, if the ARN is a stream's.
     stream: Option<&'a str>,
 }
 
-/// A table, and its stream if that is meant.
+/// The resolved table, and the stream if the ARN is a stream's.
 struct Found {
     table: Arc<Table>,
     stream: Option<Stream>,
@@ -48,14 +48,15 @@ impl Found {
         self.stream.as_ref().map_or(Part::Table, Part::Stream)
     }
 
-    /// As the policies of a table know the part.
+    /// Returns the ID under which the policy is stored: the stream's, or 0 for the table.
     fn id(&self) -> u64 {
         self.stream.as_ref().map_or(0, |stream| stream.id)
     }
 }
 
 impl<'a> Resource<'a> {
-    /// What is named in a region; where that is not known, in any. The words are the service's (ack-api-quirks, DDB-TABLE-212).
+    /// Parses an ARN in `region`, or in any region if that is empty. The error messages are
+    /// DynamoDB's (ack-api-quirks, DDB-TABLE-212).
     fn of(arn: &'a str, region: &str) -> Result<Self, Error> {
         let Some(rest) = arn.strip_prefix("arn:") else {
             return Err(Error::invalid(format_args!(
@@ -64,7 +65,11 @@ impl<'a> Resource<'a> {
         };
         let parts: Vec<&str> = rest.splitn(5, ':').collect();
         let named = match parts[..] {
-            ["aws", "dynamodb", there, _, named] if region.is_empty() || there == region => named,
+            ["aws", "dynamodb", arn_region, _, named]
+                if region.is_empty() || arn_region == region =>
+            {
+                named
+            }
             _ => return Err(Error::invalid(format_args!("Invalid resource Arn: {arn}"))),
         };
         let parts: Vec<&str> = named.split('/').collect();
@@ -88,26 +93,26 @@ impl<'a> Resource<'a> {
 
     async fn find<D: Database>(&self, context: &Context<'_, D>, arn: &str) -> Result<Found, Error> {
         let action = context.operation.name();
-        // What stands behind the table is no part of its name.
+        // Remove the stream suffix to get the table's ARN.
         let of_table = arn.split("/stream/").next().unwrap_or(arn);
         let table = context
-            .found(of_table, Part::Table, action, Error::no_table_named)
+            .find_table(of_table, Part::Table, action, Error::named_table_not_found)
             .await?;
         let stream = match self.stream {
             None => None,
-            Some(wanted) => {
+            Some(requested_label) => {
                 let mut streams = table.streams.iter();
-                let found = streams.find(|stream| label(stream.created_ms) == wanted);
+                let found = streams.find(|stream| label(stream.created_ms) == requested_label);
                 Some(found.cloned().ok_or_else(|| {
                     Error::ResourceNotFound(format!(
-                        "Requested resource not found: Stream: {wanted} not found for Table: {}",
+                        "Requested resource not found: Stream: {requested_label} not found for Table: {}",
                         self.table
                     ))
                 })?)
             }
         };
         let found = Found { table, stream };
-        context.permit(&found.table, found.part(), action)?;
+        context.authorize(&found.table, found.part(), action)?;
         Ok(found)
     }
 }
@@ -131,15 +136,15 @@ pub async fn put<D: Database>(
         .confirm_remove_self_resource_access
         .unwrap_or_default()
         .0;
-    let asking = context.asking(context.operation.name());
-    if !confirmed && asking.is_locked_out(&document, &found.table, found.part()) {
+    let policy_request = context.policy_request(context.operation.name());
+    if !confirmed && policy_request.is_locked_out(&document, &found.table, found.part()) {
         return Err(Error::AccessDenied(
             "The new resource policy will not allow you to update the resource policy in the future.".into(),
         ));
     }
     let expected = request.expected_revision_id.as_deref();
-    // The time itself, ms since 1970 (ack-api-quirks, DDB-TABLE-207). Two nodes may ask for the same, or one whose clock is behind for an older
-    // one: the metadata give each policy a later one than all before.
+    // A revision is the time in milliseconds since 1970 (ack-api-quirks, DDB-TABLE-207). Nodes may
+    // propose equal or older times, so the metadata group raises it above all earlier revisions.
     let revision = context.database.now_ms();
     let text = canonical(sent);
     let change = PolicyChange {
@@ -147,13 +152,13 @@ pub async fn put<D: Database>(
         document: Some(text.clone()),
         expected: expected.map(|expected| match expected {
             NO_POLICY => 0,
-            other => revision_of(other),
+            other => parse_revision(other),
         }),
         revision,
     };
     let table = apply(context, &found, change, expected).await?;
-    // Where another one has followed already, this one had the revision that was asked for, or a later one of which nothing is known any
-    // more: whoever expects either is refused.
+    // If another policy has already replaced this one, its actual revision is unknown, so the
+    // proposed one is returned. A request that expects either revision is rejected anyway.
     let kept = table.extras.policy(found.id());
     let revision = kept
         .filter(|kept| kept.document == text)
@@ -192,14 +197,14 @@ pub async fn delete<D: Database>(
     let change = PolicyChange {
         stream: found.id(),
         document: None,
-        expected: expected.map(revision_of),
+        expected: expected.map(parse_revision),
         revision: 0,
     };
     apply(context, &found, change, expected).await?;
     output::object(out, |o| {
-        // To delete what is not there is no mistake.
-        if let Some(gone) = found.table.extras.policy(found.id()) {
-            o.string("RevisionId", &gone.revision.to_string());
+        // Deleting a policy that does not exist is not an error.
+        if let Some(deleted) = found.table.extras.policy(found.id()) {
+            o.string("RevisionId", &deleted.revision.to_string());
         }
     });
     Ok(())
@@ -227,7 +232,7 @@ async fn apply<D: Database>(
         api::Error::PolicyMismatch { current } => {
             mismatch(expected.unwrap_or_default(), name, current)
         }
-        other => named(other, name),
+        other => table_error(other, name),
     })
 }
 
@@ -238,7 +243,7 @@ fn not_found(what: impl std::fmt::Display) -> Error {
     )
 }
 
-/// Another policy is there than was expected, or none.
+/// Returns the error for a revision mismatch. `current` is 0 if there is no policy.
 fn mismatch(expected: &str, table: &str, current: u64) -> Error {
     match (expected, current) {
         (_, 0) => not_found(format_args!(
@@ -253,8 +258,8 @@ fn mismatch(expected: &str, table: &str, current: u64) -> Error {
     }
 }
 
-/// A revision as clients send it back; none is as large as what stands for other texts.
-fn revision_of(text: &str) -> u64 {
+/// Parses a revision ID. Invalid text becomes `u64::MAX`, which matches no revision.
+fn parse_revision(text: &str) -> u64 {
     let number = text.parse::<u64>().ok();
     number
         .filter(|number| *number > 0 && number.to_string() == text)
@@ -266,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_and_streams_have_policies_and_nothing_else() {
+    fn accepts_only_table_and_stream_arns() {
         let table = "arn:aws:dynamodb:eu-test-1:111111111111:table/rides";
         let region = "eu-test-1";
         let found =
@@ -275,7 +280,7 @@ mod tests {
         let label = "2026-01-01T00:00:00.000";
         let stream = found(&format!("{table}/stream/{label}"));
         assert_eq!(stream, Ok(Some(label.into())));
-        for (arn, words) in [
+        for (arn, message) in [
             ("rides".to_owned(), "ARNs must start with 'arn:': rides"),
             (
                 table.replace("arn:aws:", "arn:aws-cn:"),
@@ -294,18 +299,18 @@ mod tests {
                 "Provided Arn is not a DynamoDB resource arn: arn:aws:dynamodb",
             ),
         ] {
-            let refused = Resource::of(&arn, region).expect_err(&arn).to_string();
-            assert!(refused.contains(words), "{refused}");
+            let error = Resource::of(&arn, region).expect_err(&arn).to_string();
+            assert!(error.contains(message), "{error}");
         }
         assert!(Resource::of(table, "").is_ok());
     }
 
     #[test]
-    fn only_what_was_given_is_a_revision() {
+    fn parses_only_canonical_revisions() {
         let revision = 1_700_000_000_000_u64;
-        assert_eq!(revision_of(&revision.to_string()), revision);
+        assert_eq!(parse_revision(&revision.to_string()), revision);
         for other in ["", "0", "unknown", "007", "-1", "+7"] {
-            assert_eq!(revision_of(other), u64::MAX, "{other}");
+            assert_eq!(parse_revision(other), u64::MAX, "{other}");
         }
     }
 }

@@ -1,5 +1,7 @@
-//! Recovery of tables to a point in time, which is off and stays so: `DescribeContinuousBackups`, `UpdateContinuousBackups` and
-//! `RestoreTableToPointInTime`. The words are those of a catalogue of the service's messages of October 2026.
+//! `DescribeContinuousBackups`, `UpdateContinuousBackups` and `RestoreTableToPointInTime`.
+//!
+//! Point-in-time recovery is always disabled. The error messages are from a catalogue of DynamoDB's
+//! messages of October 2026.
 
 use std::sync::Arc;
 
@@ -22,8 +24,8 @@ pub async fn continuous_backups<D: Database>(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
-    known(context, &request.table_name).await?;
-    describe_off(out);
+    find_table(context, &request.table_name).await?;
+    describe_disabled(out);
     Ok(())
 }
 
@@ -42,7 +44,7 @@ struct Recovery {
     recovery_period_in_days: Option<IgnoredAny>,
 }
 
-/// `UpdateContinuousBackups`, whose body was checked: what is off may be turned off.
+/// `UpdateContinuousBackups`, with a body that has been validated. Only disabling succeeds.
 pub async fn update<D: Database>(
     context: &Context<'_, D>,
     body: &[u8],
@@ -57,18 +59,21 @@ pub async fn update<D: Database>(
             "Invalid Request: Cannot specify RecoveryPeriodInDays when disabling point-in-time recovery.",
         ));
     }
-    known(context, &request.table_name).await?;
+    find_table(context, &request.table_name).await?;
     if enables {
-        // ContinuousBackupsUnavailableException would say that they come to be, and to try again (Terraform does, for minutes).
-        return Err(Error::NotOffered(Operation::UpdateContinuousBackups.name()));
+        // ContinuousBackupsUnavailableException would tell clients to retry, which Terraform does
+        // for minutes.
+        return Err(Error::Unsupported(
+            Operation::UpdateContinuousBackups.name(),
+        ));
     }
-    describe_off(out);
+    describe_disabled(out);
     Ok(())
 }
 
-/// The description of a table that can't be restored to a point in time. The first status is the service's of every table, from its making on: it
-/// promises nothing.
-fn describe_off(out: &mut Vec<u8>) {
+/// Writes the description of a table without point-in-time recovery. DynamoDB reports
+/// `ContinuousBackupsStatus` as `ENABLED` for every table, so that status promises nothing.
+fn describe_disabled(out: &mut Vec<u8>) {
     output::object(out, |o| {
         o.object("ContinuousBackupsDescription", |o| {
             o.string("ContinuousBackupsStatus", "ENABLED");
@@ -93,13 +98,14 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// There is one time; this comes before all else (ack-api-quirks, DDB-TABLE-100).
+    /// Checks that exactly one restore time is given. This is DynamoDB's first check
+    /// (ack-api-quirks, DDB-TABLE-100).
     fn check_time(&self) -> Result<(), Error> {
         let latest = self
             .use_latest_restorable_time
             .is_some_and(|latest| latest.0);
-        let wrong = match (latest, self.restore_date_time.is_some()) {
-            // The service goes on to say what to do; the record of it ends there.
+        let message = match (latest, self.restore_date_time.is_some()) {
+            // DynamoDB's message continues with advice, but the recording is truncated here.
             (true, true) => {
                 "Both RestoreDateTime and UseLatestRestorableTime cannot be set for point-in-time restore request."
             }
@@ -108,10 +114,10 @@ impl Restore<'_> {
             }
             _ => return Ok(()),
         };
-        Err(Error::validation(format!("Invalid Request: {wrong}")))
+        Err(Error::validation(format!("Invalid Request: {message}")))
     }
 
-    /// The table that is to be restored (ack-api-quirks, DDB-TABLE-272, -442).
+    /// Looks up the table to restore (ack-api-quirks, DDB-TABLE-272, -442).
     async fn source<D: Database>(&self, context: &Context<'_, D>) -> Result<Arc<Table>, Error> {
         let name = self.source_table_name.as_deref();
         match (self.source_table_arn.as_deref(), name) {
@@ -122,7 +128,7 @@ impl Restore<'_> {
                 "The parameter 'TableName' is required but was not present in the request",
             )),
             (Some(arn), None) => self.source_of_arn(context, arn).await,
-            (None, Some(name)) => known(context, name).await,
+            (None, Some(name)) => find_table(context, name).await,
         }
     }
 
@@ -139,12 +145,12 @@ impl Restore<'_> {
         let arn = Arn::parse(text).filter(|arn| arn.resource.starts_with("table/"));
         let arn = arn.ok_or_else(|| Error::invalid("sourceTableArn is not a valid ARN"))?;
         context.check_own(text)?;
-        // Without the ARN, unlike all others (ack-api-quirks, DDB-TABLE-447).
+        // Unlike in other operations, the message omits the ARN (ack-api-quirks, DDB-TABLE-447).
         let absent = || Error::Named("TableNotFoundException", "Table not found".into());
-        if !arn.is_of(context.region) {
+        if !arn.is_in_region(context.region) {
             return Err(match self.encryption {
                 Some(_) => absent(),
-                None => encryption_is_missing(),
+                None => missing_encryption_error(),
             });
         }
         context.table(text).await.map_err(|error| match error {
@@ -154,20 +160,24 @@ impl Restore<'_> {
     }
 }
 
-/// Why a table is not restored, by a body that was checked: a mistake of the request, or else that its backups are off.
+/// Returns the error for a valid restore request: point-in-time recovery is disabled. The body must
+/// have passed input validation.
 ///
 /// # Errors
-/// Mistakes of the request.
+/// Fails if the request is invalid.
 pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<Error, Error> {
     let request: Restore<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     request.check_time()?;
     let table = request.source(context).await?;
-    Ok(recovery_is_off(&table))
+    Ok(recovery_disabled_error(&table))
 }
 
-/// The table that a request names, in the words of the newer operations if it is not there.
-pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<Arc<Table>, Error> {
+/// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
+pub async fn find_table<D: Database>(
+    context: &Context<'_, D>,
+    name: &str,
+) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {
         Error::ResourceNotFound(_) => Error::Named(
             "TableNotFoundException",
@@ -177,15 +187,16 @@ pub async fn known<D: Database>(context: &Context<'_, D>, name: &str) -> Result<
     })
 }
 
-/// To a restore from another region that does not say how the table is to be encrypted (ack-api-quirks, DDB-TABLE-274).
-pub fn encryption_is_missing() -> Error {
+/// Returns the error for a cross-region restore without an encryption setting (ack-api-quirks,
+/// DDB-TABLE-274).
+pub fn missing_encryption_error() -> Error {
     Error::validation(
         "Invalid Request: sseSpecificationOverride must be provided for cross-region restores",
     )
 }
 
-/// To what needs continuous backups of a table.
-pub fn recovery_is_off(table: &Table) -> Error {
+/// Returns the error for an operation that requires point-in-time recovery.
+pub fn recovery_disabled_error(table: &Table) -> Error {
     Error::Named(
         "PointInTimeRecoveryUnavailableException",
         format!(

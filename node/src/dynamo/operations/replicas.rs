@@ -1,5 +1,6 @@
-//! What `UpdateTable` asks about replicas, of which no table here has any: the service's checks in its words, as it was tried out in
-//! October 2026 (ack-api-quirks, DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
+//! Validates the global table parameters of `UpdateTable`. No ringkv table has replicas in other
+//! regions. The checks and messages were recorded from DynamoDB in October 2026 (ack-api-quirks,
+//! DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
 
 use kv_core::tables::Billing;
 use serde::Deserialize;
@@ -11,7 +12,8 @@ use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
 
-/// The service's regions. The first twelve are in the order of its message, where the record of that ends; the others follow by name.
+/// DynamoDB's regions. The first twelve are in the order of its error message, whose recording is
+/// truncated there. The rest are sorted by name.
 pub const REGIONS: [&str; 36] = [
     "ap-south-2",
     "ap-south-1",
@@ -50,7 +52,8 @@ pub const REGIONS: [&str; 36] = [
     "us-east-2",
     "us-west-2",
 ];
-/// Those in which tables can be read consistently from each other (CloudFormation's guide, `GlobalTableWitness`).
+/// The regions that support multi-region strong consistency (CloudFormation guide,
+/// `GlobalTableWitness`).
 const STRONG_REGIONS: [&str; 10] = [
     "us-east-1",
     "us-east-2",
@@ -108,7 +111,7 @@ struct Index {
 }
 
 impl Replica<'_> {
-    /// Whether more is told of it than its region.
+    /// Returns whether any setting besides the region is specified.
     fn has_settings(&self) -> bool {
         let mut indexes = self.global_secondary_indexes.iter().flatten();
         self.key.is_some()
@@ -130,10 +133,10 @@ enum Action {
     Disassociate,
 }
 
-/// Checks what an `UpdateTable` asks about replicas; `others` tells whether it asks for any other change.
+/// Validates the replica parameters. `others` is whether the request makes any other change.
 ///
 /// # Errors
-/// Mistakes of the request, and a table that is not there.
+/// Fails if the request is invalid or the table does not exist.
 pub async fn check<D: Database>(
     context: &Context<'_, D>,
     request: &Request<'_>,
@@ -162,7 +165,7 @@ pub async fn check<D: Database>(
              request without these replicas: [{}].",
             unknown.join(", ")
         ))),
-        // No table scales by itself (DDB-TABLE-188).
+        // No table has auto scaling (DDB-TABLE-188).
         true if table.billing != Billing::PayPerRequest => Err(Error::validation(
             "Table write capacity should either be Pay-Per-Request or AutoScaled.",
         )),
@@ -171,8 +174,8 @@ pub async fn check<D: Database>(
 }
 
 impl Request<'_> {
-    /// What needs no table; yields the actions by region.
-    fn check(&self, own: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
+    /// Runs the checks that do not need the table. Returns the actions with their regions.
+    fn check(&self, local_region: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
         let consistency = self.multi_region_consistency.as_deref();
         let witnesses = self.witnesses();
         if others {
@@ -188,41 +191,41 @@ impl Request<'_> {
         let actions = self.actions()?;
         check_together(&actions, consistency)?;
         if consistency == Some(STRONG) {
-            check_strong(&actions, &witnesses, own)?;
+            check_strong(&actions, &witnesses, local_region)?;
         } else if !witnesses.is_empty() {
             return Err(Error::validation(
                 "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
             ));
         }
-        check_regions(&actions, own)?;
+        check_regions(&actions, local_region)?;
         Ok(actions)
     }
 
-    /// What is to be done to replicas, each once.
+    /// Returns the distinct replica actions with their regions.
     fn actions(&self) -> Result<Vec<(Action, &str)>, Error> {
         let mut actions = Vec::new();
         for update in self.replica_updates.iter().flatten() {
-            let asked = [
+            let requested = [
                 (Action::Create, &update.create),
                 (Action::Update, &update.update),
                 (Action::Delete, &update.delete),
                 (Action::Disassociate, &update.disassociate),
             ];
-            let asked = asked
+            let requested = requested
                 .into_iter()
                 .filter_map(|(action, replica)| Some((action, replica.as_ref()?)));
-            let mut is_asked = false;
-            for (action, replica) in asked {
+            let mut has_action = false;
+            for (action, replica) in requested {
                 let region = replica.region_name.as_deref();
                 let region = region.ok_or_else(|| {
                     Error::validation("One or more parameter values were invalid")
                 })?;
-                is_asked |= action != Action::Update || replica.has_settings();
+                has_action |= action != Action::Update || replica.has_settings();
                 if !actions.contains(&(action, region)) {
                     actions.push((action, region));
                 }
             }
-            if !is_asked {
+            if !has_action {
                 return Err(Error::validation(
                     "There are no actions specified in the Replica Update Action of the request.",
                 ));
@@ -231,7 +234,7 @@ impl Request<'_> {
         Ok(actions)
     }
 
-    /// Regions of witnesses; one without a name is none.
+    /// Returns the regions of the witnesses, ignoring those without a region name.
     fn witnesses(&self) -> Vec<&str> {
         let updates = self.global_table_witness_updates.iter().flatten();
         let witnesses = updates.flat_map(|update| update.create.iter().chain(&update.delete));
@@ -240,28 +243,33 @@ impl Request<'_> {
     }
 }
 
-/// One replica comes or goes at a time, unless a table of strong consistency comes to be.
+/// Checks that only one replica is created or deleted, unless the table becomes strongly
+/// consistent.
 fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Result<(), Error> {
     let first = actions.first().map(|(action, _)| *action);
     let is_one = matches!(first, Some(Action::Create | Action::Delete));
-    let wrong = match () {
+    let message = match () {
         () if actions.iter().any(|(action, _)| Some(*action) != first) => {
             "Update table operation with more than one type of replica actions not allowed."
         }
         () if consistency.is_some() && first != Some(Action::Create) => {
             "Only Replica Create actions are supported when MultiRegionConsistency parameter is provided."
         }
-        // Without a full stop, as the service has it.
+        // DynamoDB's message has no full stop.
         () if is_one && actions.len() > 1 && consistency != Some(STRONG) => {
             "Update table operation with more than one create or delete replica actions not allowed"
         }
         () => return Ok(()),
     };
-    Err(Error::validation(wrong))
+    Err(Error::validation(message))
 }
 
-/// A table of strong consistency comes to be in two further regions at once (DDB-TABLE-257).
-fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Result<(), Error> {
+/// Checks that a strongly consistent table adds exactly two regions (DDB-TABLE-257).
+fn check_strong(
+    actions: &[(Action, &str)],
+    witnesses: &[&str],
+    local_region: &str,
+) -> Result<(), Error> {
     let replicas = actions.iter().map(|(_, region)| *region);
     let regions: Vec<&str> = replicas.chain(witnesses.iter().copied()).collect();
     let [first, second] = regions[..] else {
@@ -269,37 +277,39 @@ fn check_strong(actions: &[(Action, &str)], witnesses: &[&str], own: &str) -> Re
             "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
         ));
     };
-    let mut unfit = regions;
-    unfit.retain(|region| *region != own && !STRONG_REGIONS.contains(region));
-    unfit.dedup();
-    let wrong = match () {
-        () if !unfit.is_empty() => {
+    let mut unsupported = regions;
+    unsupported.retain(|region| *region != local_region && !STRONG_REGIONS.contains(region));
+    unsupported.dedup();
+    let message = match () {
+        () if !unsupported.is_empty() => {
             return Err(Error::validation(format!(
                 "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [{}].",
-                unfit.join(", ")
+                unsupported.join(", ")
             )));
         }
         () if first == second => "Cannot target multiple regions with the same action",
-        () if witnesses.contains(&own) => {
+        () if witnesses.contains(&local_region) => {
             "Cannot add a witness in the same region as an existing replica when creating a global table with \
              MultiRegionConsistency set to STRONG."
         }
         () => return Ok(()),
     };
-    Err(Error::validation(wrong))
+    Err(Error::validation(message))
 }
 
-/// Replicas are in other regions of the service.
-fn check_regions(actions: &[(Action, &str)], own: &str) -> Result<(), Error> {
+/// Checks that the replicas are in existing regions other than the local one.
+fn check_regions(actions: &[(Action, &str)], local_region: &str) -> Result<(), Error> {
     let mut regions = actions.iter().map(|(_, region)| *region);
-    if let Some(region) = regions.find(|region| *region != own && !REGIONS.contains(region)) {
+    if let Some(region) =
+        regions.find(|region| *region != local_region && !REGIONS.contains(region))
+    {
         return Err(Error::validation(format!(
             "Region {region} is not supported. The latest version of global tables are only supported in the following regions: [{}]",
             REGIONS.join(", ")
         )));
     }
     let is_own = |(action, region): &(Action, &str)| {
-        matches!(action, Action::Create | Action::Delete) && *region == own
+        matches!(action, Action::Create | Action::Delete) && *region == local_region
     };
     match actions.iter().any(is_own) {
         true => Err(Error::validation(

@@ -1,12 +1,15 @@
-//! `SearchVectors`: the items whose vectors are nearest to one.
+//! `SearchVectors`: finds the items whose vectors are nearest to a search vector.
 //!
 //! ```text
-//!   request ─► strict shape ─► expressions ─► index ─► pages of its entries, one after the other ─► the TopK best so far ─► answer
+//!   request ─► shape ─► expressions ─► index ─► pages of entries ─► best TopK ─► response
 //! ```
-//! The search is exact: every entry is looked at, of one hash value where the search schema has a `HASH`, else of the whole index.
-//! The service's own is approximate and promises no less. Memory is bounded by a page and TopK entries, time by the request's deadline.
 //!
-//! The words were recorded from the service by paritysuite/dynamodb-conformance (`error-messages/searchVectors`, 2026).
+//! The search is exact, whereas DynamoDB's is approximate. It scans every entry of one hash value
+//! if the search schema has a `HASH` element, and the whole index otherwise. Memory is bounded by
+//! one page plus `TopK` entries, and time by the request's deadline.
+//!
+//! paritysuite/dynamodb-conformance recorded the error messages from DynamoDB
+//! (`error-messages/searchVectors`, 2026).
 
 use std::collections::BinaryHeap;
 use std::fmt;
@@ -29,23 +32,23 @@ use super::{Context, pages};
 use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Wanted, check_parameters};
+use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
 use crate::dynamo::input::{self, Names, Structure, Text, Values, of_generated};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::Layer;
 use crate::dynamo::{output, values};
 use crate::frontend::Reservation;
 
-/// Results that a search may ask for.
+/// The maximum `TopK`.
 const TOP_MAX: i32 = 100;
-/// What is found may hold so many bytes, as the answer of a `BatchGetItem` may.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Entries are read in pages of so many bytes.
+/// The maximum total size of the results, as for `BatchGetItem`.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The size of the pages in which entries are read.
 const PAGE_BYTES: u64 = 1 << 20;
-/// A search counts for so many bytes at least, as a write to a vector index does.
+/// The minimum charge for a search, as for a write to a vector index.
 const SEARCH_BYTES_MIN: u64 = 1024;
 
-/// The members in the order in which the service misses them.
+/// The members are declared in the order in which DynamoDB reports missing ones.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Request<'a> {
@@ -67,7 +70,7 @@ struct Request<'a> {
     return_consumed_capacity: Option<Text<'a>>,
 }
 
-/// As many elements as a vector may have, and one more at most: the check of the shape refuses longer ones.
+/// Keeps at most one element more than a vector may have. Input validation rejects longer lists.
 fn elements<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawValue>, D::Error> {
     struct Elements;
 
@@ -94,14 +97,14 @@ fn elements<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawVal
     from.deserialize_seq(Elements)
 }
 
-/// What is searched for.
+/// A validated search.
 struct Search {
     vector: Vec<f32>,
     top: usize,
-    /// Attributes and the values that they are to have, and the same as it travels. A nested path is no attribute's name.
+    /// The equality conditions. `filter` holds the same conditions as an expression.
     equal: Vec<Equal>,
     filter: Option<Expression>,
-    wanted: Option<Wanted>,
+    selection: Option<Selection>,
 }
 
 pub async fn run<D: Database>(
@@ -113,7 +116,7 @@ pub async fn run<D: Database>(
     let search = parse(&mut request)?;
     let index_name = &*request.index_name;
     let table = context
-        .active_part(&request.table_name, Some(index_name), "SearchVectors")
+        .active_table_or_index(&request.table_name, Some(index_name), "SearchVectors")
         .await?;
     let (index, schema) = searchable(&table, index_name)?;
     let hash = check(&search, schema)?;
@@ -122,24 +125,24 @@ pub async fn run<D: Database>(
     database.settle_indexes(table.id.0, context.deadline).await;
     let (nearest, bytes) = nearest(context, index, schema, range, &search).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    answer(context.memory, nearest, bytes, schema, &search, report, out)
+    write_response(context.memory, nearest, bytes, schema, &search, report, out)
 }
 
-/// Reads a body, and checks it against its table. What is missing or null comes first, in the words of the service's deserializer, which
-/// are those of ours.
+/// Deserializes a body and validates it against the input schema. Missing and null members are
+/// reported first, with serde's messages, which match DynamoDB's.
 fn read<'b>(input: &'static Structure, body: &'b [u8]) -> Result<Request<'b>, Error> {
     let request = serde_json::from_slice(body);
     if let Err(error) = &request {
-        let words = error.to_string();
-        if words.starts_with("missing field") {
-            return Err(Error::Validation(words));
+        let message = error.to_string();
+        if message.starts_with("missing field") {
+            return Err(Error::Validation(message));
         }
-        if words.starts_with("invalid type: null") {
-            return Err(Error::SerializationOf(words));
+        if message.starts_with("invalid type: null") {
+            return Err(Error::SerializationDetail(message));
         }
     }
     input::check(input, body)?;
-    // What passed the check is of the shape; what is left are members given twice.
+    // The body has the right shape, so only duplicate members can still cause an error.
     request.map_err(|_| Error::Serialization(None))
 }
 
@@ -187,12 +190,12 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
     let mut equal = Vec::new();
     let mut filter = None;
     if let Some(text) = request.search_condition_expression.as_deref() {
-        let condition = expressions.filter(text).map_err(of_search)?;
+        let condition = expressions.filter(text).map_err(search_condition_error)?;
         equal = equalities(&condition)?;
         filter = Some(expressions.wire(text));
     }
-    let wanted = match request.projection_expression.as_deref() {
-        Some(text) => Some(Wanted::parse(text, &mut expressions)?),
+    let selection = match request.projection_expression.as_deref() {
+        Some(text) => Some(Selection::parse(text, &mut expressions)?),
         None => None,
     };
     expressions.check_all_used()?;
@@ -201,31 +204,31 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
         top,
         equal,
         filter,
-        wanted,
+        selection,
     })
 }
 
-/// The condition is of a filter's grammar, and has a name of its own.
-fn of_search(error: Error) -> Error {
+/// Puts the right parameter name into an error from parsing the condition as a filter.
+fn search_condition_error(error: Error) -> Error {
     match error {
-        Error::Validation(words) => {
-            Error::Validation(match words.strip_prefix("Invalid FilterExpression: ") {
+        Error::Validation(message) => {
+            Error::Validation(match message.strip_prefix("Invalid FilterExpression: ") {
                 Some(rest) => format!("Invalid SearchConditionExpression: {rest}"),
-                None => words,
+                None => message,
             })
         }
         other => other,
     }
 }
 
-/// A path that is to have a value.
+/// An equality condition on a path. A nested path never matches a search attribute.
 struct Equal {
     path: String,
     is_nested: bool,
     value: AttributeValue,
 }
 
-/// The comparisons of a condition, which are joined by AND and ask for equality.
+/// Returns the comparisons of a condition, which must be equalities joined by `AND`.
 fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
     let wrong = |what: &str| {
         Error::validation(format!(
@@ -233,7 +236,7 @@ fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
         ))
     };
     let mut equal = Vec::new();
-    // Parentheses make an AND in an AND; in the order of the text.
+    // Parentheses produce nested ANDs. Flatten them in the order of the text.
     let mut terms = vec![condition.expr()];
     while let Some(term) = terms.pop() {
         if let Expr::And(inner) = term {
@@ -270,7 +273,7 @@ fn equalities(condition: &Condition) -> Result<Vec<Equal>, Error> {
     Ok(equal)
 }
 
-/// The vector index of that name, if it can be searched.
+/// Looks up a vector index, and checks that it can be searched.
 fn searchable<'t>(table: &'t Table, name: &str) -> Result<(&'t Index, &'t VectorSchema), Error> {
     let missing = || {
         Error::validation(format!(
@@ -288,7 +291,7 @@ fn searchable<'t>(table: &'t Table, name: &str) -> Result<(&'t Index, &'t Vector
     }
 }
 
-/// Fits a search to an index; yields the value of the attribute that every search names, if there is one.
+/// Validates a search against an index. Returns the value of the `HASH` element, if there is one.
 fn check<'s>(
     search: &'s Search,
     schema: &VectorSchema,
@@ -328,10 +331,12 @@ fn check_value(hash: &KeyAttribute, value: &AttributeValue) -> Result<(), Error>
     Ok(hash.check_not_empty(value)?)
 }
 
-/// The rows of the index that are looked at.
+/// Returns the index rows to scan.
 fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
     let Place::Global(keyspace) = index.schema.place else {
-        return Err(Error::Internal("a vector index beside its items".into()));
+        return Err(Error::Internal(
+            "a vector index must have its own keyspace".into(),
+        ));
     };
     Ok(match hash.and_then(Part::new) {
         None => token_rows(keyspace, 0, None),
@@ -347,8 +352,8 @@ fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
     })
 }
 
-/// An entry that was looked at. The greatest is the farthest; of two as far, one by what they hold, so that the answer does not hang on
-/// the order of the looks.
+/// A scanned entry, ordered from nearest to farthest. Ties are broken by content, so that the
+/// result does not depend on the scan order.
 struct Candidate {
     rank: f32,
     score: f32,
@@ -378,36 +383,38 @@ impl Eq for Candidate {}
 
 /// The nearest candidates so far.
 struct Best {
-    most: usize,
+    top_k: usize,
     heap: BinaryHeap<Candidate>,
-    /// Of the candidates.
+    /// The total size of the candidates.
     bytes: usize,
 }
 
 impl Best {
-    fn new(most: usize) -> Self {
+    fn new(top_k: usize) -> Self {
         Best {
-            most,
-            heap: BinaryHeap::with_capacity(most + 1),
+            top_k,
+            heap: BinaryHeap::with_capacity(top_k + 1),
             bytes: 0,
         }
     }
 
+    /// Adds an entry if it is among the nearest so far.
+    ///
     /// # Errors
-    /// [`Error::Validation`]: together they are more than an answer may hold.
+    /// [`Error::Validation`] if the candidates exceed the size limit of a response.
     fn offer(&mut self, rank: f32, score: f32, item: &Bytes) -> Result<(), Error> {
-        let full = self.heap.len() >= self.most;
+        let full = self.heap.len() >= self.top_k;
         if full && self.heap.peek().is_none_or(|worst| rank > worst.rank) {
             return Ok(());
         }
-        // A copy, for the bytes may be a part of a whole page's.
+        // Copy the item, because a slice would keep the buffer of the whole page alive.
         let item = Bytes::copy_from_slice(item);
         self.bytes += item.len();
         self.heap.push(Candidate { rank, score, item });
         if full && let Some(out) = self.heap.pop() {
             self.bytes -= out.item.len();
         }
-        if self.bytes > ANSWER_BYTES_MAX {
+        if self.bytes > RESPONSE_BYTES_MAX {
             return Err(Error::validation(
                 "Response size exceeds 16 MB. Use a smaller TopK, or an index that projects fewer attributes",
             ));
@@ -420,7 +427,7 @@ impl Best {
     }
 }
 
-/// The nearest entries in a range, nearest first, and the bytes looked at.
+/// Returns the nearest entries in a range, nearest first, and the number of bytes scanned.
 async fn nearest<D: Database>(
     context: &Context<'_, D>,
     index: &Index,
@@ -435,7 +442,7 @@ async fn nearest<D: Database>(
     let (mut bytes, mut reserved) = (0, 0);
     let mut start = pages::start_of(range.start);
     let end = pages::end_of(range.end);
-    // An empty end is none.
+    // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
         let page = Page {
             table: keyspace,
@@ -449,15 +456,15 @@ async fn nearest<D: Database>(
         let page = context.page(page).await?;
         bytes += page.bytes;
         for entry in &page.items {
-            let value = item::get(entry, &schema.attribute).map_err(unreadable)?;
-            // Every entry has one.
+            let value = item::get(entry, &schema.attribute).map_err(decode_error)?;
+            // Every entry of a vector index has a vector.
             let Some(other) = value.as_ref().and_then(|value| schema.stored(value)) else {
                 continue;
             };
             let score = schema.distance.score(&search.vector, other);
             best.offer(schema.distance.rank(score), score, entry)?;
         }
-        // The candidates, and later their copies without the vectors.
+        // Reserve the candidates, and the later copies of them without the vectors.
         context
             .memory
             .try_grow(2 * best.bytes.saturating_sub(reserved))?;
@@ -471,12 +478,12 @@ async fn nearest<D: Database>(
     Ok((best.into_sorted(), bytes))
 }
 
-fn unreadable(error: kv_model::encoding::Error) -> Error {
-    tracing::error!(%error, "an entry can't be read");
+fn decode_error(error: kv_model::encoding::Error) -> Error {
+    tracing::error!(%error, "failed to decode a vector index entry");
     Error::Internal("Internal server error".into())
 }
 
-fn answer(
+fn write_response(
     memory: &Reservation,
     nearest: Vec<Candidate>,
     bytes: u64,
@@ -487,8 +494,8 @@ fn answer(
 ) -> Result<(), Error> {
     let mut results = Vec::with_capacity(nearest.len());
     for candidate in nearest {
-        let shown = shown(&candidate.item, schema, search.wanted.as_ref())?;
-        results.push((shown, candidate.score));
+        let projected = project(&candidate.item, schema, search.selection.as_ref())?;
+        results.push((projected, candidate.score));
     }
     let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
@@ -500,7 +507,7 @@ fn answer(
         });
         if report != Report::None {
             o.object("ConsumedCapacity", |o| {
-                // Exact: far below 2^53 bytes.
+                // The conversion is exact, because the size is far below 2^53 bytes.
                 let bytes = bytes.max(SEARCH_BYTES_MIN) as f64;
                 o.float("VectorSearchRequestBytes", bytes);
             });
@@ -509,21 +516,25 @@ fn answer(
     items.finish()
 }
 
-/// What a result shows of an entry: without the vector, unless it is asked for.
-fn shown(entry: &Bytes, schema: &VectorSchema, wanted: Option<&Wanted>) -> Result<Bytes, Error> {
-    let mut item = item::decode(entry).map_err(unreadable)?;
+/// Projects an entry for the response. The vector is included only if it was requested.
+fn project(
+    entry: &Bytes,
+    schema: &VectorSchema,
+    selection: Option<&Selection>,
+) -> Result<Bytes, Error> {
+    let mut item = item::decode(entry).map_err(decode_error)?;
     let stored = item.remove(&schema.attribute);
-    let Some(wanted) = wanted else {
+    let Some(selection) = selection else {
         return Ok(item::encode(&item));
     };
-    let paths = wanted.projection.paths();
+    let paths = selection.projection.paths();
     if paths.iter().any(|path| path.head() == schema.attribute)
         && let Some(stored) = &stored
         && let Some(floats) = schema.stored(stored)
     {
         item.insert(schema.attribute.clone(), vector::list(floats));
     }
-    Ok(item::encode(&wanted.projection.apply(&item)))
+    Ok(item::encode(&selection.projection.apply(&item)))
 }
 
 #[cfg(test)]
@@ -533,27 +544,27 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Whatever comes in whatever order, the best are those of a sort.
+        /// For any input in any order, the heap keeps the same entries as a full sort.
         #[test]
-        fn the_best_are_those_of_a_sort(
+        fn top_k_matches_a_full_sort(
             vectors in prop::collection::vec(prop::collection::vec(-2i8..=2, 3), 0..60),
             query in prop::collection::vec(-2i8..=2, 3),
-            most in 1usize..20,
+            top_k in 1usize..20,
         ) {
             let floats = |v: &[i8]| v.iter().map(|n| f32::from(*n)).collect::<Vec<f32>>();
             let query = floats(&query);
             for distance in [Distance::Cosine, Distance::Euclidean, Distance::DotProduct] {
-                let mut best = Best::new(most);
+                let mut best = Best::new(top_k);
                 let mut all = Vec::new();
                 for (number, vector) in vectors.iter().enumerate() {
                     let score = distance.score(&query, floats(vector).into_iter());
                     let rank = distance.rank(score);
                     let item = Bytes::from(number.to_be_bytes().to_vec());
-                    best.offer(rank, score, &item).expect("little");
+                    best.offer(rank, score, &item).expect("within the size limit");
                     all.push((rank, item));
                 }
                 all.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-                all.truncate(most);
+                all.truncate(top_k);
                 let found = best.into_sorted();
                 let found: Vec<(f32, Bytes)> = found.into_iter().map(|c| (c.rank, c.item)).collect();
                 prop_assert_eq!(found, all);

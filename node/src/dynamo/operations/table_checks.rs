@@ -1,15 +1,18 @@
-//! Checks of `CreateTable` and `UpdateTable` that concern no key: table class, throughput that is warm or bounded. The words were
-//! recorded from the service by Alternator's tests and in a catalogue of its messages of October 2026.
+//! Validates the table class, warm throughput and on-demand limits in `CreateTable` and
+//! `UpdateTable`. The error messages were recorded from DynamoDB by Alternator's tests and in a
+//! catalogue of its messages of October 2026.
 
 use kv_core::tables::{self, Billing, ExtrasChange, Part, Table};
 
 use super::create_table::{OnDemand, Warm};
-use crate::dynamo::describe::warm_of;
+use crate::dynamo::describe::effective_warm;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Int;
 
+/// Validates `TableClass`.
+///
 /// # Errors
-/// [`Error::Validation`]: there is no such class.
+/// [`Error::Validation`] if the class is unknown.
 pub fn check_class(class: Option<&str>) -> Result<(), Error> {
     match class {
         None | Some("STANDARD" | "STANDARD_INFREQUENT_ACCESS") => Ok(()),
@@ -20,27 +23,28 @@ pub fn check_class(class: Option<&str>) -> Result<(), Error> {
     }
 }
 
-/// A bound is at least 1, or -1 to have none any more; and only for what is paid by request. `index` is that which they are of, if it is not the table.
+/// Validates the on-demand limits of a table, or of `index` if one is given. They require on-demand
+/// billing. A limit is at least 1, or -1 to remove it in an update.
 ///
 /// # Errors
 /// [`Error::Validation`].
 pub fn check_on_demand(
-    most: Option<OnDemand>,
+    limits: Option<OnDemand>,
     billing: Billing,
     index: Option<&str>,
     is_new: bool,
 ) -> Result<(), Error> {
-    // The service sets its colons and its full stop as they are here (ack-api-quirks, DDB-TABLE-128, -153).
+    // The punctuation is exactly DynamoDB's (ack-api-quirks, DDB-TABLE-128, -153).
     let (colon, when) = match is_new {
         true => (":", "table BillingMode is PROVISIONED."),
         false => (" :", "the table BillingMode is PROVISIONED"),
     };
     let of = index.map_or_else(String::new, |index| format!(" for index{colon} {index}"));
     let range_of = index.map_or_else(|| "table".to_owned(), |index| format!("index : {index}"));
-    let Some(most) = most else { return Ok(()) };
+    let Some(limits) = limits else { return Ok(()) };
     for (name, units) in [
-        ("MaxReadRequestUnits", most.max_read_request_units),
-        ("MaxWriteRequestUnits", most.max_write_request_units),
+        ("MaxReadRequestUnits", limits.max_read_request_units),
+        ("MaxWriteRequestUnits", limits.max_write_request_units),
     ] {
         let Some(Int(units)) = units else { continue };
         if billing != Billing::PayPerRequest {
@@ -57,27 +61,31 @@ pub fn check_on_demand(
     Ok(())
 }
 
-/// Bounds of a table or an index: those that are asked for, and where they are not, what there were.
-pub fn bounds(asked: Option<OnDemand>, old: Option<tables::OnDemand>) -> Option<tables::OnDemand> {
-    let asked = asked?;
+/// Merges the requested on-demand limits of a table or index with the existing ones.
+pub fn merge_limits(
+    requested: Option<OnDemand>,
+    old: Option<tables::OnDemand>,
+) -> Option<tables::OnDemand> {
+    let requested = requested?;
     let old = old.unwrap_or_default();
-    let units = |asked: Option<Int>, old: i64| asked.map_or(old, |Int(units)| units);
+    let units = |requested: Option<Int>, old: i64| requested.map_or(old, |Int(units)| units);
     Some(tables::OnDemand {
-        read_max: units(asked.max_read_request_units, old.read_max),
-        write_max: units(asked.max_write_request_units, old.write_max),
+        read_max: units(requested.max_read_request_units, old.read_max),
+        write_max: units(requested.max_write_request_units, old.write_max),
     })
 }
 
-/// Bounds as they are kept: -1 takes one away.
-pub fn lasting(bounds: tables::OnDemand) -> tables::OnDemand {
+/// Converts limits to their stored form, in which a removed limit (-1) is 0.
+pub fn stored_limits(bounds: tables::OnDemand) -> tables::OnDemand {
     tables::OnDemand {
         read_max: bounds.read_max.max(0),
         write_max: bounds.write_max.max(0),
     }
 }
 
-/// Bounds end with the billing that they are for, and do not come back with it (tried out on the service in go-to-k/cdkd issue 3403).
-pub fn end_bounds(change: &mut ExtrasChange, table: &Table) {
+/// Clears all on-demand limits when a table leaves on-demand mode. Switching back does not restore
+/// them (observed on DynamoDB in go-to-k/cdkd issue 3403).
+pub fn clear_on_demand_limits(change: &mut ExtrasChange, table: &Table) {
     const NONE: tables::OnDemand = tables::OnDemand {
         read_max: 0,
         write_max: 0,
@@ -92,9 +100,9 @@ pub fn end_bounds(change: &mut ExtrasChange, table: &Table) {
     }));
 }
 
-/// Units that are asked for and are there already, of an index or of the table.
+/// Returns the error for provisioned units that equal the current ones of the table or `index`.
 pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
-    // The service has an article more for an index at first, and none later (ack-api-quirks, DDB-TABLE-164).
+    // DynamoDB writes "the index" only at the first mention (ack-api-quirks, DDB-TABLE-164).
     let (first, part) = match index {
         Some(name) => (format!("the index {name}"), format!("index {name}")),
         None => ("the table".to_owned(), "the table".to_owned()),
@@ -107,44 +115,46 @@ pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
     ))
 }
 
-/// The direction in which less is asked for than there is.
-fn lower(asked: &Warm, least: tables::Warm) -> Option<&'static str> {
+/// Returns `Read` or `Write` if the requested warm throughput is below `least` in that direction.
+fn lower(requested: &Warm, least: tables::Warm) -> Option<&'static str> {
     let units = [
-        ("Read", asked.read_units_per_second, least.read_units),
-        ("Write", asked.write_units_per_second, least.write_units),
+        ("Read", requested.read_units_per_second, least.read_units),
+        ("Write", requested.write_units_per_second, least.write_units),
     ];
     let mut units = units.into_iter();
-    let found = units.find(|(_, asked, least)| {
-        asked.is_some_and(|Int(asked)| i128::from(asked) < i128::from(*least))
+    let found = units.find(|(_, requested, least)| {
+        requested.is_some_and(|Int(requested)| i128::from(requested) < i128::from(*least))
     });
     found.map(|(direction, _, _)| direction)
 }
 
-/// What is asked for, and where it is not, what there is.
-fn filled(asked: &Warm, least: tables::Warm) -> tables::Warm {
-    let units = |asked: Option<Int>, least: u64| {
-        let asked = asked.and_then(|Int(units)| u64::try_from(units).ok());
-        asked.unwrap_or(least)
+/// Returns the requested warm throughput, with missing values taken from `least`.
+fn with_defaults(requested: &Warm, least: tables::Warm) -> tables::Warm {
+    let units = |requested: Option<Int>, least: u64| {
+        let requested = requested.and_then(|Int(units)| u64::try_from(units).ok());
+        requested.unwrap_or(least)
     };
     tables::Warm {
-        read_units: units(asked.read_units_per_second, least.read_units),
-        write_units: units(asked.write_units_per_second, least.write_units),
+        read_units: units(requested.read_units_per_second, least.read_units),
+        write_units: units(requested.write_units_per_second, least.write_units),
     }
 }
 
-/// What a new table, or an index of it, is to take at once; `of` names it.
+/// Validates the warm throughput of a new table or index. `of` names it in the error message.
 ///
 /// # Errors
-/// [`Error::Validation`]: less than it takes anyway.
-pub fn warm_of_new(
-    asked: Option<&Warm>,
+/// [`Error::Validation`] if the throughput is below its initial value.
+pub fn validate_initial_warm(
+    requested: Option<&Warm>,
     billing: Billing,
     of: &str,
 ) -> Result<Option<tables::Warm>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    let initial = warm_of(billing, None);
-    let Some(direction) = lower(asked, initial) else {
-        return Ok(Some(filled(asked, initial)));
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    let initial = effective_warm(billing, None);
+    let Some(direction) = lower(requested, initial) else {
+        return Ok(Some(with_defaults(requested, initial)));
     };
     let least = match billing {
         Billing::PayPerRequest => {
@@ -159,21 +169,24 @@ pub fn warm_of_new(
     )))
 }
 
-/// What a table, or an index of it, is to take at once from now on; `of` names it.
+/// Validates new warm throughput for an existing table or index. `of` names it in the error
+/// message.
 ///
 /// # Errors
-/// [`Error::Validation`]: less than it does.
-pub fn warm_of_old(
-    asked: Option<&Warm>,
+/// [`Error::Validation`] if the throughput would decrease.
+pub fn validate_warm_update(
+    requested: Option<&Warm>,
     current: tables::Warm,
     of: &str,
 ) -> Result<Option<tables::Warm>, Error> {
-    let Some(asked) = asked else { return Ok(None) };
-    match lower(asked, current) {
+    let Some(requested) = requested else {
+        return Ok(None);
+    };
+    match lower(requested, current) {
         Some(direction) => Err(Error::invalid(format_args!(
             "Requested {direction}UnitsPerSecond for WarmThroughput for {of} is lower than current WarmThroughput, \
              decreasing WarmThroughput is not supported"
         ))),
-        None => Ok(Some(filled(asked, current))),
+        None => Ok(Some(with_defaults(requested, current))),
     }
 }

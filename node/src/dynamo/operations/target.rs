@@ -1,4 +1,4 @@
-//! What `Query` and `Scan` read: a table, or one of its indexes.
+//! The table or index that a `Query` or `Scan` reads, and the row ranges of its key conditions.
 
 use kv_core::api::Consistency;
 use kv_core::tables::{Index, Table, TableStatus};
@@ -13,7 +13,7 @@ use kv_model::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX};
 use kv_model::value::{AttributeValue, Item};
 
 use crate::dynamo::error::Error;
-use crate::dynamo::expressions::Wanted;
+use crate::dynamo::expressions::Selection;
 use crate::dynamo::{keys, output};
 
 /// A table, or one of its indexes.
@@ -23,7 +23,8 @@ pub struct Target<'t> {
     pub index: Option<&'t Index>,
 }
 
-/// The key condition of a query: values of all hash attributes, of leading range attributes, and a test of the one behind them.
+/// A key condition bound to the key schema: values for all hash attributes and for the leading
+/// range attributes, and an optional condition on the next range attribute.
 #[derive(Debug)]
 pub struct Bound {
     hash: Vec<AttributeValue>,
@@ -31,12 +32,12 @@ pub struct Bound {
     test: Option<RangeCondition>,
 }
 
-/// Why an index can't be read.
-enum Unread {
+/// The reason why an index cannot be read.
+enum Unreadable {
     Missing,
-    /// Its entries are older than what a consistent read has to see.
+    /// A strongly consistent read was requested, but the index is eventually consistent.
     Consistent,
-    /// It is searched, not read.
+    /// A vector index supports only `SearchVectors`.
     Vector,
     Creating,
 }
@@ -47,16 +48,16 @@ fn backfilling(index: &str) -> Error {
     ))
 }
 
-/// Whatever a statement asks of a vector index, the service speaks of a scan.
+/// Returns the error for scanning a vector index. DynamoDB uses it for all PartiQL statements too.
 fn no_scan() -> Error {
     Error::validation("Scan operation not supported on this index type")
 }
 
 impl<'t> Target<'t> {
-    /// As [`Self::of`], for a scan, which looks at the kind of the index first.
+    /// Like [`Self::of`], for a scan, which checks for a vector index first.
     ///
     /// # Errors
-    /// As of [`Self::of`].
+    /// See [`Self::of`].
     pub fn of_scan(
         table: &'t Table,
         index: Option<&str>,
@@ -69,48 +70,48 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// The table, or its index of that name.
+    /// Selects the table, or its index named `index`.
     ///
     /// # Errors
-    /// There is no such index, it can't be read yet, or not so.
+    /// Fails if the index does not exist, is still backfilling, or does not support this read.
     pub fn of(
         table: &'t Table,
         index: Option<&str>,
         consistency: Consistency,
     ) -> Result<Self, Error> {
         let name = index.unwrap_or_default();
-        Self::find(table, index, consistency).map_err(|unread| match unread {
-            Unread::Missing => Error::validation(format!(
+        Self::find(table, index, consistency).map_err(|reason| match reason {
+            Unreadable::Missing => Error::validation(format!(
                 "The table does not have the specified index: {name}"
             )),
-            Unread::Consistent => {
+            Unreadable::Consistent => {
                 Error::validation("Consistent reads are not supported on global secondary indexes")
             }
-            // With a full stop, as the service has it.
-            Unread::Vector => {
+            // DynamoDB's message has a full stop here.
+            Unreadable::Vector => {
                 Error::validation("Query operation not supported on this index type.")
             }
-            Unread::Creating => backfilling(name),
+            Unreadable::Creating => backfilling(name),
         })
     }
 
-    /// As [`Self::of`], in the words that the service has for statements (recorded from it by paritysuite/dynamodb-conformance,
-    /// October 2026).
+    /// Like [`Self::of`], with DynamoDB's error messages for PartiQL (recorded by
+    /// paritysuite/dynamodb-conformance, October 2026).
     ///
     /// # Errors
-    /// As of [`Self::of`].
+    /// See [`Self::of`].
     pub fn of_statement(
         table: &'t Table,
         index: Option<&str>,
         consistency: Consistency,
     ) -> Result<Self, Error> {
-        Self::find(table, index, consistency).map_err(|unread| match unread {
-            Unread::Missing => Error::validation("The table does not have the specified index"),
-            Unread::Consistent => Error::validation(
+        Self::find(table, index, consistency).map_err(|reason| match reason {
+            Unreadable::Missing => Error::validation("The table does not have the specified index"),
+            Unreadable::Consistent => Error::validation(
                 "Strongly consistent read is not supported on Global Secondary Indexes",
             ),
-            Unread::Vector => no_scan(),
-            Unread::Creating => backfilling(index.unwrap_or_default()),
+            Unreadable::Vector => no_scan(),
+            Unreadable::Creating => backfilling(index.unwrap_or_default()),
         })
     }
 
@@ -118,23 +119,23 @@ impl<'t> Target<'t> {
         table: &'t Table,
         index: Option<&str>,
         consistency: Consistency,
-    ) -> Result<Self, Unread> {
+    ) -> Result<Self, Unreadable> {
         let Some(name) = index else {
             return Ok(Target { table, index: None });
         };
         let index = table
             .index(name)
             .filter(|index| index.status != TableStatus::Deleting)
-            .ok_or(Unread::Missing)?;
+            .ok_or(Unreadable::Missing)?;
         if !index.schema.is_local() {
             if consistency == Consistency::Strong {
-                return Err(Unread::Consistent);
+                return Err(Unreadable::Consistent);
             }
             if index.is_vector() {
-                return Err(Unread::Vector);
+                return Err(Unreadable::Vector);
             }
             if index.status == TableStatus::Creating {
-                return Err(Unread::Creating);
+                return Err(Unreadable::Creating);
             }
         }
         Ok(Target {
@@ -143,12 +144,12 @@ impl<'t> Target<'t> {
         })
     }
 
-    /// Whether it lags behind its table.
+    /// Returns whether the target is a global index, which lags behind its table.
     pub fn is_eventual(&self) -> bool {
         self.index.is_some_and(|index| !index.schema.is_local())
     }
 
-    /// The keyspace that is read, and the number of the index in its rows.
+    /// Returns the keyspace to read, and the index number in its row keys.
     pub fn place(&self) -> (u64, u8) {
         match self.index.map(|index| index.schema.place) {
             None => (self.table.id.0, ITEM_INDEX),
@@ -171,28 +172,32 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// Whether a part of the key has several attributes.
-    pub fn has_many_keys(&self) -> bool {
+    /// Returns whether the hash key or the range key has several attributes.
+    pub fn has_multi_attribute_key(&self) -> bool {
         self.hash().len() > 1 || self.range().len() > 1
     }
 
-    /// Names of the hash attributes and of the range attributes.
+    /// Returns the names of the hash attributes and of the range attributes.
     pub fn keys(&self) -> (Vec<String>, Vec<String>) {
         let names = |keys: &[KeyAttribute]| keys.iter().map(|key| key.name.clone()).collect();
         (names(self.hash()), names(self.range()))
     }
 
-    /// Names of the key attributes of what is read.
+    /// Returns the names of all key attributes.
     pub fn key_names(&self) -> Vec<&'t str> {
         let keys = self.hash().iter().chain(self.range());
         keys.map(|key| key.name.as_str()).collect()
     }
 
-    /// Whether items must be fetched from the table for what is asked of an index.
+    /// Returns whether an index read must fetch items from the table for the requested attributes.
     ///
     /// # Errors
-    /// A global index has not what is asked for.
-    pub fn fetches(&self, select: Option<&str>, wanted: Option<&Wanted>) -> Result<bool, Error> {
+    /// Fails if a global index does not project the requested attributes.
+    pub fn fetches(
+        &self,
+        select: Option<&str>,
+        selection: Option<&Selection>,
+    ) -> Result<bool, Error> {
         let Some(index) = self.index else {
             return Ok(false);
         };
@@ -204,7 +209,10 @@ impl<'t> Target<'t> {
             )));
         }
         let mut missing: Vec<&str> = Vec::new();
-        for path in wanted.iter().flat_map(|wanted| wanted.projection.paths()) {
+        for path in selection
+            .iter()
+            .flat_map(|selection| selection.projection.paths())
+        {
             let head = path.head();
             if !index.schema.projects(&self.table.schema, head) && !missing.contains(&head) {
                 missing.push(head);
@@ -219,7 +227,8 @@ impl<'t> Target<'t> {
         Ok(all || !missing.is_empty())
     }
 
-    /// Refuses a filter on attributes that the entries of an index have not (DynamoDB Local 2.6 has the words).
+    /// Rejects a filter on attributes that the index does not project. The error message is from
+    /// DynamoDB Local 2.6.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -245,7 +254,7 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// Fits the clauses of a key condition to the key.
+    /// Binds the clauses of a key condition to the key schema.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -253,22 +262,22 @@ impl<'t> Target<'t> {
         let (hash, range) = (self.hash(), self.range());
         if let ([hash], [] | [_]) = (hash, range) {
             let condition = clauses.bind(hash, range.first())?;
-            return self.sized(Bound {
+            return self.check_sizes(Bound {
                 hash: vec![condition.hash],
                 equal: Vec::new(),
                 test: condition.range,
             });
         }
         let many = clauses.bind_multi(hash, range)?;
-        self.sized(Bound {
+        self.check_sizes(Bound {
             hash: many.hash,
             equal: many.equal,
             test: many.range,
         })
     }
 
-    /// No key is empty or longer than keys may be, so none is looked for.
-    fn sized(&self, bound: Bound) -> Result<Bound, Error> {
+    /// Rejects key values that are empty or too long.
+    fn check_sizes(&self, bound: Bound) -> Result<Bound, Error> {
         let tested = bound.test.iter().flat_map(RangeCondition::operands);
         let tested = tested.filter_map(|value| Some((self.range().get(bound.equal.len())?, value)));
         let hash = self.hash().iter().zip(&bound.hash);
@@ -295,7 +304,7 @@ impl<'t> Target<'t> {
         Ok(bound)
     }
 
-    /// The rows that a key condition describes.
+    /// Returns the rows that match a key condition.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -315,7 +324,8 @@ impl<'t> Target<'t> {
         Ok(sort_rows(keyspace, token, &partition, number, &equal, test))
     }
 
-    /// As [`Self::rows`], without those that fail a filter by their sort key: a key condition tests it once, a statement as often as it likes.
+    /// Like [`Self::rows`], narrowed by the filter's conditions on the sort key. A key condition
+    /// has at most one of those, but a PartiQL statement can have several.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -330,34 +340,35 @@ impl<'t> Target<'t> {
                 equal: Vec::new(),
                 test: Some(test),
             };
-            // What no key can be is left to the filter.
-            if let Ok(more) = self.sized(more) {
-                rows = common(rows, self.rows(&more)?);
+            // A condition on an invalid key value is left to the filter.
+            if let Ok(more) = self.check_sizes(more) {
+                rows = intersect(rows, self.rows(&more)?);
             }
         }
         Ok(rows)
     }
 
-    /// All rows with tokens from `start` up to `end`.
+    /// Returns all rows with placement tokens from `start` up to `end`.
     pub fn tokens(&self, start: u128, end: Option<u128>) -> Range {
         token_rows(self.place().0, start, end)
     }
 
-    /// The row that an `ExclusiveStartKey` names.
+    /// Returns the row of an `ExclusiveStartKey`.
     ///
     /// # Errors
-    /// It is no key of what is read.
+    /// Fails if `key` does not match the target's key schema.
     pub fn start_row(&self, key: &Item) -> Result<bytes::Bytes, Error> {
         let (id, schema) = (self.table.id.0, &self.table.schema);
         let row = match self.index {
             None => schema.validate_key(key).map(|key| key.row(id).into()),
             Some(index) => index.schema.row_of_key(id, schema, key).map(Into::into),
         };
-        row.map_err(|_| Error::validation(self.why_no_start(key)))
+        row.map_err(|_| Error::validation(self.invalid_start_key_message(key)))
     }
 
-    /// What is wrong with a starting key: its names, what is read by it, or what else names the item (recorded from the service by dynalite).
-    fn why_no_start(&self, key: &Item) -> &'static str {
+    /// Returns the message for an invalid start key. It depends on whether the attribute names, the
+    /// target's key types or the table's key are wrong (recorded from DynamoDB by dynalite).
+    fn invalid_start_key_message(&self, key: &Item) -> &'static str {
         let own: Vec<&KeyAttribute> = self.hash().iter().chain(self.range()).collect();
         let count = match self.index {
             None => own.len(),
@@ -381,8 +392,11 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// The last item that a query of the table can find, where its condition includes a bound: nothing follows, so a page that ends with it
-    /// names no key to go on from, and none may start behind it (seen of the service in aws/aws-sdk-ruby issue 2456; DynamoDB Local does both).
+    /// Returns the last row that a table query can match, if its condition has an inclusive bound.
+    ///
+    /// A page that ends with this row has no `LastEvaluatedKey`, and a query may not start after
+    /// it. This was observed on DynamoDB in aws/aws-sdk-ruby issue 2456, and DynamoDB Local does
+    /// both.
     pub fn last_row(&self, bound: &Bound, reverse: bool) -> Option<bytes::Bytes> {
         if self.index.is_some() {
             return None;
@@ -394,7 +408,7 @@ impl<'t> Target<'t> {
         self.start_row(&key.collect()).ok()
     }
 
-    /// A starting key must lie within what is asked for.
+    /// Checks that a start key satisfies the key condition.
     ///
     /// # Errors
     /// [`Error::Validation`].
@@ -405,7 +419,7 @@ impl<'t> Target<'t> {
         let fails = equal.any(|(attribute, value)| key.get(&attribute.name) != Some(value))
             || matches!((&bound.test, tested), (Some(test), Some(value)) if !test.matches(value));
         if fails {
-            return Err(unfit_start());
+            return Err(start_key_out_of_range());
         }
         let mut hash = self.hash().iter().zip(&bound.hash);
         if hash.any(|(attribute, value)| key.get(&attribute.name) != Some(value)) {
@@ -420,7 +434,7 @@ impl<'t> Target<'t> {
         Ok(())
     }
 
-    /// The key of a row as JSON; nothing if the row is none of these.
+    /// Returns the key of a row as JSON, or `None` if the row key cannot be decoded.
     pub fn write_key(&self, row: &[u8]) -> Option<Vec<u8>> {
         let Some(index) = self.index else {
             return keys::write_key(&self.table.schema, row);
@@ -429,15 +443,15 @@ impl<'t> Target<'t> {
         let mut out = Vec::with_capacity(96);
         output::object(&mut out, |o| {
             for (name, value) in &key {
-                o.value_of(name, |out| write_value(value, out));
+                o.value_escaped(name, |out| write_value(value, out));
             }
         });
         Some(out)
     }
 }
 
-/// The rows that are in both ranges, which are of one partition key and so have a first row and a last.
-fn common(one: Range, other: Range) -> Range {
+/// Returns the intersection of two ranges. Both are within one partition key, and thus bounded.
+fn intersect(one: Range, other: Range) -> Range {
     use std::ops::Bound::{Excluded, Included};
     let starts_later =
         matches!((&one.start, &other.start), (Included(start), Included(later)) if later > start);
@@ -449,17 +463,17 @@ fn common(one: Range, other: Range) -> Range {
     }
 }
 
-/// A query can't start from there.
-pub fn unfit_start() -> Error {
+/// Returns the error for a start key outside the range condition.
+pub fn start_key_out_of_range() -> Error {
     Error::validation("The provided starting key does not match the range key predicate")
 }
 
 fn part(value: &AttributeValue) -> Result<Part<'_>, Error> {
-    // Bound to the key, the value has its type.
+    // Binding has already checked the value's type.
     Part::new(value).ok_or_else(|| schema::Error::Mismatch.into())
 }
 
-/// Bytes of a key attribute's value; numbers are short.
+/// Returns the length of a key value in bytes. Numbers are short and count as 0.
 fn len(value: &AttributeValue) -> usize {
     match value {
         AttributeValue::S(text) => text.len(),

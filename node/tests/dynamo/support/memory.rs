@@ -1,5 +1,5 @@
-//! A database of one node in memory, on the same pure code as the real one. Its tables have two partitions, cut in the
-//! middle of the ring, so that pages end at a border.
+//! An in-memory, single-node database that uses the same pure code as the real one. Each table has
+//! two partitions, split at the middle of the ring, so that pages end at a boundary.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -36,40 +36,40 @@ use tokio::sync::Barrier;
 /// The writes of a committed transaction, and the billed size of each item.
 type Done = (Vec<Write>, Vec<u64>);
 
-/// When tables are made, wall clock, ms.
-pub const MADE_MS: u64 = 1_700_000_000_500;
+/// The creation time of all tables, in milliseconds since 1970.
+pub const CREATED_MS: u64 = 1_700_000_000_500;
 
 #[derive(Debug, Default)]
 pub struct Memory {
     rows: Mutex<Rows>,
     tables: Mutex<BTreeMap<(String, String), Arc<Table>>>,
-    /// Tables that were changed elsewhere, as they are known here until somebody asks for what is new.
+    /// This node's stale copies of tables that were changed elsewhere. Catching up clears them.
     known: Mutex<BTreeMap<(String, String), Arc<Table>>>,
     clock: AtomicU64,
-    /// Every second write finds no room.
+    /// Throttles every second write.
     pub throttles: AtomicBool,
     /// The metadata group has no leader.
     pub lacks_metadata_leader: AtomicBool,
     /// The metadata leader responds, but its changes do not reach this node.
     pub lags_behind_metadata: AtomicBool,
-    /// What every item collection is said to have.
+    /// The reported size of every item collection.
     pub collection_bytes: AtomicU64,
-    /// All writes are refused with this.
-    pub refuses: Mutex<Option<Error>>,
-    /// All transactions that write are ended with this.
-    pub ends_transactions: Mutex<Option<TransactError>>,
-    /// Transactions done, by token.
+    /// If set, all writes fail with this error.
+    pub write_error: Mutex<Option<Error>>,
+    /// If set, all write transactions fail with this error.
+    pub transaction_error: Mutex<Option<TransactError>>,
+    /// The committed transactions, by request token.
     tokens: Mutex<BTreeMap<String, Done>>,
-    /// Partitions as far as they have change logs.
+    /// The partitions that have change logs.
     pub logged: Mutex<Logged>,
-    /// Partitions answer what they have of their change logs only once as many are asked.
-    pub together: Mutex<Option<Arc<Barrier>>>,
-    /// The wall clock is so much ahead, ms.
+    /// If set, change log reads wait at this barrier, which tests that they run concurrently.
+    pub log_read_barrier: Mutex<Option<Arc<Barrier>>>,
+    /// How far the wall clock is advanced, in milliseconds.
     pub ahead_ms: AtomicU64,
 }
 
-/// What partitions keep of their change logs, by group; and which of them are known, with the range versions that are: at first, and once
-/// somebody has asked for what is new.
+/// The change log state of each partition, by group. `known` lists the (group, range version) pairs
+/// in this node's metadata. Catching up replaces them with `newest`.
 #[derive(Debug, Default)]
 pub struct Logged {
     pub logs: BTreeMap<u64, LogState>,
@@ -105,7 +105,7 @@ impl Reader for Rows {
 }
 
 impl Memory {
-    /// Writes to the change log of a partition that an item was made at a time.
+    /// Appends the creation of an item at `wall_ms` to the change log of a partition.
     pub fn log(&self, group: u64, position: &Bytes, wall_ms: u64, item: &[u8]) {
         let change = Change {
             stamp: Hybrid::from_wall(wall_ms).0,
@@ -146,13 +146,13 @@ impl Memory {
         }
     }
 
-    /// The table of this id.
+    /// Returns the table with this ID.
     fn by_id(&self, id: u64) -> Option<Arc<Table>> {
         let tables = self.tables.lock();
         tables.values().find(|table| table.id.0 == id).cloned()
     }
 
-    /// Another node changes a table, and this one has yet to hear of it.
+    /// Simulates a change by another node that has not reached this node yet.
     pub fn change_elsewhere(&self, name: &str, change: impl FnOnce(&mut Table)) {
         let key = (default_account(), name.to_owned());
         let before = self.tables.lock().get(&key).cloned();
@@ -197,7 +197,7 @@ fn record(version: u64, item: &[u8]) -> Bytes {
     row.into()
 }
 
-fn of_read(error: read::Error) -> Error {
+fn read_error(error: read::Error) -> Error {
     match error {
         read::Error::Request(error) => error,
         read::Error::Store(error) => Error::Unavailable(error.to_string()),
@@ -229,7 +229,7 @@ impl Database for Memory {
         Ok(later.take(limit).cloned().collect())
     }
 
-    /// Streams go with their tables here.
+    /// This database deletes streams together with their tables.
     fn deleted_tables(&self, _: &str, _: Option<&str>) -> Vec<Arc<Table>> {
         Vec::new()
     }
@@ -257,7 +257,7 @@ impl Database for Memory {
             status: TableStatus::Active,
             billing: new.billing,
             deletion_protection: new.deletion_protection,
-            created_ms: MADE_MS,
+            created_ms: CREATED_MS,
             billing_changed_ms: None,
             item_count: 0,
             size_bytes: 0,
@@ -270,7 +270,7 @@ impl Database for Memory {
                 .map(|view| Stream {
                     id: 1,
                     view,
-                    created_ms: MADE_MS,
+                    created_ms: CREATED_MS,
                     ended_ms: None,
                 })
                 .into_iter()
@@ -279,7 +279,7 @@ impl Database for Memory {
             extras: {
                 let (mut extras, mut change) = (Extras::default(), new.extras);
                 if let Some(class) = &mut change.class {
-                    class.at_ms = MADE_MS;
+                    class.at_ms = CREATED_MS;
                 }
                 extras.apply(&change).expect("a new table has no policy");
                 extras
@@ -363,7 +363,7 @@ impl Database for Memory {
         writes: Vec<Write>,
         deadline: Instant,
     ) -> Result<Transacted, TransactError> {
-        if let Some(error) = &*self.ends_transactions.lock() {
+        if let Some(error) = &*self.transaction_error.lock() {
             return Err(error.clone());
         }
         match token
@@ -414,9 +414,9 @@ impl Database for Memory {
     async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<Written, Error> {
         let version = self.tick();
         if self.throttles.load(Ordering::Relaxed) && version.is_multiple_of(2) {
-            return Err(Error::Throttled("no room".into()));
+            return Err(Error::Throttled("overloaded".into()));
         }
-        if let Some(error) = &*self.refuses.lock() {
+        if let Some(error) = &*self.write_error.lock() {
             return Err(error.clone());
         }
         let parsed = Parsed::of(&write)?;
@@ -471,24 +471,25 @@ impl Database for Memory {
     }
 
     async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<Got, Error> {
-        read::get(&*self.rows.lock(), &get).map_err(|error| of_read(error.into()))
+        read::get(&*self.rows.lock(), &get).map_err(|error| read_error(error.into()))
     }
 
     async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsRead, Error> {
-        let together = self.together.lock().clone();
-        if let Some(together) = together {
-            together.wait().await;
+        let log_read_barrier = self.log_read_barrier.lock().clone();
+        if let Some(log_read_barrier) = log_read_barrier {
+            log_read_barrier.wait().await;
         }
         let log = self.logged.lock().logs.get(&rows.group).cloned();
         let log = log.ok_or_else(|| Error::Unavailable("no change log here".into()))?;
-        let read = read::rows(&*self.rows.lock(), &rows).map_err(|error| of_read(error.into()))?;
+        let read =
+            read::rows(&*self.rows.lock(), &rows).map_err(|error| read_error(error.into()))?;
         Ok(RowsRead {
             log: Some(log),
             ..read
         })
     }
 
-    /// Indexes are written with their table.
+    /// Indexes are written synchronously, so there is nothing to wait for.
     async fn settle_indexes(&self, _: u64, _: Instant) {}
 
     fn partitions(&self, _: u64) -> Vec<(u64, u64)> {
@@ -513,22 +514,22 @@ impl Database for Memory {
     }
 
     fn now_ms(&self) -> u64 {
-        MADE_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
+        CREATED_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
     }
 
     async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<Paged, Error> {
-        let mut border = page.table.to_be_bytes().to_vec();
-        border.push(0x80);
-        let border = Bytes::from(border);
-        let crosses = page.start < border && (page.end.is_empty() || border < page.end);
+        let mut boundary = page.table.to_be_bytes().to_vec();
+        boundary.push(0x80);
+        let boundary = Bytes::from(boundary);
+        let crosses = page.start < boundary && (page.end.is_empty() || boundary < page.end);
         if crosses && page.reverse {
-            page.start = border.clone();
+            page.start = boundary.clone();
         } else if crosses {
-            page.end = border.clone();
+            page.end = boundary.clone();
         }
-        let mut paged = read::page(&*self.rows.lock(), &page).map_err(of_read)?;
+        let mut paged = read::page(&*self.rows.lock(), &page).map_err(read_error)?;
         if crosses && paged.last.is_none() {
-            paged.last = Some(border);
+            paged.last = Some(boundary);
         }
         Ok(paged)
     }

@@ -1,15 +1,23 @@
-//! Loans: a leader lends its lease to followers, which then serve strong reads by themselves (after Moraru et al., "Paxos Quorum Leases", 2014).
+//! Follower leases, with which a leader lets followers serve strong reads locally (after Moraru et
+//! al., "Paxos Quorum Leases", 2014).
 //!
 //! ```text
-//!   follower, all applied ── Borrow{term, index} ──► leader, all applied, with a lease ── Loan{for so long} ──► follower reads while its log ends there
-//!   an entry behind that index ── append ──► follower: its log ends elsewhere ── answer ──► leader: that loan is back
-//!                                            others' answers wait at the leader until each loan is back or has run out
-//! ```
-//! So an append is the recall too, and a write costs no round more: it waits for every borrower instead of a majority.
+//!   follower (whole log applied)                   leader (whole log applied, holds its lease)
+//!   Borrow{term, index} ─────────────────────────►
+//!   serves reads while its log ends at index ◄──── Loan{for_us}
 //!
-//! Invariant: while a follower reads by a loan, nothing behind its index is committed anywhere.
-//! - By this leader: raft sees no answer that would let it, and so hands over to nobody either.
-//! - By another: a loan ends within the lease, and the lender, whose own vote the lease counts on, grants none until then even if it is deposed.
+//!   its log grows, which ends its lease ◄───────── append of an entry after index
+//!   append response ─────────────────────────────► withholds all responses from Raft until
+//!                                                  every lease is returned or has expired
+//! ```
+//! An append also revokes the leases, so a write needs no extra round trip. It waits for every
+//! lease holder instead of only a majority.
+//!
+//! Invariant: while a follower lease is valid, no entry after its index is committed.
+//! - The current leader withholds from Raft the responses that would commit such an entry. This
+//!   also keeps Raft from transferring leadership.
+//! - No other leader can be elected. A follower lease ends within the leader lease, which counts on
+//!   the leader's own vote. The leader grants no vote until then, even if it is deposed.
 
 use std::collections::BTreeMap;
 
@@ -22,76 +30,82 @@ use crate::mutants::{Mutant, active};
 use crate::time::{DRIFT_US, ELECTION_TICKS, Now, TICK_US};
 use crate::wire::{Borrow, Loan};
 
-/// The longest loan, µs: it is asked for at each tick, and outlasts one that is late. So long, and up to a tick, writes wait for a borrower that died.
+/// The maximum duration of a follower lease, in µs. Followers renew it on each tick, and it
+/// outlasts one late tick. If a lease holder fails, writes wait this long plus up to one tick.
 pub const LOAN_US: u64 = 5 * TICK_US / 2;
 
-/// What a leader has lent. It outlives the term: the vote is held back until all of it has run out.
+/// The follower leases that a leader has granted. They outlive the term, because the replica must
+/// not vote until all of them have expired.
 #[derive(Debug, Default)]
-pub(super) struct Lent {
-    /// Where the log ended.
+pub(super) struct GrantedLeases {
+    /// The last log index at which leases were granted.
     index: u64,
-    /// By borrower: until when, monotonic µs.
+    /// The expiry time of each follower's lease, in monotonic µs.
     until: BTreeMap<ReplicaId, u64>,
-    /// The furthest answer of each replica that raft has yet to see.
-    held: BTreeMap<ReplicaId, Message>,
+    /// The append response with the highest index from each replica that is withheld from Raft.
+    withheld: BTreeMap<ReplicaId, Message>,
 }
 
-/// What a follower has asked for, and got.
+/// The lease that a follower has requested, and the one that it holds.
 #[derive(Debug, Default)]
-pub(super) struct Borrowed {
-    /// The last question, and when it was asked, monotonic µs.
-    asked: Option<(Question, u64)>,
-    /// One that was answered, and until when that holds, monotonic µs.
-    got: Option<(Question, u64)>,
+pub(super) struct HeldLease {
+    /// The latest request and the time at which it was sent, in monotonic µs.
+    requested: Option<(LeaseRequest, u64)>,
+    /// The latest granted request and the end of its lease, in monotonic µs.
+    granted: Option<(LeaseRequest, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
-    /// Random, so that the answer to one of an earlier life of the process is none.
+struct LeaseRequest {
+    /// Random, so that a response to a request from before a restart does not match.
     number: u64,
     term: u64,
     index: u64,
 }
 
 impl Group {
-    // ---- the follower ----
+    // ---- Follower side ----
 
-    /// The question for a loan and whom to ask, if this replica has applied all that it has.
+    /// Returns the leader's node and a lease request for it, if this follower has applied its whole
+    /// log.
     pub fn borrow(&mut self, now: Now) -> Option<(NodeId, Borrow)> {
         let (_, leader) = self.leader().filter(|_| !self.is_leader())?;
         if !self.has_applied_all() {
             return None;
         }
-        let question = Question {
+        let request = LeaseRequest {
             number: next_random(&mut self.random),
             term: self.term(),
             index: self.last_index(),
         };
-        self.borrowed.asked = Some((question, now.mono_us));
+        self.held_lease.requested = Some((request, now.mono_us));
         let borrow = Borrow {
             group: self.id.0,
             replica: self.replica.0,
-            number: question.number,
-            term: question.term,
-            index: question.index,
+            number: request.number,
+            term: request.term,
+            index: request.index,
             served: None,
         };
         Some((leader, borrow))
     }
 
-    /// The leader's answer. It counts from the question on, and is the shorter for clocks that drift.
+    /// Accepts a lease from the leader. It counts from when the request was sent, and is shortened
+    /// to allow for clock drift.
     pub fn take_loan(&mut self, loan: &Loan) {
-        let asked = self.borrowed.asked;
-        if let Some((question, at_us)) = asked.filter(|(asked, _)| asked.number == loan.number) {
+        let requested = self.held_lease.requested;
+        if let Some((request, at_us)) =
+            requested.filter(|(requested, _)| requested.number == loan.number)
+        {
             let for_us = loan.for_us.min(LOAN_US);
             let drift_us = (for_us * DRIFT_US).div_ceil(TICK_US * ELECTION_TICKS as u64);
-            self.borrowed.got = Some((question, at_us + for_us - drift_us));
+            self.held_lease.granted = Some((request, at_us + for_us - drift_us));
         }
     }
 
-    /// Until when this follower may serve strong reads by a loan, monotonic µs; 0: not at all.
+    /// Returns the end of this follower's lease in monotonic µs, or 0 if it has none.
     pub fn borrowed_until(&self) -> u64 {
-        match self.borrowed.got {
+        match self.held_lease.granted {
             Some((loan, until)) if (loan.term, loan.index) == (self.term(), self.last_index()) => {
                 until
             }
@@ -99,30 +113,31 @@ impl Group {
         }
     }
 
-    /// Whether the leader's writes may still wait for this replica.
+    /// Whether the leader's writes may still have to wait for this replica's lease.
     pub fn may_owe(&self, now: Now) -> bool {
-        let asked = self.borrowed.asked;
-        asked.is_some_and(|(_, at_us)| now.mono_us < at_us + LOAN_US)
+        let requested = self.held_lease.requested;
+        requested.is_some_and(|(_, at_us)| now.mono_us < at_us + LOAN_US)
     }
 
-    // ---- the leader ----
+    // ---- Leader side ----
 
-    /// Lends to a voter whose log ends where this one does. `lease_until` is until when this leader may serve strong reads itself.
+    /// Grants a lease to a voter whose log matches the leader's. `lease_until` is the time until
+    /// which the leader itself may serve strong reads, in monotonic µs.
     pub fn lend(&mut self, borrow: &Borrow, lease_until: u64, now: Now) -> Option<Loan> {
         let for_us = lease_until.saturating_sub(now.mono_us).min(LOAN_US);
-        let may = for_us > 0
+        let allowed = for_us > 0
             && self.may_propose()
             && (borrow.term, borrow.index) == (self.term(), self.last_index())
             && self.has_applied_all()
             && !self.is_changing()
             && borrow.replica != self.replica.0
             && self.voters().contains(&borrow.replica);
-        if !may {
+        if !allowed {
             return None;
         }
-        // Loans at an earlier index are over, or this one would not be committed.
-        self.lent.index = borrow.index;
-        let until = self.lent.until.entry(ReplicaId(borrow.replica));
+        // Leases at an earlier index have ended, or this index would not be committed.
+        self.granted_leases.index = borrow.index;
+        let until = self.granted_leases.until.entry(ReplicaId(borrow.replica));
         let until = until.or_default();
         *until = (now.mono_us + for_us).max(*until);
         Some(Loan {
@@ -132,52 +147,64 @@ impl Group {
         })
     }
 
-    /// Until when somebody may read by a loan of this replica, monotonic µs.
-    pub(super) fn lent_until(&self) -> u64 {
-        self.lent.until.values().copied().max().unwrap_or(0)
+    /// Returns the time at which the last lease granted by this replica ends, in monotonic µs.
+    pub(super) fn granted_leases_until(&self) -> u64 {
+        self.granted_leases
+            .until
+            .values()
+            .copied()
+            .max()
+            .unwrap_or(0)
     }
 
-    /// Keeps an answer from raft that could commit something behind a loan; gives any other message back.
-    pub(super) fn hold_for_loans(&mut self, message: Message) -> Option<Message> {
-        let is_behind = !self.lent.until.is_empty()
+    /// Withholds a response that could commit an entry after the index of an outstanding lease.
+    /// Returns any other message.
+    pub(super) fn withhold_for_leases(&mut self, message: Message) -> Option<Message> {
+        let is_past_leases = !self.granted_leases.until.is_empty()
             && self.is_leader()
             && message.get_msg_type() == MessageType::MsgAppendResponse
             && !message.reject
             && message.term == self.term()
-            && message.index > self.lent.index;
-        if !is_behind || active(Mutant::CommitsPastLoans) {
+            && message.index > self.granted_leases.index;
+        if !is_past_leases || active(Mutant::CommitsPastLoans) {
             return Some(message);
         }
         let from = ReplicaId(message.from);
-        self.lent.until.remove(&from);
-        let held = self.lent.held.get(&from);
-        if self.progress(from).is_some() && held.is_none_or(|held| held.index < message.index) {
-            self.lent.held.insert(from, message);
+        self.granted_leases.until.remove(&from);
+        let withheld = self.granted_leases.withheld.get(&from);
+        if self.progress(from).is_some()
+            && withheld.is_none_or(|withheld| withheld.index < message.index)
+        {
+            self.granted_leases.withheld.insert(from, message);
         }
         None
     }
 
-    /// Forgets loans that have run out; once none is left raft gets the answers that waited.
-    pub(super) fn settle_loans(&mut self, now: Now) {
-        if self.lent.until.is_empty() && self.lent.held.is_empty() {
+    /// Removes expired leases. Once none is left, passes the withheld responses to Raft.
+    pub(super) fn expire_follower_leases(&mut self, now: Now) {
+        if self.granted_leases.until.is_empty() && self.granted_leases.withheld.is_empty() {
             return;
         }
-        self.lent.until.retain(|_, until| now.mono_us < *until);
-        if !self.lent.until.is_empty() {
+        self.granted_leases
+            .until
+            .retain(|_, until| now.mono_us < *until);
+        if !self.granted_leases.until.is_empty() {
             return;
         }
-        for message in std::mem::take(&mut self.lent.held).into_values() {
-            let before = self.turn();
-            // One of a term that has ended meanwhile is refused as any that is late.
+        for message in std::mem::take(&mut self.granted_leases.withheld).into_values() {
+            let before = self.term_and_role();
+            // If the term has ended in the meantime, Raft rejects the response like any stale
+            // message.
             let _ = self.raw.step(message);
-            self.after(before);
+            self.after_step(before);
         }
     }
 
-    /// Has loans come back before a successor is told to campaign: raft tells it once it has the whole log, so the log gets an empty entry.
-    pub(super) fn recall_loans(&mut self) {
-        if !self.lent.until.is_empty() && !active(Mutant::HandsOverWithLoans) {
-            // Refused only where much waits to be committed, which is behind the loans as well.
+    /// Revokes the follower leases before a leader transfer, by appending an empty entry. Raft
+    /// tells the successor to campaign only once it has the whole log, including that entry.
+    pub(super) fn revoke_follower_leases(&mut self) {
+        if !self.granted_leases.until.is_empty() && !active(Mutant::HandsOverWithLoans) {
+            // This fails only if many entries are uncommitted, and those revoke the leases too.
             let _ = self.propose(Bytes::new());
         }
     }
@@ -197,15 +224,15 @@ mod tests {
     use crate::time::LEASE_US;
     use crate::wire::RaftMessage;
 
-    /// Three replicas of which the first leads, and the third may be cut off.
-    struct Three {
+    /// Three replicas. The first is the leader, and the third can be isolated.
+    struct Cluster {
         groups: Vec<Group>,
         now: Now,
-        is_cut: bool,
+        is_isolated: bool,
     }
 
-    impl Three {
-        fn new() -> Three {
+    impl Cluster {
+        fn new() -> Cluster {
             let now = Now {
                 mono_us: 10_000_000,
                 wall_ms: 0,
@@ -219,28 +246,28 @@ mod tests {
                 let members = (1..=3).map(|n| (ReplicaId(n), NodeId(n))).collect();
                 Group::new(GroupId(5), ReplicaId(replica), log, members, 7, false, now).unwrap()
             };
-            let mut three = Three {
+            let mut cluster = Cluster {
                 groups: (1..=3).map(group).collect(),
                 now,
-                is_cut: false,
+                is_isolated: false,
             };
-            three.groups[0].campaign(now);
-            three.talk();
-            three
+            cluster.groups[0].campaign(now);
+            cluster.deliver_all();
+            cluster
         }
 
-        /// Until nobody has anything to say.
-        fn talk(&mut self) {
+        /// Delivers messages until there are none left.
+        fn deliver_all(&mut self) {
             while let Some(group) = self.groups.iter_mut().find(|group| group.has_work()) {
                 let work = group.ready(1).unwrap();
                 if let Some(last) = work.committed.last() {
                     group.applied(last.index, last.term);
                 }
                 let messages = [work.messages, group.persisted(1)].concat();
-                let stamped = messages
+                let timestamped = messages
                     .into_iter()
                     .map(|m| (group.stamps(&m, self.now), m));
-                for (stamps, message) in stamped.collect::<Vec<_>>() {
+                for (stamps, message) in timestamped.collect::<Vec<_>>() {
                     self.deliver(stamps, message);
                 }
             }
@@ -254,12 +281,12 @@ mod tests {
                 echo,
                 message,
             };
-            if !self.is_cut || from != 3 && to != 3 {
+            if !self.is_isolated || from != 3 && to != 3 {
                 self.groups[to as usize - 1].step(NodeId(from), incoming, self.now);
             }
         }
 
-        /// The third asks for a loan.
+        /// Requests a lease for the third replica.
         fn borrow(&mut self) -> Option<Loan> {
             let (_, borrow) = self.groups[2].borrow(self.now)?;
             let lease = self.groups[0].lease_until();
@@ -270,80 +297,80 @@ mod tests {
 
         fn write(&mut self) -> u64 {
             let (index, _) = self.groups[0].propose(Bytes::from_static(b"x")).unwrap();
-            self.talk();
+            self.deliver_all();
             index
         }
 
-        /// The leader has a tick so much later, µs.
-        fn pass(&mut self, us: u64) {
+        /// Advances the time by `us` and ticks the leader.
+        fn advance(&mut self, us: u64) {
             self.now.mono_us += us;
             let now = self.now;
             self.groups[0].tick_or_rest(Tick { number: 1, now }, false);
-            self.talk();
+            self.deliver_all();
         }
     }
 
     #[test]
-    fn a_write_ends_a_loan_and_takes_no_time_for_that() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        let until = three.now.mono_us + LOAN_US * 9 / 10;
-        assert_eq!(three.groups[2].borrowed_until(), until);
-        let index = three.write();
-        assert_eq!(three.groups[0].committed(), index);
-        assert_eq!(three.groups[2].borrowed_until(), 0);
+    fn write_revokes_a_lease_without_delay() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        let until = cluster.now.mono_us + LOAN_US * 9 / 10;
+        assert_eq!(cluster.groups[2].borrowed_until(), until);
+        let index = cluster.write();
+        assert_eq!(cluster.groups[0].committed(), index);
+        assert_eq!(cluster.groups[2].borrowed_until(), 0);
     }
 
     #[test]
-    fn a_write_waits_for_a_borrower_that_is_away_until_its_loan_has_run_out() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        three.is_cut = true;
-        let index = three.write();
-        three.pass(LOAN_US - 1);
-        assert_eq!(three.groups[0].committed(), index - 1);
-        assert!(three.borrow().is_none(), "its log ends before the write");
-        three.pass(1);
-        assert_eq!(three.groups[0].committed(), index);
+    fn write_waits_until_an_unreachable_lease_expires() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        cluster.is_isolated = true;
+        let index = cluster.write();
+        cluster.advance(LOAN_US - 1);
+        assert_eq!(cluster.groups[0].committed(), index - 1);
+        assert!(cluster.borrow().is_none(), "the log lacks the write");
+        cluster.advance(1);
+        assert_eq!(cluster.groups[0].committed(), index);
     }
 
     #[test]
-    fn a_hand_over_waits_likewise() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        three.is_cut = true;
-        three.groups[0].transfer(ReplicaId(2));
-        three.pass(LOAN_US - 1);
-        assert!(three.groups[0].is_leader());
-        three.pass(1);
-        assert!(three.groups[1].is_leader());
+    fn leader_transfer_waits_for_follower_leases() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        cluster.is_isolated = true;
+        cluster.groups[0].transfer(ReplicaId(2));
+        cluster.advance(LOAN_US - 1);
+        assert!(cluster.groups[0].is_leader());
+        cluster.advance(1);
+        assert!(cluster.groups[1].is_leader());
     }
 
     #[test]
-    fn a_loan_ends_within_the_lease() {
-        let mut three = Three::new();
-        three.now.mono_us += LEASE_US - 1000;
-        assert_eq!(three.borrow().unwrap().for_us, 1000);
-        three.now.mono_us += 1000;
-        assert!(three.borrow().is_none());
+    fn follower_lease_ends_within_the_leader_lease() {
+        let mut cluster = Cluster::new();
+        cluster.now.mono_us += LEASE_US - 1000;
+        assert_eq!(cluster.borrow().unwrap().for_us, 1000);
+        cluster.now.mono_us += 1000;
+        assert!(cluster.borrow().is_none());
     }
 
     #[test]
-    fn the_answer_to_an_earlier_question_is_no_loan() {
-        let mut three = Three::new();
-        let late = three.borrow().unwrap();
-        let until = three.groups[2].borrowed_until();
-        three.now.mono_us += TICK_US;
-        three.groups[2].borrow(three.now).unwrap();
-        three.groups[2].take_loan(&late);
-        assert_eq!(three.groups[2].borrowed_until(), until);
+    fn ignores_the_response_to_an_earlier_request() {
+        let mut cluster = Cluster::new();
+        let late = cluster.borrow().unwrap();
+        let until = cluster.groups[2].borrowed_until();
+        cluster.now.mono_us += TICK_US;
+        cluster.groups[2].borrow(cluster.now).unwrap();
+        cluster.groups[2].take_loan(&late);
+        assert_eq!(cluster.groups[2].borrowed_until(), until);
     }
 
     #[test]
-    fn a_lender_that_is_deposed_grants_no_vote_until_its_loans_have_run_out() {
-        let mut three = Three::new();
-        three.borrow().unwrap();
-        let hear = |three: &mut Three, kind, term| {
+    fn deposed_leader_withholds_its_vote_until_leases_expire() {
+        let mut cluster = Cluster::new();
+        cluster.borrow().unwrap();
+        let receive = |cluster: &mut Cluster, kind, term| {
             let mut message = Message {
                 from: 2,
                 to: 1,
@@ -353,13 +380,25 @@ mod tests {
                 ..Default::default()
             };
             message.set_msg_type(kind);
-            three.deliver((0, 0), message);
-            (three.groups[0].term(), three.groups[0].hard_state().vote)
+            cluster.deliver((0, 0), message);
+            (
+                cluster.groups[0].term(),
+                cluster.groups[0].hard_state().vote,
+            )
         };
-        assert_eq!(hear(&mut three, MessageType::MsgAppendResponse, 2), (2, 0));
-        three.now.mono_us += LOAN_US - 1;
-        assert_eq!(hear(&mut three, MessageType::MsgRequestVote, 3), (2, 0));
-        three.now.mono_us += 1;
-        assert_eq!(hear(&mut three, MessageType::MsgRequestVote, 3), (3, 2));
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgAppendResponse, 2),
+            (2, 0)
+        );
+        cluster.now.mono_us += LOAN_US - 1;
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgRequestVote, 3),
+            (2, 0)
+        );
+        cluster.now.mono_us += 1;
+        assert_eq!(
+            receive(&mut cluster, MessageType::MsgRequestVote, 3),
+            (3, 2)
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! A group in which nothing happens rests: raft is not asked at each tick, nor by each heartbeat, as long as it is known what it would do.
+//! Quiescence: an idle group skips Raft for ticks and heartbeats whose effect is known in advance.
 //!
-//! Its leader's heartbeats and their answers go on as ever, and so do leases and elections; only what they cost is less. Whatever happens to
-//! the group ends the rest, at this replica alone: a heartbeat then finds something else than it stands for, and raft takes it.
+//! Heartbeats, their responses, leases and elections work as usual, but cost less. Any event wakes
+//! only the local replica. A heartbeat that no longer matches the replica's state is then passed to
+//! Raft.
 
 use raft::{ProgressState, StateRole};
 
@@ -10,12 +11,12 @@ use crate::ids::{NodeId, ReplicaId};
 use crate::time::{HEARTBEAT_TICKS, Now, TICK_US};
 use crate::wire::Beat;
 
-/// A leader that rests has heard all others since so long, µs: two heartbeats.
-const ANSWERED_US: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_US;
-/// Ticks after a heartbeat that a follower sleeps through: the next has come by then.
-const SLEPT_TICKS: u64 = HEARTBEAT_TICKS as u64 + 1;
+/// A leader quiesces only if all followers have responded within this time (two heartbeats), in µs.
+const RESPONSE_AGE_MAX_US: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_US;
+/// The ticks that a quiesced follower skips after a heartbeat. The next one is due by then.
+const SKIPPED_TICKS: u64 = HEARTBEAT_TICKS as u64 + 1;
 
-/// A tick of the shard that a group is in.
+/// A tick of the reactor that owns a group.
 #[derive(Clone, Copy, Debug)]
 pub struct Tick {
     pub number: u64,
@@ -23,21 +24,23 @@ pub struct Tick {
 }
 
 impl Tick {
-    /// Whether leaders send heartbeats at it: all at once.
+    /// Whether this is a heartbeat tick. All leaders send their heartbeats on the same tick.
     pub fn is_due(self) -> bool {
         self.number.is_multiple_of(HEARTBEAT_TICKS as u64)
     }
 }
 
 impl Group {
-    /// A tick; `is_idle`: the group's state machine has nothing to do. True if the group rests; else raft has been asked. One that rests need
-    /// not get any but those that are due.
+    /// Ticks the group. Returns true if it is quiesced, or false if Raft was ticked.
+    ///
+    /// `is_idle` means that the group's state machine has nothing to do. A quiesced group needs
+    /// only the heartbeat ticks.
     pub fn tick_or_rest(&mut self, tick: Tick, is_idle: bool) -> bool {
         if self.is_leader() {
-            self.settle_loans(tick.now);
+            self.expire_follower_leases(tick.now);
             if tick.is_due() {
-                let rests = is_idle && self.stands_still(tick.now);
-                self.resting = rests.then_some(tick.number);
+                let quiesces = is_idle && self.can_quiesce(tick.now);
+                self.quiesced_at = quiesces.then_some(tick.number);
             }
             if self.rests() {
                 return true;
@@ -45,8 +48,8 @@ impl Group {
             if tick.is_due() {
                 self.raw.ping();
             }
-        } else if let Some(since) = self.resting {
-            if tick.number < since + SLEPT_TICKS {
+        } else if let Some(since) = self.quiesced_at {
+            if tick.number < since + SKIPPED_TICKS {
                 return true;
             }
             self.rouse(tick.number - 1);
@@ -55,23 +58,29 @@ impl Group {
         false
     }
 
-    /// Something happens to the group after so many ticks of its shard: a follower has waited for its leader for those that it slept through.
+    /// Wakes the group at reactor tick `ticks`. A follower counts the ticks that it skipped toward
+    /// its election timeout.
     pub fn rouse(&mut self, ticks: u64) {
-        if let Some(since) = self.resting.take()
+        if let Some(since) = self.quiesced_at.take()
             && !self.is_leader()
         {
             self.raw.raft.election_elapsed = ticks.saturating_sub(since) as usize;
         }
     }
 
-    /// Whether all replicas have all that there is, and were heard lately.
-    fn stands_still(&self, now: Now) -> bool {
+    /// Whether all replicas have the whole log and have responded recently, and nothing is pending.
+    fn can_quiesce(&self, now: Now) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
         let last = log.last_index();
-        let heard = |id: u64| self.peers_heard.get(&ReplicaId(id)).copied().unwrap_or(0);
+        let contact_at = |id: u64| {
+            self.peer_contact_at
+                .get(&ReplicaId(id))
+                .copied()
+                .unwrap_or(0)
+        };
         let mut others = raft.prs().iter().filter(|(id, _)| **id != self.replica.0);
-        !self.has_unfinished()
+        !self.has_pending_work()
             && (log.committed, log.applied) == (last, last)
             && raft.lead_transferee.is_none()
             && raft.pending_read_count() == 0
@@ -79,20 +88,20 @@ impl Group {
             && others.all(|(id, progress)| {
                 progress.state == ProgressState::Replicate
                     && progress.matched == last
-                    && now.mono_us < heard(*id) + ANSWERED_US
+                    && now.mono_us < contact_at(*id) + RESPONSE_AGE_MAX_US
             })
     }
 
-    /// Whether something of it is still to be written, sent or installed.
-    fn has_unfinished(&self) -> bool {
+    /// Whether anything remains to be written, sent or installed.
+    fn has_pending_work(&self) -> bool {
         self.installing || !self.unsynced.is_empty() || self.raw.has_ready()
     }
 
     pub fn rests(&self) -> bool {
-        self.resting.is_some()
+        self.quiesced_at.is_some()
     }
 
-    /// The heartbeats of a leader that rests, each with the node that it goes to.
+    /// Returns the heartbeats of a quiesced leader, each with its destination node.
     pub fn beats(&self) -> impl Iterator<Item = (NodeId, Beat)> + '_ {
         let others = self.raw.raft.prs().iter().map(|(id, _)| ReplicaId(*id));
         others.filter(|id| *id != self.replica).filter_map(|to| {
@@ -107,37 +116,40 @@ impl Group {
         })
     }
 
-    /// Takes a heartbeat that tells this follower nothing but that its leader lives; false: raft has to see it.
+    /// Handles a heartbeat that only confirms that the leader is alive. Returns false if the
+    /// heartbeat must be passed to Raft instead.
     pub fn take_beat(&mut self, beat: &Beat, sent_at: u64, is_idle: bool, tick: Tick) -> bool {
         let raft = &self.raw.raft;
         let log = &raft.raft_log;
-        let stands = (beat.to, beat.from.0, beat.term) == (self.replica, raft.leader_id, raft.term)
+        let is_unchanged = (beat.to, beat.from.0, beat.term)
+            == (self.replica, raft.leader_id, raft.term)
             && raft.state == StateRole::Follower
             && (log.committed, log.last_index()) == (beat.commit, beat.commit)
-            && !self.has_unfinished();
-        if !stands {
+            && !self.has_pending_work();
+        if !is_unchanged {
             return false;
         }
         self.raw.raft.election_elapsed = 0;
-        self.peers_heard.insert(beat.from, tick.now.mono_us);
-        self.hear_leader(beat.term, beat.from, sent_at, tick.now);
-        self.hear_commit(beat.commit, tick.now);
-        self.resting = is_idle.then_some(tick.number);
+        self.peer_contact_at.insert(beat.from, tick.now.mono_us);
+        self.record_leader_contact(beat.term, beat.from, sent_at, tick.now);
+        self.record_leader_commit(beat.commit, tick.now);
+        self.quiesced_at = is_idle.then_some(tick.number);
         true
     }
 
-    /// Takes the answer to a heartbeat of this leader, if it still rests; false: raft has to see it.
+    /// Handles a heartbeat response on a quiesced leader. Returns false if the response must be
+    /// passed to Raft instead.
     pub fn take_answer(&mut self, beat: &Beat, echo: u64, now: Now) -> bool {
-        let stands = self.rests()
+        let is_unchanged = self.rests()
             && self.is_leader()
             && (beat.to, beat.term, beat.commit) == (self.replica, self.term(), self.last_index());
         let raft = &mut self.raw.raft;
-        let progress = raft.mut_prs().get_mut(beat.from.0).filter(|_| stands);
+        let progress = raft.mut_prs().get_mut(beat.from.0).filter(|_| is_unchanged);
         let Some(progress) = progress else {
             return false;
         };
         progress.recent_active = true;
-        self.peers_heard.insert(beat.from, now.mono_us);
+        self.peer_contact_at.insert(beat.from, now.mono_us);
         self.lease.echo(beat.term, beat.from, echo);
         true
     }
@@ -173,7 +185,7 @@ mod tests {
         }
     }
 
-    /// Hears its leader by a whole message in the first tick.
+    /// Returns a follower that received a full Raft heartbeat on the first tick.
     fn follower() -> Group {
         let conf = ConfState {
             voters: vec![1, 2, 3],
@@ -183,11 +195,11 @@ mod tests {
         let (id, replica) = (GroupId(5), ReplicaId(1));
         let now = tick(0).now;
         let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now).unwrap();
-        hear(&mut group, tick(1));
+        receive_heartbeat(&mut group, tick(1));
         group
     }
 
-    fn hear(group: &mut Group, tick: Tick) {
+    fn receive_heartbeat(group: &mut Group, tick: Tick) {
         let heartbeat = beat(0).message(tick.now.mono_us, 0);
         group.step(NodeId(2), heartbeat, tick.now);
         while group.ready(1).is_some() {
@@ -196,20 +208,20 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_campaigns_when_it_would_have_had_it_not_rested() {
-        let campaigns_at = |rests: bool, wakes_at: u64| {
+    fn quiescence_does_not_change_the_election_timeout() {
+        let campaigns_at = |quiesces: bool, wakes_at: u64| {
             let mut group = follower();
             let last = tick(6);
-            match rests {
+            match quiesces {
                 true => assert!(group.take_beat(&beat(0), last.now.mono_us, true, last)),
-                false => hear(&mut group, last),
+                false => receive_heartbeat(&mut group, last),
             }
             let ticks = (7..).find(|number| {
                 if *number == wakes_at {
                     group.rouse(number - 1);
                 }
                 let tick = tick(*number);
-                // One that rests is asked only when heartbeats are due.
+                // A quiesced group gets only the heartbeat ticks.
                 if tick.is_due() || !group.rests() {
                     group.tick_or_rest(tick, true);
                 }
@@ -217,25 +229,25 @@ mod tests {
             });
             ticks.unwrap()
         };
-        let ordinary = campaigns_at(false, 0);
-        assert!((16..23).contains(&ordinary), "{ordinary}");
+        let baseline = campaigns_at(false, 0);
+        assert!((16..23).contains(&baseline), "{baseline}");
         for wakes_at in [0, 7, 9, 12] {
-            assert_eq!(campaigns_at(true, wakes_at), ordinary, "{wakes_at}");
+            assert_eq!(campaigns_at(true, wakes_at), baseline, "{wakes_at}");
         }
     }
 
     #[test]
-    fn only_rest_is_taken_for_rest() {
+    fn passes_mismatched_heartbeats_to_raft() {
         let at = tick(6);
-        let takes = |beat: &Beat| follower().take_beat(beat, 1, true, at);
-        assert!(takes(&beat(0)));
-        assert!(!takes(&beat(1)), "it lacks an entry");
+        let handles = |beat: &Beat| follower().take_beat(beat, 1, true, at);
+        assert!(handles(&beat(0)));
+        assert!(!handles(&beat(1)), "an entry is missing");
         let (term, from) = (6, ReplicaId(3));
-        assert!(!takes(&Beat { term, ..beat(0) }), "a later term");
-        assert!(!takes(&Beat { from, ..beat(0) }), "another leader");
+        assert!(!handles(&Beat { term, ..beat(0) }), "a later term");
+        assert!(!handles(&Beat { from, ..beat(0) }), "another leader");
         let mut group = follower();
-        assert!(!group.take_answer(&beat(0), 1, at.now), "it leads nobody");
-        // A vote that is not written yet may be forgotten.
+        assert!(!group.take_answer(&beat(0), 1, at.now), "not the leader");
+        // A vote that has not been written yet could be lost.
         let message = beat(0).message(1, 0);
         let later = crate::wire::RaftMessage {
             message: raft::eraftpb::Message {

@@ -1,30 +1,32 @@
-//! What is under way for the readers of change logs, and how far it is.
+//! The state and progress of the jobs that serve change log consumers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::ripe::Ripe;
+use super::ripe::SafePoint;
 use crate::admission::background::Work;
 use crate::ids::GroupId;
 use crate::partition::feeds::Feed;
 
-/// Distinguishes the feeder's tokens from the rim's.
+/// The bit that distinguishes the changefeed worker's request tokens from the runtime's.
 pub(super) const TOKEN: u64 = 1 << 63;
-/// Batches that are on their way to one index at a time, and how long after the last another one begins, µs: one that takes longer than most would keep
-/// all later changes waiting.
+/// The maximum number of batches in flight to one index. With only one, a slow batch would delay
+/// all later changes.
 const BATCHES_MAX: usize = 4;
-const BETWEEN_US: u64 = 10_000;
-/// The second pause after a failure, µs; each is twice the one before. The first try again is at once: it sends to the partitions that there are by then.
+/// The minimum time between the starts of overlapping batches, in µs.
+const BATCH_INTERVAL_US: u64 = 10_000;
+/// The back-off before the second retry, in µs. It doubles each time. The first retry is immediate,
+/// because it uses the current partitions.
 const PAUSE_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Job {
-    Feed,
-    Fill,
-    Sweep,
-    Settle,
+    Propagate,
+    Backfill,
+    TombstoneGc,
+    AwaitParent,
     Trim,
     Expire,
 }
@@ -34,9 +36,9 @@ impl Job {
     /// so the scheduler never delays them.
     pub(super) fn work(self) -> Option<Work> {
         match self {
-            Job::Fill => Some(Work::IndexBuild),
+            Job::Backfill => Some(Work::IndexBuild),
             Job::Expire => Some(Work::Expiry),
-            Job::Feed | Job::Sweep | Job::Settle | Job::Trim => None,
+            Job::Propagate | Job::TombstoneGc | Job::AwaitParent | Job::Trim => None,
         }
     }
 }
@@ -48,70 +50,75 @@ pub(super) struct TaskId {
     pub(super) job: Job,
 }
 
-/// The requests that followed from one read.
+/// The requests that were derived from one read.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) read: u64,
-    /// Without an answer.
+    /// The number of requests without a response.
     pub(super) left: usize,
-    /// One of them was refused: this batch and all behind it are read again.
+    /// Whether a request was rejected. This batch and all later ones are then read again.
     pub(super) failed: bool,
-    /// How far the task is once all are done.
+    /// The task's progress once all requests have succeeded.
     pub(super) next: Progress,
 }
 
-/// How far a task is.
+/// The progress of a task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Progress {
-    /// A position of the log, or a row.
+    /// A position in the change log, or a row key.
     pub(super) at: Bytes,
     pub(super) logged: u64,
-    /// Nothing more to do for so long, µs.
-    pub(super) rest_us: u64,
-    /// When the newest of its changes was made, ms.
+    /// The pause before the next read, in µs.
+    pub(super) pause_after_us: u64,
+    /// When the newest processed change was made, in ms.
     pub(super) newest_ms: u64,
 }
 
 impl Progress {
     /// The replicated position of a backfill in a partition that begins at `start`.
-    pub(super) fn of_fill(feed: &Feed, start: &Bytes) -> Progress {
+    pub(super) fn of_backfill(feed: &Feed, start: &Bytes) -> Progress {
         Progress {
             at: feed.fill.clone().max(start.clone()),
             ..Default::default()
         }
     }
 
-    /// With a pause if it did not move.
-    pub(super) fn rested(self, pause_us: u64) -> Progress {
-        let rest_us = if self.rest_us > 0 { pause_us } else { 0 };
-        Progress { rest_us, ..self }
+    /// Sets the pause to `pause_us` if the read made no progress.
+    pub(super) fn with_idle_pause(self, pause_us: u64) -> Progress {
+        let pause_after_us = if self.pause_after_us > 0 { pause_us } else { 0 };
+        Progress {
+            pause_after_us,
+            ..self
+        }
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Task {
     pub(super) term: u64,
-    /// Rows are being read for it.
+    /// Whether a read is in flight.
     pub(super) reads: bool,
-    /// When it last began to read, monotonic µs.
-    pub(super) asked_at: u64,
-    /// What is on its way, in the order in which it was read.
+    /// When the last read started, in monotonic µs.
+    pub(super) read_started_at: u64,
+    /// The batches in flight, in the order in which they were read.
     pub(super) batches: VecDeque<Batch>,
-    /// A read or a batch failed: all behind `done` is read again, once nothing is on its way any more.
+    /// Whether a read or a batch has failed. Once nothing is in flight, the task restarts from
+    /// `done`.
     pub(super) failed: bool,
-    /// Times that it failed since it last got on.
+    /// The number of failures since the last progress.
     pub(super) failures: u32,
     pub(super) done: Progress,
     pub(super) not_before: u64,
-    /// Wall clock from which on changes may wait, ms; 0: none do.
+    /// The wall-clock time since which changes may be waiting, in ms, or 0 if none are.
     pub(super) behind_ms: u64,
-    /// Monotonic ms since when the parent is known to have sent everything.
+    /// Since when the parent is known to have sent all its changes, in monotonic ms.
     pub(super) sent_ms: Option<u64>,
-    pub(super) ripe: Ripe,
-    /// Of a feed: behind this `logged` nothing that it has read made a tombstone. What lies before its beginning may have.
-    pub(super) buried: u64,
-    /// Of a sweep: its `logged` when the log was last cut in this term.
-    pub(super) cut: u64,
+    pub(super) safe_point: SafePoint,
+    /// For propagation: no change that the task has read after this `logged` offset produced a
+    /// tombstone. Changes from before the task started may have.
+    pub(super) last_tombstone: u64,
+    /// For tombstone GC: its `logged` offset when the log was last trimmed in this term.
+    pub(super) trimmed_at: u64,
 }
 
 impl Task {
@@ -119,30 +126,30 @@ impl Task {
         !self.reads && self.batches.is_empty()
     }
 
-    /// How far it is once all that is on its way is done: there the next read begins.
+    /// The progress once all batches in flight have completed. The next read starts there.
     pub(super) fn ahead(&self) -> &Progress {
         self.batches.back().map_or(&self.done, |batch| &batch.next)
     }
 
-    /// Whether it may begin something now.
+    /// Whether the task may start a read now.
     pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
-        let may_join = job == Job::Feed
+        let may_join = job == Job::Propagate
             && self.batches.len() < BATCHES_MAX
-            && now_us >= self.asked_at + BETWEEN_US;
+            && now_us >= self.read_started_at + BATCH_INTERVAL_US;
         !self.reads
             && !self.failed
             && now_us >= self.not_before
             && (self.batches.is_empty() || may_join)
     }
 
-    /// Moves on by what is done, in the order in which it was read: all before a position has reached its reader. The partition has logged
-    /// `logged` by now.
-    pub(super) fn settle(&mut self, logged: u64, now_us: u64) {
+    /// Advances past the completed batches in read order, so that all changes before a checkpoint
+    /// have reached the consumer. `logged` is the current end of the change log.
+    pub(super) fn advance(&mut self, logged: u64, now_us: u64) {
         let is_done = |batch: &Batch| batch.left == 0 && !batch.failed;
         while self.batches.front().is_some_and(is_done)
             && let Some(Batch { next, .. }) = self.batches.pop_front()
         {
-            self.not_before = now_us + next.rest_us;
+            self.not_before = now_us + next.pause_after_us;
             self.behind_ms = if next.logged < logged {
                 next.newest_ms
             } else {
@@ -167,26 +174,26 @@ impl Task {
     }
 }
 
-/// What leaders of this shard do for readers of their change logs.
+/// The changefeed jobs of the partitions that a reactor leads.
 #[derive(Debug, Default)]
-pub struct Feeder {
+pub struct ChangefeedWorker {
     pub(super) tasks: BTreeMap<TaskId, Task>,
     pub(super) reads: BTreeMap<u64, TaskId>,
-    /// By token, with the read that the request followed from.
+    /// By request token: the task, and the read that the request was derived from.
     pub(super) sends: BTreeMap<u64, (TaskId, u64)>,
     pub(super) next_token: u64,
     /// The tasks that have a step of background work in flight.
     pub(super) running: BTreeSet<TaskId>,
     /// The backfill that had the last turn.
-    pub(super) filled: Option<TaskId>,
+    pub(super) last_backfill: Option<TaskId>,
     /// After a failed page, no backfill continues before this time, in monotonic microseconds.
-    pub(super) fill_from: u64,
+    pub(super) backfill_not_before: u64,
     /// By index: until this time, it gets a turn only if no other index wants one. Its last page
     /// has failed, and the next may again block all backfills until it times out.
     pub(super) failing_until: BTreeMap<u64, u64>,
 }
 
-impl Feeder {
+impl ChangefeedWorker {
     pub fn is_token(token: u64) -> bool {
         token & TOKEN != 0
     }
@@ -195,7 +202,7 @@ impl Feeder {
         self.reads.contains_key(&read)
     }
 
-    /// The task in this term; what was under way in another is forgotten.
+    /// Returns the task for this term. A task from another term is discarded and started anew.
     pub(super) fn task(
         &mut self,
         id: TaskId,
@@ -209,8 +216,8 @@ impl Feeder {
             let done = begin();
             Task {
                 term,
-                buried: done.logged,
-                cut: done.logged,
+                last_tombstone: done.logged,
+                trimmed_at: done.logged,
                 done,
                 ..Default::default()
             }
@@ -222,16 +229,17 @@ impl Feeder {
         self.running.iter().any(|id| id.job.work() == Some(work))
     }
 
-    /// Partitions that are being looked through for expired items.
-    pub(super) fn looked_through(&self) -> usize {
-        let looks = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
-        looks.filter(|(_, task)| !task.done.at.is_empty()).count()
+    /// The number of partitions with a TTL scan in progress.
+    pub(super) fn active_ttl_scans(&self) -> usize {
+        let scans = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
+        scans.filter(|(_, task)| !task.done.at.is_empty()).count()
     }
 
-    /// Wall clock from which on changes may wait for one of these indexes; none if none do.
+    /// The wall-clock time since which changes may be waiting for an index that passes the filter,
+    /// or `None` if none are.
     pub(super) fn behind_since_ms(&self, is_read: impl Fn(TaskId) -> bool) -> Option<u64> {
         let tasks = self.tasks.iter();
-        let behind = tasks.filter(|(id, task)| id.job == Job::Feed && task.behind_ms > 0);
+        let behind = tasks.filter(|(id, task)| id.job == Job::Propagate && task.behind_ms > 0);
         behind
             .filter(|(id, _)| is_read(**id))
             .map(|(_, task)| task.behind_ms)
@@ -245,8 +253,8 @@ impl Feeder {
         self.sends.retain(|_, (task, _)| *task != id);
     }
 
-    /// Forgets the tasks of all groups but these, which are in order.
-    pub(in crate::shard) fn keep_groups(&mut self, groups: &[GroupId]) {
+    /// Drops the tasks of all groups except `groups`, which must be sorted.
+    pub(in crate::shard) fn retain_groups(&mut self, groups: &[GroupId]) {
         let tasks = self.tasks.keys();
         let others = tasks.filter(|task| groups.binary_search(&task.group).is_err());
         for task in others.copied().collect::<Vec<_>>() {
@@ -260,21 +268,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_waits_for_an_index_that_is_gone() {
-        let mut feeder = Feeder::default();
+    fn lag_ignores_deleted_indexes() {
+        let mut worker = ChangefeedWorker::default();
         for (feed, job, behind_ms) in [
-            (7, Job::Feed, 0),
-            (8, Job::Feed, 200),
-            (9, Job::Feed, 100),
-            (8, Job::Fill, 50),
+            (7, Job::Propagate, 0),
+            (8, Job::Propagate, 200),
+            (9, Job::Propagate, 100),
+            (8, Job::Backfill, 50),
         ] {
             let group = GroupId(2);
             let id = TaskId { group, feed, job };
-            feeder.task(id, 1, Progress::default).behind_ms = behind_ms;
+            worker.task(id, 1, Progress::default).behind_ms = behind_ms;
         }
-        assert_eq!(feeder.behind_since_ms(|_| true), Some(100));
-        assert_eq!(feeder.behind_since_ms(|id| id.feed != 9), Some(200));
-        assert_eq!(feeder.behind_since_ms(|id| id.feed == 7), None);
+        assert_eq!(worker.behind_since_ms(|_| true), Some(100));
+        assert_eq!(worker.behind_since_ms(|id| id.feed != 9), Some(200));
+        assert_eq!(worker.behind_since_ms(|id| id.feed == 7), None);
     }
 
     fn batch(read: u64, left: usize) -> Batch {
@@ -292,53 +300,56 @@ mod tests {
     }
 
     #[test]
-    fn a_position_moves_in_the_order_in_which_changes_were_read() {
+    fn checkpoint_advances_in_read_order() {
         let mut task = Task::default();
         task.batches.extend([batch(1, 1), batch(2, 0)]);
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.ahead().logged), (0, 2));
         task.batches[0].left = 0;
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.behind_ms), (2, 2));
     }
 
     #[test]
-    fn only_what_was_refused_and_all_behind_it_is_read_again() {
+    fn rereads_from_first_failed_batch() {
         let mut task = Task::default();
         task.batches.extend([batch(1, 1), batch(2, 0), batch(3, 0)]);
         (task.failed, task.batches[1].failed) = (true, true);
-        task.settle(9, 0);
-        assert!(!task.is_free(Job::Feed, u64::MAX), "one is on its way");
+        task.advance(9, 0);
+        assert!(
+            !task.is_free(Job::Propagate, u64::MAX),
+            "a batch is in flight"
+        );
         task.batches[0].left = 0;
-        task.settle(9, 0);
+        task.advance(9, 0);
         assert_eq!((task.done.logged, task.ahead().logged), (1, 1));
-        assert!(task.is_free(Job::Feed, BETWEEN_US));
+        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
     }
 
     #[test]
-    fn a_slow_batch_keeps_later_changes_of_an_index_waiting_for_a_moment_only() {
+    fn slow_batch_delays_next_batch_briefly() {
         let mut task = Task::default();
         task.batches.push_back(batch(1, 1));
-        assert!(!task.is_free(Job::Feed, BETWEEN_US - 1));
-        assert!(task.is_free(Job::Feed, BETWEEN_US));
-        assert!(!task.is_free(Job::Fill, u64::MAX));
+        assert!(!task.is_free(Job::Propagate, BATCH_INTERVAL_US - 1));
+        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
+        assert!(!task.is_free(Job::Backfill, u64::MAX));
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
-        assert!(!task.is_free(Job::Feed, u64::MAX));
+        assert!(!task.is_free(Job::Propagate, u64::MAX));
     }
 
     #[test]
-    fn what_failed_is_tried_again_at_once_and_then_after_pauses_that_grow() {
+    fn retries_immediately_then_backs_off() {
         let mut task = Task::default();
         let fail = |task: &mut Task| {
             task.failed = true;
-            task.settle(9, 0);
+            task.advance(9, 0);
             task.not_before / 1000
         };
         let pauses: Vec<u64> = (0..8).map(|_| fail(&mut task)).collect();
         assert_eq!(pauses, [0, 10, 20, 40, 80, 160, 200, 200]);
         task.batches.push_back(batch(1, 0));
-        task.settle(9, 0);
-        assert_eq!(fail(&mut task), 0, "it has got on since");
+        task.advance(9, 0);
+        assert_eq!(fail(&mut task), 0, "progress resets the back-off");
     }
 }

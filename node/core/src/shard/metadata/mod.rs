@@ -1,4 +1,10 @@
-//! The metadata group's replica: its log's commands change the [`MetaState`]; its leader answers requests and feeds the watchers.
+//! The replica of the metadata group. The commands in its log change the [`MetaState`]. Its leader
+//! responds to requests and notifies watchers.
+//!
+//! # Modules
+//! - `schedule`: the leader's scheduling loop, for nodes, replicas and load.
+//! - `housekeeping`: the lifecycle of tables, indexes and streams.
+//! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
 
 mod blocked_splits;
 mod builds;
@@ -15,7 +21,7 @@ pub use self::blocked_splits::BlockedSplits;
 use self::blocked_splits::RejectedSplits;
 use self::builds::Builds;
 pub use self::builds::IndexBuild;
-pub use self::housekeeping::{IndexPhases, Pace};
+pub use self::housekeeping::{IndexPhases, Timing};
 use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
@@ -36,11 +42,11 @@ use crate::store::{Batch, Keyspace};
 use crate::time::Now;
 use crate::wire::{Kind, RequestId};
 
-/// A watcher that has not asked again for this long is forgotten, µs.
+/// A watcher is dropped if it has not renewed its watch for this long, in µs.
 const WATCH_US: u64 = 5_000_000;
-/// Requests that wait for their outcome.
+/// The maximum number of requests that wait for their outcome.
 const REQUESTS_MAX: usize = 4096;
-/// Origin of the requests that the leader makes itself.
+/// The origin in the ids of the leader's own requests.
 const OWN_ORIGIN: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -53,30 +59,32 @@ struct Watcher {
 /// Messages to send.
 pub type Sends = Vec<(ReplyTo, Kind)>;
 
-/// What the metadata leader knows by the reports of all other leaders.
+/// The state of the cluster that the metadata leader derives from the reports of all partition
+/// leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Governed {
     pub health: Health,
-    /// By node: the partitions that it leads.
+    /// By node: the number of partitions that it leads.
     pub leaders: BTreeMap<u64, u64>,
-    /// Nodes without which a group would have no quorum, or nobody knows.
+    /// The nodes without which a group would lose its quorum, or for which that is unknown.
     pub needed: BTreeSet<u64>,
-    /// Nodes whose disks have no room for partitions that are to come.
+    /// The nodes that are too low on disk space for new replicas.
     pub crowded: BTreeSet<u64>,
-    /// Replicas that live and are close behind.
+    /// The replicas that are alive and nearly caught up.
     pub close: BTreeSet<u64>,
-    /// Nodes that have a replica by the word of its leader, which may be ahead of the records.
+    /// The nodes that hold a replica according to its leader, which may be ahead of the records.
     pub hold: BTreeSet<u64>,
-    /// By group: the node that leads it, its load, and its bytes.
+    /// By group: the leader's node, the load, and the size in bytes.
     pub heats: BTreeMap<u64, (u64, Heat, u64)>,
-    /// By group: bytes of it that newcomers have in transfers under way, and of all of it.
+    /// By group: the bytes that learners have received in running transfers, and the group's size.
     pub moving: BTreeMap<u64, (u64, u64)>,
-    /// Bytes that moves have sent since the last time that nothing was left to do, and those a second.
+    /// The bytes that moves have sent since the last time that no move was pending.
     pub moved_bytes: u64,
+    /// The rate of moves, in bytes per second.
     pub moved_rate: f64,
-    /// By node: processor time a second, µs.
+    /// By node: the CPU time per second, in µs.
     pub cpu_us: BTreeMap<u64, u64>,
-    /// By group: rows that are too much for it and that no split relieves.
+    /// By group: the hot key, whose load no split can divide.
     pub hot_keys: BTreeMap<u64, Bytes>,
     pub blocked_splits: BlockedSplits,
     pub index_builds: Vec<IndexBuild>,
@@ -95,6 +103,7 @@ impl Governed {
     }
 }
 
+/// The state machine of a metadata replica, with the in-memory state of its leader.
 #[derive(Debug)]
 pub struct Metadata {
     pub replica: ReplicaState,
@@ -102,43 +111,47 @@ pub struct Metadata {
     source: Source,
     rejected_splits: RejectedSplits,
     serving: bool,
-    /// By log index: (request, whom to answer, term).
+    /// By log index: the request, where to send the response, and the term of the proposal.
     proposed: BTreeMap<u64, (RequestId, ReplyTo, u64)>,
     waiting: Vec<(MetaRequest, ReplyTo)>,
     watchers: BTreeMap<NodeId, Watcher>,
     /// Partitions reported to have a leader.
     led: BTreeSet<u64>,
-    /// (partition, index or stream) that are reported to be set up.
-    fed: BTreeSet<(u64, u64)>,
-    /// By index that is added to a table: its phase, whether of allocation, and since when this leader knows it in it, monotonic µs.
+    /// The pairs of partition and consumer (an index or a stream) that were reported ready.
+    ready_consumers: BTreeSet<(u64, u64)>,
+    /// By new index: whether it is in the allocation phase, and when this leader first saw the
+    /// current phase, in monotonic µs.
     phases: BTreeMap<u64, (bool, u64)>,
-    /// By table: log index of the word that it is ready, until that is applied. Said twice it might come behind a change that it knows
-    /// nothing of.
-    readied: BTreeMap<u64, u64>,
+    /// By table: the log index of the proposed `TableReady`, until it is applied. A second proposal
+    /// could be applied after a later update, and wrongly mark that update complete.
+    proposed_ready: BTreeMap<u64, u64>,
     own_requests: u64,
-    /// Commands applied that name who proposed them.
+    /// The number of applied commands that name their proposer.
     #[cfg(feature = "next")]
     pub next_commands: u64,
     pub reports: Reports,
-    relief: Relief,
-    /// Revision at which load was last looked over, and when, monotonic µs.
-    relieved_at: (u64, u64),
+    load_balancer: Relief,
+    /// The revision and the time of the last load check, in monotonic µs.
+    load_checked_at: (u64, u64),
     balance: Balance,
     progress: Progress,
     builds: Builds,
-    /// When this leadership began to serve, monotonic µs.
+    /// When this replica began to serve as leader, in monotonic µs.
     served_from: u64,
-    /// Since when the metadata have had leaders, whoever they were, and when they last had one, as far as known here, monotonic µs.
-    governed_from: u64,
-    governed_at: u64,
-    /// Revision at which nothing was left to do for tables, and when the next ended stream goes, wall clock, ms.
-    kept_at: Option<(u64, u64)>,
-    /// Revision at which nothing was left to aim at, and when that was looked at, monotonic µs.
-    settled_at: (u64, u64),
+    /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
+    /// in monotonic µs.
+    has_leader_from: u64,
+    /// When the metadata was last known to have a leader, in monotonic µs.
+    has_leader_at: u64,
+    /// The revision at which no table needed a lifecycle change, and the wall-clock time at which
+    /// the next ended stream is dropped, in ms.
+    housekept_at: Option<(u64, u64)>,
+    /// The revision and the time at which target replicas were last planned, in monotonic µs.
+    planned_at: (u64, u64),
 }
 
 impl Metadata {
-    /// Whether no request waits.
+    /// Whether no request is waiting.
     pub fn is_idle(&self) -> bool {
         self.proposed.is_empty() && self.waiting.is_empty()
     }
@@ -154,23 +167,23 @@ impl Metadata {
             waiting: Vec::new(),
             watchers: BTreeMap::new(),
             led: BTreeSet::new(),
-            fed: BTreeSet::new(),
+            ready_consumers: BTreeSet::new(),
             phases: BTreeMap::new(),
-            readied: BTreeMap::new(),
+            proposed_ready: BTreeMap::new(),
             own_requests: 0,
             #[cfg(feature = "next")]
             next_commands: 0,
             reports: Reports::default(),
-            relief: Relief::default(),
-            relieved_at: (0, 0),
+            load_balancer: Relief::default(),
+            load_checked_at: (0, 0),
             balance: Balance::default(),
             progress: Progress::default(),
             builds: Builds::default(),
             served_from: 0,
-            governed_from: 0,
-            governed_at: 0,
-            kept_at: None,
-            settled_at: (0, 0),
+            has_leader_from: 0,
+            has_leader_at: 0,
+            housekept_at: None,
+            planned_at: (0, 0),
         }
     }
 
@@ -196,10 +209,10 @@ impl Metadata {
     ) {
         let leader = group.leader().map_or(0, |(_, n)| n.0);
         if !group.may_propose() {
-            return sends.push((to, refused(request.id, MetaRefusal::NotLeader, leader)));
+            return sends.push((to, rejection(request.id, MetaRefusal::NotLeader, leader)));
         }
         if self.proposed.len() + self.waiting.len() >= REQUESTS_MAX {
-            return sends.push((to, refused(request.id, MetaRefusal::Limit, leader)));
+            return sends.push((to, rejection(request.id, MetaRefusal::Limit, leader)));
         }
         if !self.serving {
             self.waiting.push((request, to));
@@ -222,8 +235,8 @@ impl Metadata {
         }
         if let Some(Change::TakePermit(ask)) = &mut request.change {
             ask.now_ms = now.wall_ms;
-            if let Err(why) = self.may_spare(ask, now) {
-                return sends.push((to, told(id, MetaRefusal::Refused, why)));
+            if let Err(why) = self.check_restart_lock(ask, now) {
+                return sends.push((to, rejection_with_message(id, MetaRefusal::Refused, why)));
             }
         }
         if let Some(Change::NodeChange(change)) = request.change
@@ -231,7 +244,10 @@ impl Metadata {
             && let Err(why) =
                 permit::holds_nothing(&self.state, &self.reports, change.node, now.mono_us)
         {
-            return sends.push((to, told(id, MetaRefusal::Refused, why.to_string())));
+            return sends.push((
+                to,
+                rejection_with_message(id, MetaRefusal::Refused, why.to_string()),
+            ));
         }
         if let Some(Change::BeginSplit(split)) = request.change {
             request.change = Some(Change::BeginSplit(split.placed()));
@@ -240,23 +256,23 @@ impl Metadata {
         self.sign(group, &mut request);
         match propose(group, request) {
             Some((index, term)) => drop(self.proposed.insert(index, (id, to, term))),
-            None => sends.push((to, refused(id, MetaRefusal::NotLeader, leader))),
+            None => sends.push((to, rejection(id, MetaRefusal::NotLeader, leader))),
         }
     }
 
-    pub fn on_turn(&mut self, group: &Group, sends: &mut Sends) {
+    pub fn on_role_change(&mut self, group: &Group, sends: &mut Sends) {
         if group.is_leader() {
             return;
         }
         self.serving = false;
         self.watchers.clear();
-        self.kept_at = None;
+        self.housekept_at = None;
         self.led.clear();
-        self.fed.clear();
+        self.ready_consumers.clear();
         self.phases.clear();
-        self.readied.clear();
+        self.proposed_ready.clear();
         self.reports.clear();
-        self.relief.clear();
+        self.load_balancer.clear();
         self.balance.clear();
         self.progress = Progress::default();
         self.builds = Builds::default();
@@ -268,11 +284,11 @@ impl Metadata {
             .into_iter()
             .map(|(request, to)| (request.id, to));
         for (id, to) in proposed.chain(waiting) {
-            sends.push((to, refused(id, MetaRefusal::NotLeader, leader)));
+            sends.push((to, rejection(id, MetaRefusal::NotLeader, leader)));
         }
     }
 
-    /// Applies committed entries; returns whether the state changed.
+    /// Applies committed entries. Returns whether the state has changed.
     pub fn apply(
         &mut self,
         group: &mut Group,
@@ -301,12 +317,12 @@ impl Metadata {
         if group.is_leader() && last.term == group.term() && !self.serving {
             self.serving = true;
             self.served_from = now.mono_us;
-            self.settled_at = (0, 0);
+            self.planned_at = (0, 0);
             if active(Mutant::PermitForgotten)
                 && let Some(out) = self.state.cluster.permit.clone()
             {
                 let (node, incarnation) = (out.node, out.incarnation);
-                self.want(
+                self.propose_own(
                     group,
                     Change::ReturnPermit(ReturnPermit { node, incarnation }),
                 );
@@ -317,7 +333,7 @@ impl Metadata {
         }
         let changed = self.state.revision() != before;
         if changed && self.serving {
-            self.feed(group, now, sends);
+            self.notify_watchers(group, now, sends);
         }
         changed
     }
@@ -365,13 +381,14 @@ impl Metadata {
                         leader: 0,
                     })
                 }
-                _ => refused(id, MetaRefusal::NotLeader, 0),
+                _ => rejection(id, MetaRefusal::NotLeader, 0),
             };
             sends.push((to, reply));
         }
     }
 
-    /// Someone asks for changes. Any replica that knows the state answers; the leader goes on telling.
+    /// Handles a watch request. Any replica that has the state responds. The leader also pushes
+    /// later changes.
     pub fn on_watch(
         &mut self,
         group: &Group,
@@ -410,7 +427,7 @@ impl Metadata {
         ));
     }
 
-    fn feed(&mut self, group: &Group, now: Now, sends: &mut Sends) {
+    fn notify_watchers(&mut self, group: &Group, now: Now, sends: &mut Sends) {
         let leader = group.leader().map_or(0, |(_, n)| n.0);
         self.watchers.retain(|node, watcher| {
             if watcher.until <= now.mono_us {
@@ -436,17 +453,18 @@ impl Metadata {
         });
     }
 
-    /// A node says that it lives, what it leads, and how that does.
+    /// Handles a node's report, which shows that it is alive and describes the groups that it
+    /// leads.
     pub fn on_report(&mut self, group: &mut Group, report: NodeReport, now: Now) {
         if !self.serving {
             return;
         }
         if report.crowded && !self.reports.crowded(report.node) {
-            self.kept_at = None;
+            self.housekept_at = None;
         }
         for group in &report.leads {
             if self.state.groups.contains_key(group) {
-                self.kept_at = None;
+                self.housekept_at = None;
                 self.led.insert(*group);
             }
         }
@@ -458,11 +476,11 @@ impl Metadata {
             .collect::<Vec<_>>();
         self.reports.take(report, &self.state, now.mono_us);
         if !groups.is_empty() {
-            self.want(group, Change::Follow(Follow { groups }));
+            self.propose_own(group, Change::Follow(Follow { groups }));
         }
     }
 
-    /// Names the proposer of a command, where that may be written.
+    /// Records the proposer in a command, if the cluster version allows that.
     #[cfg(feature = "next")]
     fn sign(&self, group: &Group, request: &mut MetaRequest) {
         if self.state.may_write(crate::version::Feature::ProposedBy) {
@@ -483,7 +501,7 @@ fn is_caught_up(page: &MetaEvents) -> bool {
     !page.partial && page.revision >= page.latest
 }
 
-fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
+fn rejection_with_message(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
     Kind::MetaReply(MetaReply {
         id,
         outcome: Outcome {
@@ -495,7 +513,7 @@ fn told(id: RequestId, refusal: MetaRefusal, message: String) -> Kind {
     })
 }
 
-fn refused(id: RequestId, refusal: MetaRefusal, leader: u64) -> Kind {
+fn rejection(id: RequestId, refusal: MetaRefusal, leader: u64) -> Kind {
     Kind::MetaReply(MetaReply {
         id,
         outcome: Outcome {

@@ -1,11 +1,11 @@
-//! The side of a transfer that gets the state: a follower's.
+//! The follower's side of a snapshot transfer.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft::eraftpb;
 
-use super::{GIVE_UP_US, TRANSFERS_MAX, WINDOW, keyspace_of};
+use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW, keyspace_of};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
@@ -14,28 +14,28 @@ use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};
 
-/// A snapshot that arrives.
+/// An incoming snapshot.
 #[derive(Debug)]
-pub struct Receiving {
+pub struct IncomingSnapshot {
     transfer: u64,
     from: NodeId,
     next: u64,
-    /// Chunks that came before their turn, by their numbers; fewer than the window.
+    /// Chunks that arrived out of order, by number. There are fewer than the window size.
     early: BTreeMap<u64, SnapshotChunk>,
     pub stage: u64,
     heard_at: u64,
-    /// Pairs that the core keeps in memory too: request ids and intents.
+    /// The rows that the core also keeps in memory: the dedup table and the intents.
     pub kept: Vec<(Keyspace, Bytes, Bytes)>,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
     pub metadata: MetaState,
     pub state: Option<ReplicaState>,
 }
 
-/// A chunk that no sender of ours makes.
+/// The error for a chunk that no correct sender produces.
 struct Malformed;
 
-impl Receiving {
-    /// Stages the chunk whose turn it is; the last one gives the raft message.
+impl IncomingSnapshot {
+    /// Stages the next chunk in order. Returns the Raft message if it is the last one.
     fn stage(
         &mut self,
         chunk: SnapshotChunk,
@@ -49,7 +49,8 @@ impl Receiving {
                 let row = (keyspace, pair.key.clone(), pair.value.clone());
                 self.kept.push(row);
             } else if keyspace == Keyspace::Meta {
-                // The sender is an authenticated voter, so an unreadable row is of a newer kind.
+                // The sender is an authenticated voter, so an unreadable row is from a newer
+                // version.
                 let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
             }
             pairs.push((keyspace, pair.key, pair.value));
@@ -62,27 +63,27 @@ impl Receiving {
             return Ok(None);
         };
         let state = chunk.state.ok_or(Malformed)?;
-        // From a slice, so that the replica's range does not keep the whole frame in memory.
+        // Decode from a slice, so that the replica's range does not pin the whole frame in memory.
         self.state = Some(prost::Message::decode(&state[..]).map_err(|_| Malformed)?);
         let message = crate::wire::codec::message(&message);
         message.map(Some).map_err(|_| Malformed)
     }
 }
 
-/// Snapshots that arrive at this shard, one a group.
+/// A reactor's incoming snapshots, at most one per group.
 #[derive(Debug, Default)]
 pub struct Receivers {
-    receiving: BTreeMap<GroupId, Receiving>,
+    receiving: BTreeMap<GroupId, IncomingSnapshot>,
     next_stage: u64,
 }
 
-/// What became of a chunk.
+/// The result of receiving a chunk.
 #[derive(Debug)]
 pub enum Received {
-    /// Staged; the raft message, if it was the last.
+    /// The chunk was staged. Holds the Raft message if it was the last one.
     Staged(SnapshotAck, Option<eraftpb::Message>),
-    /// Not taken: the transfer has failed.
-    Refused(SnapshotAck),
+    /// The chunk was rejected, and the transfer has failed.
+    Rejected(SnapshotAck),
     Ignored,
 }
 
@@ -96,7 +97,7 @@ impl Receivers {
         out: &mut Vec<Output>,
     ) -> Received {
         let group = GroupId(chunk.group);
-        let refused = SnapshotAck {
+        let rejection = SnapshotAck {
             group: chunk.group,
             transfer: chunk.transfer,
             next: 0,
@@ -107,17 +108,17 @@ impl Receivers {
             .get(&group)
             .is_some_and(|r| r.transfer == chunk.transfer && r.from == from);
         if !known {
-            // A new transfer takes the place of the one before it.
+            // A new transfer replaces the group's previous one.
             let mut others: Vec<GroupId> = self.receiving.keys().copied().collect();
             others.retain(|other| *other != group && *other != GroupId::META);
             let is_taken = group != GroupId::META && others.len() >= TRANSFERS_MAX;
             if chunk.number != 0 || is_taken {
-                return Received::Refused(refused);
+                return Received::Rejected(rejection);
             }
             self.forget(group, out);
             self.next_stage += 1;
             let stage = origin << 32 | self.next_stage;
-            let fresh = Receiving {
+            let fresh = IncomingSnapshot {
                 transfer: chunk.transfer,
                 from,
                 next: 0,
@@ -147,7 +148,7 @@ impl Receivers {
                 Ok(last) => message = last,
                 Err(Malformed) => {
                     self.forget(group, out);
-                    return Received::Refused(refused);
+                    return Received::Rejected(rejection);
                 }
             }
             due = receiving.early.remove(&receiving.next);
@@ -155,18 +156,18 @@ impl Receivers {
         let ack = SnapshotAck {
             next: receiving.next,
             refused: false,
-            ..refused
+            ..rejection
         };
         Received::Staged(ack, message)
     }
 
-    /// The state that came with a snapshot that is here whole.
+    /// The replica state of a fully received snapshot.
     pub fn state_of(&self, group: GroupId) -> Option<&ReplicaState> {
         self.receiving.get(&group)?.state.as_ref()
     }
 
-    /// Takes a snapshot that is here whole.
-    pub fn take(&mut self, group: GroupId) -> Option<Receiving> {
+    /// Removes and returns a fully received snapshot.
+    pub fn take(&mut self, group: GroupId) -> Option<IncomingSnapshot> {
         self.receiving.remove(&group)
     }
 
@@ -180,7 +181,7 @@ impl Receivers {
         let late: Vec<GroupId> = self
             .receiving
             .iter()
-            .filter(|(_, r)| now.mono_us > r.heard_at + GIVE_UP_US)
+            .filter(|(_, r)| now.mono_us > r.heard_at + TIMEOUT_US)
             .map(|(g, _)| *g)
             .collect();
         for group in late {
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_that_change_places_are_staged_in_their_order() {
+    fn stages_reordered_chunks_in_order() {
         let (mut receivers, mut out) = (Receivers::default(), Vec::new());
         let now = Now {
             mono_us: 0,
@@ -222,14 +223,14 @@ mod tests {
         let next = |received| match received {
             Received::Staged(ack, message) => Some((ack.next, message.is_some())),
             Received::Ignored => None,
-            Received::Refused(_) => panic!("refused"),
+            Received::Rejected(_) => panic!("the chunk was rejected"),
         };
         assert_eq!(next(take(chunk(0, false))), Some((1, false)));
         let beyond = 1 + WINDOW as u64;
         for early in [beyond, 2, 2] {
             assert_eq!(next(take(chunk(early, early == 2))), None);
         }
-        assert_eq!(next(take(chunk(0, false))), Some((1, false)), "known");
+        assert_eq!(next(take(chunk(0, false))), Some((1, false)), "a duplicate");
         assert_eq!(next(take(chunk(1, false))), Some((3, true)));
         let staged = out.iter().map(|output| match output {
             Output::Stage { pairs, .. } => pairs[0].1[0],
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_wait_for_no_other_transfers() {
+    fn metadata_snapshot_ignores_transfer_limit() {
         let (mut receivers, mut out) = (Receivers::default(), Vec::new());
         let now = Now {
             mono_us: 0,
@@ -260,13 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_of_a_transfer_that_is_not_known_is_refused() {
+    fn rejects_chunk_of_unknown_transfer() {
         let now = Now {
             mono_us: 0,
             wall_ms: 0,
         };
         let received =
             Receivers::default().on_chunk(NodeId(2), chunk(1, false), 1, now, &mut Vec::new());
-        assert!(matches!(received, Received::Refused(ack) if ack.refused && ack.transfer == 1));
+        assert!(matches!(received, Received::Rejected(ack) if ack.refused && ack.transfer == 1));
     }
 }

@@ -1,4 +1,4 @@
-//! The side of a transfer that has the state: the leader's.
+//! The leader's side of a snapshot transfer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,7 +6,9 @@ use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb;
 
-use super::{ALIKE_MAX, CHUNK_BYTES, GIVE_UP_US, TRANSFERS_MAX, WINDOW, keyspace_number};
+use super::{
+    CHUNK_BYTES, TIMEOUT_US, TRANSFERS_MAX, TRANSFERS_PER_KIND_MAX, WINDOW, keyspace_number,
+};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{ReplicaState, content};
@@ -15,78 +17,82 @@ use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{Pair, SnapshotAck, SnapshotChunk};
 
-/// Chunks of a transfer that are in memory: those on their way, and the next.
+/// The number of chunks in memory per transfer: those in flight, and the next one.
 const CHUNKS_MAX: usize = WINDOW + 1;
-/// What is on its way for so long without an answer is sent again, µs.
+/// Chunks in flight are resent if there is no response for this long, in µs.
 const RESEND_US: u64 = 1_000_000;
-/// With a limit a piece is a quarter of a second's bytes, and this at least: the receiver gives up what is silent for long.
+/// The minimum size of a piece, in bytes. Under a bandwidth limit, a piece holds a quarter of a
+/// second's bytes, because the receiver abandons a transfer that is silent for long.
 const PIECE_MIN: u64 = 16 << 10;
-/// Lower limits count as this one, bytes a second.
+/// Lower limits are raised to this one, in bytes per second.
 const LIMIT_MIN: u64 = 8 << 10;
-/// A replica that took a snapshot over has so long to say what it has, µs.
+/// How long a replica has to report its log position after it received a snapshot, in µs.
 const DONE_US: u64 = 1_000_000;
 
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     group: GroupId,
     to: (ReplicaId, NodeId),
     message: eraftpb::Message,
     state: ReplicaState,
-    /// Number of the next chunk.
+    /// The number of the next chunk.
     next: u64,
-    /// Those that are not acknowledged, with the bytes of each: first what is on its way, then what comes behind it.
+    /// The unacknowledged chunks with their sizes in bytes: first those in flight, then those not
+    /// yet sent.
     chunks: VecDeque<(SnapshotChunk, u64)>,
-    on_their_way: usize,
-    /// A piece is being read, or waits for the limit.
+    in_flight: usize,
+    /// Whether a piece is being read, or is waiting for the bandwidth limit.
     reading: bool,
-    /// All was read.
+    /// Whether the last piece was read.
     last: bool,
-    /// When a chunk was sent or acknowledged last.
-    moved_at: u64,
+    /// When a chunk was last sent or acknowledged, in monotonic µs.
+    progressed_at: u64,
     heard_at: u64,
-    /// To a newcomer to a partition: such transfers share a limit. Who only fell behind is helped at once.
+    /// Whether the receiver is a partition's learner. Such transfers share a bandwidth limit.
+    /// Transfers to lagging replicas are not limited.
     is_move: bool,
-    /// So much was written meanwhile that it waits for the limit no more.
-    hurries: bool,
-    /// Bytes of the chunks that are acknowledged.
+    /// Whether so much was written during the transfer that it ignores the limit.
+    is_exempt: bool,
+    /// The bytes in the acknowledged chunks.
     acknowledged: u64,
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     fn is_limited(&self) -> bool {
-        self.is_move && !self.hurries
+        self.is_move && !self.is_exempt
     }
 
-    /// Sends what may be on its way and is not yet. The first chunk goes alone: by it the receiver knows the transfer.
-    fn send(&mut self, now: Now) -> Vec<Sent> {
+    /// Sends the chunks that fit into the window. The first chunk is sent alone, because it
+    /// establishes the transfer at the receiver.
+    fn send(&mut self, now: Now) -> Vec<SenderAction> {
         let begins = { self.chunks.front() }.is_some_and(|(chunk, _)| chunk.number == 0);
         let end = self.chunks.len().min(if begins { 1 } else { WINDOW });
-        let sent: Vec<Sent> = { self.chunks.iter().take(end).skip(self.on_their_way) }
-            .map(|(chunk, _)| Sent::Chunk(self.to.1, chunk.clone()))
+        let sent: Vec<SenderAction> = { self.chunks.iter().take(end).skip(self.in_flight) }
+            .map(|(chunk, _)| SenderAction::Chunk(self.to.1, chunk.clone()))
             .collect();
         if !sent.is_empty() {
-            (self.on_their_way, self.moved_at) = (end, now.mono_us);
+            (self.in_flight, self.progressed_at) = (end, now.mono_us);
         }
         sent
     }
 }
 
-/// Transfers that this shard sends.
+/// A reactor's outgoing snapshots.
 #[derive(Debug, Default)]
 pub struct Senders {
-    sending: BTreeMap<u64, Sending>,
+    sending: BTreeMap<u64, OutgoingSnapshot>,
     next: u64,
-    /// Transfers that have ended, and when that is old news, monotonic µs.
+    /// Completed transfers, with the time at which to notify Raft, in monotonic µs.
     done: Vec<(u64, GroupId, ReplicaId)>,
     throttle: Throttle,
-    /// By group led here: bytes that newcomers have taken over.
+    /// By led group: the bytes that learners have acknowledged.
     moved: BTreeMap<GroupId, u64>,
 }
 
-/// Bytes a second that moves may send: a bucket that holds those of one second.
+/// The bandwidth limit for moves: a token bucket that holds the bytes of one second.
 #[derive(Debug, Default)]
 struct Throttle {
-    /// 0: no limit.
+    /// Bytes per second, or 0 for no limit.
     limit: u64,
     budget: f64,
     refilled_at: u64,
@@ -115,8 +121,9 @@ impl Throttle {
         self.budget = (self.budget + limit * past as f64 / 1e6).min(limit);
     }
 
-    /// What is sent without a limit is not held against a later one. A row that is longer than the limit allows is no debt of more than two
-    /// seconds: a receiver forgets what is silent for long.
+    /// Charges sent bytes. Bytes sent without a limit do not count against a later one. An
+    /// oversized row causes at most two seconds of debt, because the receiver abandons a transfer
+    /// that is silent for long.
     fn spend(&mut self, bytes: u64) {
         if self.limit > 0 {
             let least = -2.0 * self.limit as f64;
@@ -124,18 +131,18 @@ impl Throttle {
         }
     }
 
-    fn holds_back(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         self.paused || self.limit > 0 && self.budget <= 0.0
     }
 }
 
-/// What a sender wants done.
+/// An action that the reactor must execute for a sender.
 #[derive(Debug)]
-pub enum Sent {
+pub enum SenderAction {
     Chunk(NodeId, SnapshotChunk),
     /// The transfer to this replica failed.
     Failed(GroupId, ReplicaId),
-    /// It ended a while ago.
+    /// The transfer to this replica completed a while ago.
     Done(GroupId, ReplicaId),
 }
 
@@ -149,27 +156,29 @@ impl Senders {
         sending.any(|s| s.group == group && s.to.0 == to)
     }
 
-    /// Names a transfer.
+    /// Allocates a transfer id.
     pub fn number(&mut self, origin: u64) -> u64 {
         self.next += 1;
         origin << 32 | self.next
     }
 
-    /// Transfers of a group wait for the limit no more.
-    pub fn hurry(&mut self, group: GroupId) {
+    /// Exempts a group's transfers from the bandwidth limit.
+    pub fn exempt_from_limit(&mut self, group: GroupId) {
         let sending = self.sending.values_mut();
         sending
             .filter(|s| s.group == group)
-            .for_each(|s| s.hurries = true);
+            .for_each(|s| s.is_exempt = true);
     }
 
-    /// A replica has said what it has, or is sent something else: that a transfer to it has ended is old news.
-    pub fn forget_done(&mut self, group: GroupId, to: ReplicaId) {
+    /// Cancels the completion notice of a transfer, because the replica has reported its position
+    /// or is being sent something else.
+    pub fn cancel_done_notice(&mut self, group: GroupId, to: ReplicaId) {
         self.done
             .retain(|(_, of, receiver)| (*of, *receiver) != (group, to));
     }
 
-    /// Begins a transfer of the state as it is at this point of the outputs; false if there are too many.
+    /// Starts a transfer of the state as of this point in the outputs. Returns false if too many
+    /// transfers are running.
     pub fn begin(
         &mut self,
         mut message: eraftpb::Message,
@@ -186,11 +195,11 @@ impl Senders {
         let is_small = state.group() == GroupId::META;
         let is_move = !is_small && state.learners.contains(&replica.0);
         let others = || self.sending.values().filter(|s| s.group != GroupId::META);
-        let alike = others().filter(|s| s.is_move == is_move).count();
-        if !is_small && (others().count() >= TRANSFERS_MAX || alike >= ALIKE_MAX) {
+        let same_kind = others().filter(|s| s.is_move == is_move).count();
+        if !is_small && (others().count() >= TRANSFERS_MAX || same_kind >= TRANSFERS_PER_KIND_MAX) {
             return false;
         }
-        self.forget_done(state.group(), replica);
+        self.cancel_done_notice(state.group(), replica);
         let metadata = message.mut_snapshot().mut_metadata();
         (metadata.index, metadata.term) = (state.applied_index, state.applied_term);
         metadata.set_conf_state(state.conf_state());
@@ -203,27 +212,27 @@ impl Senders {
             transfer,
             max_bytes: self.throttle.piece(),
         });
-        let sending = Sending {
+        let sending = OutgoingSnapshot {
             group: state.group(),
             to: (replica, to),
             message,
             state: state.clone(),
             next: 0,
             chunks: VecDeque::new(),
-            on_their_way: 0,
+            in_flight: 0,
             reading: true,
             last: false,
-            moved_at: now.mono_us,
+            progressed_at: now.mono_us,
             heard_at: now.mono_us,
             is_move,
-            hurries: false,
+            is_exempt: false,
             acknowledged: 0,
         };
         self.sending.insert(transfer, sending);
         true
     }
 
-    /// A piece was read; `current` is the group's state by now.
+    /// Handles a piece that was read. `current` is the group's current state.
     pub fn on_piece(
         &mut self,
         transfer: u64,
@@ -233,7 +242,7 @@ impl Senders {
         reply_shard: u32,
         now: Now,
         out: &mut Vec<Output>,
-    ) -> Vec<Sent> {
+    ) -> Vec<SenderAction> {
         let Some(sending) = self.sending.get_mut(&transfer) else {
             return Vec::new();
         };
@@ -285,12 +294,12 @@ impl Senders {
         sending.next += 1;
         sending.chunks.push_back((chunk, bytes));
         let sent = sending.send(now);
-        self.read_on(transfer, out);
+        self.read_next_piece(transfer, out);
         sent
     }
 
-    /// Wants the next piece, if there is one and it has a place.
-    fn read_on(&mut self, transfer: u64, out: &mut Vec<Output>) {
+    /// Requests the next piece, if there is one and the buffer has room for it.
+    fn read_next_piece(&mut self, transfer: u64, out: &mut Vec<Output>) {
         let Some(sending) = self.sending.get_mut(&transfer) else {
             return;
         };
@@ -298,7 +307,7 @@ impl Senders {
             return;
         }
         sending.reading = true;
-        if sending.is_limited() && self.throttle.holds_back() {
+        if sending.is_limited() && self.throttle.is_blocking() {
             self.throttle.waiting.push_back(transfer);
         } else {
             out.push(Output::ReadSnapshot {
@@ -308,8 +317,13 @@ impl Senders {
         }
     }
 
-    /// The receiver has all chunks before `ack.next`, or refuses.
-    pub fn on_ack(&mut self, ack: &SnapshotAck, now: Now, out: &mut Vec<Output>) -> Vec<Sent> {
+    /// Handles an acknowledgement of all chunks before `ack.next`, or a rejection.
+    pub fn on_ack(
+        &mut self,
+        ack: &SnapshotAck,
+        now: Now,
+        out: &mut Vec<Output>,
+    ) -> Vec<SenderAction> {
         let Some(sending) = self.sending.get_mut(&ack.transfer) else {
             return Vec::new();
         };
@@ -319,28 +333,29 @@ impl Senders {
         }
         let first = sending.next - sending.chunks.len() as u64;
         let arrived = ack.next.saturating_sub(first) as usize;
-        if arrived == 0 || arrived > sending.on_their_way {
+        if arrived == 0 || arrived > sending.in_flight {
             return Vec::new();
         }
         let bytes: u64 = sending.chunks.drain(..arrived).map(|(_, b)| b).sum();
-        sending.on_their_way -= arrived;
-        sending.moved_at = now.mono_us;
+        sending.in_flight -= arrived;
+        sending.progressed_at = now.mono_us;
         sending.acknowledged += bytes;
         if sending.is_move {
             *self.moved.entry(sending.group).or_default() += bytes;
         }
         if sending.last && sending.chunks.is_empty() {
-            // Its receiver tells the leader once it is installed, and that word may be lost.
+            // The receiver notifies the leader after the installation, but that message may be
+            // lost.
             let due = now.mono_us + DONE_US;
             self.done.push((due, sending.group, sending.to.0));
             return Vec::from_iter(self.end(ack.transfer, false, out));
         }
         let sent = sending.send(now);
-        self.read_on(ack.transfer, out);
+        self.read_next_piece(ack.transfer, out);
         sent
     }
 
-    /// Bytes of a group that newcomers have taken over, in all and in the transfers under way.
+    /// The bytes of a group that learners have acknowledged: in total, and in running transfers.
     pub fn moved_bytes(&self, group: GroupId) -> (u64, u64) {
         let all = self.moved.get(&group).copied().unwrap_or(0);
         let moves = self.sending.values();
@@ -348,9 +363,9 @@ impl Senders {
         (all, moves.map(|s| s.acknowledged).sum())
     }
 
-    /// Whether anything is on its way that the limit is for.
+    /// Whether any running transfer is subject to the bandwidth limit.
     pub fn is_limited(&self) -> bool {
-        self.sending.values().any(Sending::is_limited)
+        self.sending.values().any(OutgoingSnapshot::is_limited)
     }
 
     /// How full the pipelines of moves are, from 0 to 100. A piece is in the pipeline from the
@@ -370,7 +385,8 @@ impl Senders {
         self.throttle.paused = paused;
     }
 
-    /// Goes on with what waited for the limit, bytes a second; 0: none.
+    /// Refills the token bucket and resumes the waiting transfers. `limit` is in bytes per second,
+    /// or 0 for no limit.
     pub fn throttle(&mut self, limit: u64, now: Now, out: &mut Vec<Output>) {
         self.throttle.refill(limit, now);
         let piece = self.throttle.piece();
@@ -388,7 +404,7 @@ impl Senders {
             }
         }
         for transfer in &self.throttle.waiting {
-            // It is this side that is silent.
+            // This side is the silent one, so the transfer must not time out.
             let sending = self.sending.get_mut(transfer);
             if let Some(sending) = sending.filter(|s| s.chunks.is_empty()) {
                 sending.heard_at = now.mono_us;
@@ -396,27 +412,28 @@ impl Senders {
         }
     }
 
-    fn end(&mut self, transfer: u64, failed: bool, out: &mut Vec<Output>) -> Option<Sent> {
+    fn end(&mut self, transfer: u64, failed: bool, out: &mut Vec<Output>) -> Option<SenderAction> {
         let sending = self.sending.remove(&transfer)?;
         out.push(Output::CloseSnapshot(transfer));
-        failed.then_some(Sent::Failed(sending.group, sending.to.0))
+        failed.then_some(SenderAction::Failed(sending.group, sending.to.0))
     }
 
-    /// Sends again what got no answer, gives up what has none for long, or whose group this node leads no longer.
+    /// Resends unacknowledged chunks. Fails the transfers that have timed out, or whose group this
+    /// node no longer leads.
     pub fn tick(
         &mut self,
         leads: impl Fn(GroupId) -> bool,
         now: Now,
         out: &mut Vec<Output>,
-    ) -> Vec<Sent> {
+    ) -> Vec<SenderAction> {
         self.moved.retain(|group, _| leads(*group));
         let mut sent = Vec::new();
         let mut ended = Vec::new();
         for (transfer, sending) in &mut self.sending {
-            if now.mono_us > sending.heard_at + GIVE_UP_US || !leads(sending.group) {
+            if now.mono_us > sending.heard_at + TIMEOUT_US || !leads(sending.group) {
                 ended.push(*transfer);
-            } else if now.mono_us > sending.moved_at + RESEND_US {
-                sending.on_their_way = 0;
+            } else if now.mono_us > sending.progressed_at + RESEND_US {
+                sending.in_flight = 0;
                 sent.extend(sending.send(now));
             }
         }
@@ -427,7 +444,7 @@ impl Senders {
             if now.mono_us < due {
                 self.done.push((due, group, to));
             } else {
-                sent.push(Sent::Done(group, to));
+                sent.push(SenderAction::Done(group, to));
             }
         }
         sent
@@ -446,7 +463,8 @@ mod tests {
         }
     }
 
-    /// A transfer to replica 7 of group 3 whose last chunk is acknowledged at time 0.
+    /// Senders with a transfer to replica 7 of group 3, whose last chunk was acknowledged at time
+    /// 0.
     fn done() -> Senders {
         let mut senders = Senders::default();
         let mut out = Vec::new();
@@ -467,16 +485,16 @@ mod tests {
         }
     }
 
-    fn numbers(sent: Vec<Sent>) -> Vec<u64> {
+    fn numbers(sent: Vec<SenderAction>) -> Vec<u64> {
         let number = |sent| match sent {
-            Sent::Chunk(_, chunk) => chunk.number,
+            SenderAction::Chunk(_, chunk) => chunk.number,
             _ => panic!("{sent:?}"),
         };
         sent.into_iter().map(number).collect()
     }
 
     #[test]
-    fn the_first_chunk_goes_alone_and_then_as_many_as_the_window_holds() {
+    fn sends_first_chunk_alone_then_fills_window() {
         let (mut senders, mut out) = (Senders::default(), Vec::new());
         assert!(senders.begin(message(), NodeId(2), &state(), 1, now(0), &mut out));
         let transfer = *senders.sending.keys().next().unwrap();
@@ -490,10 +508,14 @@ mod tests {
         assert!(wants(&mut out));
         assert_eq!(piece(&mut senders, &mut out), [0]);
         for _ in 1..CHUNKS_MAX {
-            assert!(wants(&mut out), "the next is read meanwhile");
-            assert_eq!(piece(&mut senders, &mut out), [0; 0], "its turn comes");
+            assert!(wants(&mut out), "the next piece is read ahead");
+            assert_eq!(
+                piece(&mut senders, &mut out),
+                [0; 0],
+                "waits for the first acknowledgement"
+            );
         }
-        assert!(!wants(&mut out), "there is no place for another");
+        assert!(!wants(&mut out), "the buffer is full");
         let next = senders.on_ack(&ack(transfer, 1), now(10), &mut out);
         assert_eq!(numbers(next), [1, 2]);
         assert!(wants(&mut out));
@@ -527,38 +549,39 @@ mod tests {
         }
     }
 
-    fn told(senders: &mut Senders, at: u64) -> usize {
+    fn done_notices(senders: &mut Senders, at: u64) -> usize {
         let sent = senders.tick(|_| true, now(at), &mut Vec::new());
-        let done = |sent: &&Sent| matches!(sent, Sent::Done(GroupId(3), ReplicaId(7)));
+        let done =
+            |sent: &&SenderAction| matches!(sent, SenderAction::Done(GroupId(3), ReplicaId(7)));
         sent.iter().filter(done).count()
     }
 
     #[test]
-    fn a_transfer_that_has_ended_is_told_of_once_after_a_while() {
+    fn reports_completed_transfer_once_after_delay() {
         let mut senders = done();
-        assert_eq!(told(&mut senders, DONE_US - 1), 0);
-        assert_eq!(told(&mut senders, DONE_US), 1);
-        assert_eq!(told(&mut senders, 2 * DONE_US), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US - 1), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US), 1);
+        assert_eq!(done_notices(&mut senders, 2 * DONE_US), 0);
     }
 
     #[test]
-    fn another_transfer_to_the_same_replica_makes_the_one_before_old_news() {
+    fn new_transfer_cancels_done_notice() {
         let mut senders = done();
         assert!(senders.begin(message(), NodeId(2), &state(), 1, now(1), &mut Vec::new()));
-        assert_eq!(told(&mut senders, DONE_US), 0);
+        assert_eq!(done_notices(&mut senders, DONE_US), 0);
     }
 
     #[test]
-    fn a_limit_that_is_set_late_begins_anew() {
+    fn new_limit_ignores_earlier_bytes() {
         let mut throttle = Throttle::default();
         throttle.refill(0, now(1_000_000));
         throttle.spend(1 << 40);
         throttle.refill(1 << 20, now(1_100_000));
-        assert!(!throttle.holds_back());
+        assert!(!throttle.is_blocking());
     }
 
     #[test]
-    fn moves_share_a_limit_and_who_fell_behind_does_not_wait() {
+    fn limit_applies_to_moves_but_not_lagging_replicas() {
         let limit = 64 << 10;
         for (learner, waits) in [(7, true), (8, false)] {
             let mut senders = Senders::default();
@@ -580,7 +603,7 @@ mod tests {
             senders.on_piece(transfer, pairs(100_000), false, &state, 0, now(0), &mut out);
             assert_eq!(wants(&mut out), !waits);
             senders.on_ack(&ack(transfer, 1), now(0), &mut out);
-            assert!(!wants(&mut out), "one is read or waits already");
+            assert!(!wants(&mut out), "a piece is already requested");
             senders.throttle(limit, now(1_000_000), &mut out);
             assert!(!wants(&mut out), "{} bytes are not due yet", 100_000);
             senders.throttle(limit, now(2_000_000), &mut out);
@@ -591,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_and_who_fell_behind_leave_each_other_a_place() {
+    fn reserves_a_slot_for_each_kind_of_transfer() {
         let begins = |senders: &mut Senders, group: GroupId, to| {
             let state = ReplicaState {
                 group: group.0,
@@ -605,17 +628,20 @@ mod tests {
         for (many, other) in [(learners.clone(), voters.clone()), (voters, learners)] {
             let mut senders = Senders::default();
             let begun = many.filter(|to| begins(&mut senders, GroupId(3), *to));
-            assert_eq!(begun.count(), ALIKE_MAX);
+            assert_eq!(begun.count(), TRANSFERS_PER_KIND_MAX);
             let begun = other.filter(|to| begins(&mut senders, GroupId(3), *to));
             assert_eq!(begun.count(), 1);
-            assert!(begins(&mut senders, GroupId::META, 1), "they are small");
+            assert!(
+                begins(&mut senders, GroupId::META, 1),
+                "metadata snapshots are exempt"
+            );
         }
         let mut senders = Senders::default();
         assert!(begins(&mut senders, GroupId::META, 1) && !senders.is_limited());
     }
 
     #[test]
-    fn a_move_in_a_hurry_does_not_wait_for_the_limit() {
+    fn exempt_move_ignores_limit() {
         let (mut senders, mut out) = (Senders::default(), Vec::new());
         senders.throttle(64 << 10, now(1_000_000), &mut out);
         let state = ReplicaState {
@@ -625,7 +651,7 @@ mod tests {
         assert!(senders.begin(message(), NodeId(2), &state, 1, now(0), &mut out));
         let transfer = *senders.sending.keys().next().unwrap();
         assert!(senders.is_limited());
-        senders.hurry(GroupId(3));
+        senders.exempt_from_limit(GroupId(3));
         assert!(!senders.is_limited());
         out.clear();
         let pairs = vec![(
@@ -635,6 +661,9 @@ mod tests {
         )];
         senders.on_piece(transfer, pairs, false, &state, 0, now(0), &mut out);
         assert!(matches!(out[..], [Output::ReadSnapshot { .. }]));
-        assert!(!senders.throttle.holds_back(), "others do not pay for it");
+        assert!(
+            !senders.throttle.is_blocking(),
+            "exempt bytes are not charged"
+        );
     }
 }

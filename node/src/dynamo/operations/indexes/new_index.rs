@@ -1,4 +1,4 @@
-//! One new index by itself, whether its table is new or not: its key, its projection, and whether it has units as its table has.
+//! Validates a single index of a new or an existing table: its key, projection and billing mode.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,18 @@ use kv_model::schema::KeyAttribute;
 
 use super::super::create_table::{self, KeyElement};
 use super::super::vectors;
-use super::{Definitions, Description, Keys, ProjectionOf};
+use super::{Definitions, Description, Keys, ProjectionInput};
 use crate::dynamo::error::Error;
 
-/// Attributes that one part of a global index's key may have.
+/// The maximum number of attributes in the hash key or the range key of a global index.
 const PARTS_MAX: usize = 4;
 
-/// The key of an index as far as both kinds agree: attributes are defined, distinct, and hash before range.
+/// Validates the key of a local or global index: its attributes are defined and distinct, and the
+/// hash attributes come first. Returns the hash and the range attributes.
 pub(super) fn check_keys(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
-    many: bool,
+    is_global: bool,
 ) -> Result<(Vec<KeyAttribute>, Vec<KeyAttribute>), Error> {
     let keys = &index.key_schema;
     let names: Vec<&str> = keys.iter().map(|key| &*key.attribute_name).collect();
@@ -41,7 +42,7 @@ pub(super) fn check_keys(
     }
     let ranges = &keys[hashes..];
     let ordered = ranges.iter().all(|key| &*key.key_type == "RANGE");
-    if many {
+    if is_global {
         check_parts(hashes, ranges.len(), ordered)?;
     } else if hashes > 1 || !ordered {
         return Err(Error::validation(
@@ -60,7 +61,7 @@ pub(super) fn check_keys(
     Ok((attributes(&keys[..hashes]), attributes(ranges)))
 }
 
-/// No attribute is in a key twice.
+/// Rejects a key that contains an attribute twice.
 fn check_distinct(names: &[&str]) -> Result<(), Error> {
     let distinct: BTreeSet<&str> = names.iter().copied().collect();
     match (distinct.len() == names.len(), names.len()) {
@@ -74,7 +75,8 @@ fn check_distinct(names: &[&str]) -> Result<(), Error> {
     }
 }
 
-/// Of a key that may have several attributes a part (the words are those of a catalogue of the service's messages of October 2026).
+/// Validates a multi-attribute key. The error messages are from a catalogue of DynamoDB's messages
+/// of October 2026.
 fn check_parts(hashes: usize, ranges: usize, ordered: bool) -> Result<(), Error> {
     if !ordered {
         return Err(Error::invalid(
@@ -92,7 +94,7 @@ fn check_parts(hashes: usize, ranges: usize, ordered: bool) -> Result<(), Error>
     }
 }
 
-/// An attribute has one type in all keys of a table.
+/// Checks that each attribute has the same type in all keys of the table.
 pub(super) fn check_kinds(new: &NewIndex, table: &Table) -> Result<(), Error> {
     let known = table.defined();
     let hash = new.hash.iter().map(|key| (key, "HASH"));
@@ -107,7 +109,7 @@ pub(super) fn check_kinds(new: &NewIndex, table: &Table) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses an attribute, named with its role, that is known by another type.
+/// Rejects an attribute that is already defined with another type. `role` is `HASH` or `RANGE`.
 ///
 /// # Errors
 /// [`Error::Validation`].
@@ -127,8 +129,8 @@ pub fn check_kind(
     )))
 }
 
-pub fn projection(projection: &ProjectionOf<'_>) -> Result<Projection, Error> {
-    let ProjectionOf {
+pub fn projection(projection: &ProjectionInput<'_>) -> Result<Projection, Error> {
+    let ProjectionInput {
         projection_type,
         non_key_attributes,
     } = projection;
@@ -211,7 +213,7 @@ pub(super) fn local_index(
     })
 }
 
-/// An index for a table that is there.
+/// Validates a global index for an existing table.
 pub(super) fn global_index(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
@@ -224,11 +226,11 @@ pub(super) fn global_index(
     if is_undefined && index.key_schema.len() == 2 {
         return Err(Error::validation(create_table::UNDEFINED));
     }
-    global_index_of(index, definitions, table, names, false)
+    validate_global_index(index, definitions, table, names, false)
 }
 
-/// A global index; the service has its own words for its units if the table is new.
-pub(super) fn global_index_of(
+/// Validates a global index. DynamoDB's throughput errors differ for new and existing tables.
+pub(super) fn validate_global_index(
     index: &Description<'_>,
     definitions: &Definitions<'_, '_>,
     table: Billing,

@@ -1,4 +1,5 @@
-//! The indexes of a new table, all together: how many there are, and that every attribute that is defined is used.
+//! Validates the indexes of a new table together: their number, and that all defined attributes are
+//! used.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use kv_core::tables::{Billing, NewIndex};
 use kv_model::index::{GLOBAL_MAX, LOCAL_MAX};
 
 use super::super::{table_checks, vectors};
-use super::new_index::{check_keys, check_projected, global_index_of, local_index};
+use super::new_index::{check_keys, check_projected, local_index, validate_global_index};
 use super::{Definitions, Description, Keys};
 use crate::dynamo::error::Error;
 
@@ -14,7 +15,7 @@ use crate::dynamo::error::Error;
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn of_new_table(
+pub fn validate_for_new_table(
     local: Option<&[Description<'_>]>,
     global: Option<&[Description<'_>]>,
     vectors: Option<&[vectors::Description<'_>]>,
@@ -23,14 +24,15 @@ pub fn of_new_table(
     billing: Billing,
 ) -> Result<Vec<NewIndex>, Error> {
     if vectors.is_none() {
-        // Before all else that may be wrong with an index but its key (ack-api-quirks, DDB-TABLE-127).
+        // Unused definitions are reported after key errors, but before other index errors
+        // (ack-api-quirks, DDB-TABLE-127).
         let described = || {
             let local = local.unwrap_or_default().iter().map(|index| (index, false));
             let global = global.unwrap_or_default().iter();
             local.chain(global.map(|index| (index, true)))
         };
-        for (index, many) in described() {
-            check_keys(index, definitions, many)?;
+        for (index, is_global) in described() {
+            check_keys(index, definitions, is_global)?;
         }
         let keys = described().flat_map(|(index, _)| &index.key_schema);
         check_all_used(table, definitions, keys.map(|key| &*key.attribute_name))?;
@@ -60,9 +62,9 @@ pub fn of_new_table(
             return Err(Error::invalid("List of GlobalSecondaryIndexes is empty"));
         }
         for index in global {
-            let new = global_index_of(index, definitions, billing, &mut names, true)?;
+            let new = validate_global_index(index, definitions, billing, &mut names, true)?;
             let warm = index.warm_throughput.as_ref();
-            table_checks::warm_of_new(warm, new.billing, &format!("index {}", new.name))?;
+            table_checks::validate_initial_warm(warm, new.billing, &format!("index {}", new.name))?;
             indexes.push(new);
         }
         if global.len() > GLOBAL_MAX {
@@ -72,7 +74,8 @@ pub fn of_new_table(
         }
     }
     if let Some(vectors) = vectors {
-        let new = vectors::of_new_table(vectors, table, definitions, billing, &mut names)?;
+        let new =
+            vectors::validate_for_new_table(vectors, table, definitions, billing, &mut names)?;
         indexes.extend(new);
     }
     check_projected(indexes.iter().map(|index| &index.projection))?;
@@ -89,7 +92,8 @@ pub fn of_new_table(
     Ok(indexes)
 }
 
-/// Attributes that neither the table's key nor an index uses must not be defined; `keys` are those of the indexes.
+/// Rejects definitions that neither the table's key nor an index uses. `keys` are the attributes
+/// that the indexes use.
 fn check_all_used<'k>(
     table: &Keys<'k>,
     definitions: &Definitions<'_, '_>,
@@ -118,9 +122,10 @@ fn check_all_used<'k>(
     )))
 }
 
-/// The service lists these as a `HashSet` of Java has them: by the lower bits of their hashes (ack-api-quirks, DDB-TABLE-127).
+/// Sorts names in the iteration order of a Java `HashSet`, by the low bits of their hashes, as
+/// DynamoDB lists them (ack-api-quirks, DDB-TABLE-127).
 fn in_java_order(names: &mut [&str]) {
-    /// Of a new set, which is doubled once three quarters are full.
+    /// The initial capacity. It doubles when the set is more than three quarters full.
     const BUCKETS: usize = 16;
     let mut buckets = BUCKETS;
     while names.len() * 4 > buckets * 3 {

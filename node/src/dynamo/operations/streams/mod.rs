@@ -1,11 +1,14 @@
-//! DynamoDB Streams: what changed in a table over the last 24 hours, as `dynamodbstreams` clients read it.
+//! DynamoDB Streams: the changes to a table during the last 24 hours.
 //!
-//! ```text
-//!   stream   a life of `StreamSpecification`, named by its ARN; it can be read for a day after its end, also where that was its table's
-//!   shard    (partition, range version); a split closes it, and its two children name it as their parent
-//!   record   a change of the partition's log: range version, log index and ordinal make its sequence number
-//! ```
-//! An iterator says where to read on in a shard; it lives for 15 minutes. Changes of an item are in one shard at a time, in order.
+//! - A *stream* covers one period during which `StreamSpecification` is enabled, and has its own
+//!   ARN. It remains readable for a day after it is disabled or its table is deleted.
+//! - A *shard* is one range version of one partition. A split closes the shard and opens two
+//!   children. The changes to an item are in order, and in one shard at a time.
+//! - A *record* is a change in the partition's change log. Its sequence number consists of the
+//!   range version, the log index and an ordinal.
+//! - An *iterator* is a position in a shard. It is valid for 15 minutes.
+//!
+//! `list`, `describe`, `iterator` and `records` implement the operations; `record` formats records.
 
 mod describe;
 mod iterator;
@@ -25,7 +28,7 @@ use kv_core::time::Hybrid;
 use tokio::task::JoinSet;
 
 use super::Context;
-use super::counts::ASKED_MAX;
+use super::counts::CONCURRENCY_MAX;
 use crate::database::Database;
 use crate::dynamo::describe::{arn, label};
 use crate::dynamo::error::Error;
@@ -36,44 +39,45 @@ pub use iterator::run as iterator;
 pub use list::run as list;
 pub use records::run as records;
 
-/// Where a position begins in a change's key: behind the group.
+/// The offset of the position in a change log key, after the group ID.
 const POSITION_AT: usize = 8;
 
-/// A part of a stream. Parents sort before their children.
+/// The ID of a shard. Parents sort before their children.
 ///
-/// As at the service the id begins with the time at which the shard was made: the Kinesis client and Flink read it there, and keep what
-/// they have read by shard alone, so a table's next stream needs ids of its own.
+/// As in DynamoDB, the ID starts with the shard's creation time, which the Kinesis Client Library
+/// and Flink parse. They also store checkpoints by shard ID alone, so each stream of a table needs
+/// distinct IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId {
-    /// Wall clock, ms since 1970.
-    pub made_ms: u64,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: u64,
     pub group: u64,
     pub version: u64,
 }
 
-/// Digits of the range version at the end of an id.
+/// The number of hex digits of the range version at the end of an ID.
 const VERSION_DIGITS: usize = 8;
 
 impl std::fmt::Display for ShardId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ShardId {
-            made_ms,
+            created_ms,
             group,
             version,
         } = self;
         write!(
             f,
-            "shardId-{made_ms:020}-{group:08x}{version:0VERSION_DIGITS$x}"
+            "shardId-{created_ms:020}-{group:08x}{version:0VERSION_DIGITS$x}"
         )
     }
 }
 
 impl ShardId {
     fn parse(text: &str) -> Option<Self> {
-        let (made_ms, rest) = text.strip_prefix("shardId-")?.split_once('-')?;
+        let (created_ms, rest) = text.strip_prefix("shardId-")?.split_once('-')?;
         let (group, version) = rest.split_at_checked(rest.len().checked_sub(VERSION_DIGITS)?)?;
         let id = ShardId {
-            made_ms: made_ms.parse().ok()?,
+            created_ms: created_ms.parse().ok()?,
             group: u64::from_str_radix(group, 16).ok()?,
             version: u64::from_str_radix(version, 16).ok()?,
         };
@@ -81,12 +85,12 @@ impl ShardId {
     }
 }
 
-/// A shard with where it begins and ends.
+/// A shard with its parent and its bounds.
 #[derive(Clone, Debug)]
 pub struct Shard {
     pub id: ShardId,
     pub parent: Option<ShardId>,
-    /// Positions in the partition's change log.
+    /// The start position in the partition's change log. `ended` is the end of a closed shard.
     pub began: Bytes,
     pub ended: Option<Bytes>,
 }
@@ -99,7 +103,8 @@ pub struct Found {
     pub arn: String,
 }
 
-/// Position in a change log (range version, log index, ordinal) as a number that grows with it, and back.
+/// Converts a change log position (range version, log index, ordinal) to a number, preserving
+/// order. [`position_of`] is the inverse.
 pub fn number_of(position: &[u8]) -> Option<u128> {
     let version = u64::from_be_bytes(position.get(..8)?.try_into().ok()?);
     let index = u64::from_be_bytes(position.get(8..16)?.try_into().ok()?);
@@ -116,7 +121,7 @@ pub fn position_of(number: u128) -> Bytes {
     out.into()
 }
 
-/// A sequence number as clients see it: at least 21 digits.
+/// Formats a position as a sequence number of at least 21 digits.
 pub fn sequence(position: &[u8]) -> String {
     format!("{:021}", number_of(position).unwrap_or(0))
 }
@@ -127,10 +132,10 @@ fn no_stream(arn: &str) -> Error {
     ))
 }
 
-/// The stream of an ARN.
+/// Looks up and authorizes a stream by its ARN.
 async fn find<D: Database>(context: &Context<'_, D>, stream_arn: &str) -> Result<Found, Error> {
     match find_known(context, stream_arn).await {
-        // One that has just begun may have been told of by a node that heard of it earlier.
+        // The client may have learned of a new stream from a node with newer metadata.
         Err(Error::ResourceNotFound(_)) => {
             context.catch_up().await?;
             find_known(context, stream_arn).await
@@ -146,30 +151,31 @@ async fn find_known<D: Database>(
     let parts = stream_arn
         .split_once(":table/")
         .and_then(|(_, rest)| rest.split_once("/stream/"));
-    let Some((name, wanted)) = parts else {
+    let Some((name, requested_label)) = parts else {
         return Err(Error::validation("Invalid StreamArn"));
     };
     let action = context.operation.name();
     let absent = || match context.other_account(stream_arn) {
         None => no_stream(stream_arn),
         Some(owner) => context
-            .asking(action)
-            .not_allowed(owner, &format!("table/{name}/stream/{wanted}")),
+            .policy_request(action)
+            .not_allowed(owner, &format!("table/{name}/stream/{requested_label}")),
     };
     let of_table = stream_arn.split("/stream/").next().unwrap_or(stream_arn);
     let with_stream = |table: Arc<Table>| {
         let mut streams = table.streams.iter();
-        let stream = streams.find(|stream| label(stream.created_ms) == wanted)?;
+        let stream = streams.find(|stream| label(stream.created_ms) == requested_label)?;
         Some((stream.clone(), table))
     };
     let other = context.other_owner(of_table, action)?;
     let owner = other.unwrap_or(&context.caller.account);
-    // These first: to be told that no table has a name takes a round to the metadata's leader.
+    // Check deleted tables first, because a failed lookup by name asks the metadata leader.
     let deleted = context.database.deleted_tables(owner, Some(name));
     let (stream, table) = match deleted.into_iter().find_map(with_stream) {
         Some(found) => found,
         None => {
-            let found = context.found(of_table, Part::Table, action, Error::no_table_named);
+            let found =
+                context.find_table(of_table, Part::Table, action, Error::named_table_not_found);
             let table = found.await.map_err(|error| match error {
                 Error::ResourceNotFound(_) | Error::AccessDenied(_) => absent(),
                 other => other,
@@ -177,7 +183,7 @@ async fn find_known<D: Database>(
             with_stream(table).ok_or_else(absent)?
         }
     };
-    context.permit(&table, Part::Stream(&stream), action)?;
+    context.authorize(&table, Part::Stream(&stream), action)?;
     Ok(Found {
         arn: arn_of(&table, &stream, context.region),
         table,
@@ -207,7 +213,7 @@ async fn has_partition<D: Database>(
     Ok(is_known())
 }
 
-/// What a partition keeps of its change log.
+/// Returns the state of a partition's change log.
 pub(super) async fn log_of<D: Database>(
     database: &D,
     caller: &Caller,
@@ -217,7 +223,7 @@ pub(super) async fn log_of<D: Database>(
     let rows = Rows {
         group,
         of: RowsOf::ChangeLog as i32,
-        // Nothing is read but how far the log is.
+        // The range is empty, because only the log state is needed.
         start: Bytes::from_static(b"\0"),
         end: Bytes::from_static(b"\0"),
         max_bytes: 1,
@@ -228,9 +234,12 @@ pub(super) async fn log_of<D: Database>(
     Ok(read.log.unwrap_or_default())
 }
 
-/// What all partitions of a table keep of their change logs, by group. One that was split says so a moment before the metadata name its other
-/// part, and before this node has heard of that: whoever were told of one child alone would take the other for none. So is one that does not answer
-/// waited for: consumers forget how far they are in shards that are not there.
+/// Returns the change log states of all partitions of a table, by group.
+///
+/// A partition reports its split shortly before this node's metadata lists the new sibling. This
+/// function waits for the metadata, because a consumer that saw only one child would miss the
+/// other. It also waits for unresponsive partitions, because consumers discard the checkpoints of
+/// shards that are not listed.
 async fn logs_of<D: Database>(
     context: &Context<'_, D>,
     table: u64,
@@ -244,20 +253,20 @@ async fn logs_of<D: Database>(
                 .is_none_or(|log| log.range_version < *version)
         });
         let mut left = unknown.into_iter();
-        let mut asked = JoinSet::new();
+        let mut tasks = JoinSet::new();
         loop {
-            for (group, _) in left.by_ref().take(ASKED_MAX - asked.len()) {
+            for (group, _) in left.by_ref().take(CONCURRENCY_MAX - tasks.len()) {
                 let (database, caller) = (Arc::clone(context.database), context.caller.clone());
                 let deadline = context.deadline;
-                asked.spawn(async move {
+                tasks.spawn(async move {
                     let log = log_of(&*database, &caller, group, deadline).await;
                     log.map(|log| (group, log))
                 });
             }
-            let Some(answered) = asked.join_next().await else {
+            let Some(joined) = tasks.join_next().await else {
                 break;
             };
-            let (group, log) = answered.map_err(|error| Error::Internal(error.to_string()))??;
+            let (group, log) = joined.map_err(|error| Error::Internal(error.to_string()))??;
             logs.insert(group, log);
         }
         let is_behind = |(group, version): &(u64, u64)| logs[group].range_version > *version;
@@ -268,17 +277,17 @@ async fn logs_of<D: Database>(
     }
 }
 
-/// The shards of one partition, oldest first.
+/// Returns the shards of one partition, oldest first.
 fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     let Some(feed) = log.feeds.iter().find(|feed| feed.id == stream.id) else {
         return Vec::new();
     };
-    let made_ms = |born| match born {
+    let created_ms = |born| match born {
         0 => stream.created_ms,
         born => Hybrid(born).wall_ms(),
     };
     let parent = (feed.parent_group > 0).then_some(ShardId {
-        made_ms: made_ms(feed.parent_born),
+        created_ms: created_ms(feed.parent_born),
         group: feed.parent_group,
         version: feed.parent_version,
     });
@@ -288,11 +297,11 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     for closed in &feed.closed {
         let version = closed.range_version;
         if version != next.0 {
-            // Those before it were forgotten.
+            // The earlier shards have expired.
             next = (version, None, position(version, 0, 0));
         }
         let id = ShardId {
-            made_ms: made_ms(born),
+            created_ms: created_ms(born),
             group,
             version,
         };
@@ -307,7 +316,7 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
     }
     shards.push(Shard {
         id: ShardId {
-            made_ms: made_ms(born),
+            created_ms: created_ms(born),
             group,
             version: next.0,
         },
@@ -332,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequence_numbers_grow_as_positions_do_and_lead_back() {
+    fn sequence_numbers_are_ordered_and_round_trip() {
         let mut last = 0;
         for (version, index, ordinal) in
             [(1, 2, 0), (1, 2, 1), (1, 3, 0), (2, 1, 0), (9, 1 << 40, 7)]
@@ -347,9 +356,9 @@ mod tests {
     }
 
     #[test]
-    fn shard_ids_are_taken_as_they_were_given() {
+    fn shard_ids_round_trip() {
         let id = ShardId {
-            made_ms: 1_414_562_045_508,
+            created_ms: 1_414_562_045_508,
             group: 77,
             version: 18,
         };
@@ -453,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_keep_their_ids_when_older_ones_are_forgotten() {
+    fn shard_ids_are_stable_when_older_shards_expire() {
         let shards = |versions: std::ops::Range<u64>| {
             let closed = versions.map(|version| closed(version, version));
             shards_of(3, &log(closed.collect(), Bytes::new()), &stream())
@@ -465,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disabled_stream_ends_where_its_partition_says() {
+    fn a_disabled_stream_ends_at_the_recorded_position() {
         let ends = |ended: Bytes| {
             let shards = shards_of(3, &log(vec![closed(1, 10)], ended), &stream());
             let ends = shards.into_iter().map(|shard| shard.ended);

@@ -17,7 +17,7 @@ use crate::dynamo::input::{GET_RECORDS, Int, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 
-/// Records in an answer, and bytes of log looked at.
+/// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -69,9 +69,10 @@ pub async fn run<D: Database>(
     let log = read.log.take().unwrap_or_default();
     let mut feeds = log.feeds.iter();
     let feed = feeds.find(|feed| feed.id == found.stream.id);
-    // It was forgotten a moment ago.
+    // The stream has just expired.
     let feed = feed.ok_or_else(|| no_stream(&found.arn))?;
-    // The log may go back further than the stream: to what others read, and what is to be cut off.
+    // The log can contain changes before the stream's start, kept for other consumers or not yet
+    // trimmed.
     let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.at[..];
     let from = match iterator.after.is_empty() && read.rows.first().is_some_and(is_before) {
         true => key_after(group, &feed.at),
@@ -80,8 +81,8 @@ pub async fn run<D: Database>(
     let shards = shards_of(group.0, &log, &found.stream);
     // The shard's bounds keep a caller from reading changes that were logged for another stream.
     let Some(shard) = shards.iter().find(|shard| shard.id == iterator.shard) else {
-        let is_forgotten = shards.iter().all(|shard| version < shard.id.version);
-        return Err(match is_forgotten && version > 0 {
+        let has_expired = shards.iter().all(|shard| version < shard.id.version);
+        return Err(match has_expired && version > 0 {
             true => iterator::trimmed(),
             false => iterator::invalid(),
         });
@@ -90,24 +91,24 @@ pub async fn run<D: Database>(
         return Err(iterator::trimmed());
     }
     let (began, ended) = (&shard.began, &shard.ended);
-    // Rows may be older than what is told with them: of a shard that has ended all must be there.
+    // The rows may have been read before the log state. A closed shard must be complete, so reread.
     let may_lack = ended.is_some() && read.last.is_none();
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
     }
     let mut changes: Vec<(Bytes, Change)> = Vec::new();
-    let mut is_over = read.last.is_none() && ended.is_some();
+    let mut is_finished = read.last.is_none() && ended.is_some();
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
         if ended.as_ref().is_some_and(|ended| at > *ended) {
-            // The log goes on for others.
-            is_over = true;
+            // The log continues for other consumers.
+            is_finished = true;
             break;
         }
         let Ok(change) = Change::decode(row.value.clone()) else {
             continue;
         };
-        if at >= *began && record::shows(&change) {
+        if at >= *began && record::is_visible(&change) {
             changes.push((at, change));
         }
     }
@@ -117,7 +118,7 @@ pub async fn run<D: Database>(
     };
     let next = Iterator {
         after,
-        made_ms: now_ms,
+        created_ms: now_ms,
         ..iterator
     };
     let mut records = ItemWriter::new(context.memory);
@@ -128,7 +129,7 @@ pub async fn run<D: Database>(
                 Ok(())
             });
         });
-        if !is_over {
+        if !is_finished {
             o.string("NextShardIterator", &next.encode());
         }
     });

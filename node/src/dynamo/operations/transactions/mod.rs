@@ -1,9 +1,13 @@
-//! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`: all of it at one moment, or nothing.
+//! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`, which are atomic and
+//! isolated.
 //!
 //! ```text
-//!   body ─► items, each checked as its own request would be ─► Write or Get of each ─► Database::transact ─► answer
-//!             │ mistakes of the request: ValidationException       │ mistakes against the table: a reason of the cancellation
+//!   body ─► parse each item ─► check it against its table ─► Database::transact ─► response
+//!             │ ValidationException   │ cancellation reason
 //! ```
+//!
+//! - `items`: validates the individual reads and writes.
+//! - `statements`: plans PartiQL statements into such items.
 
 mod items;
 mod statements;
@@ -19,7 +23,7 @@ use kv_model::value::{ITEM_SIZE_MAX, item_size};
 use serde::Deserialize;
 
 use self::items::{
-    PreparedRead, ReadItem, WriteItem, Wrong, is_empty_value, prepare_read, prepare_write,
+    PrepareError, PreparedRead, ReadItem, WriteItem, is_empty_value, prepare_read, prepare_write,
 };
 pub use self::statements::execute;
 use super::get_item::size;
@@ -33,9 +37,9 @@ use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::throttle::Throttle;
 
-/// Items of a transaction and what is written to them are not larger than this together, bytes.
+/// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
-/// A transactional read or write costs twice as much as another.
+/// A transactional read or write costs twice as much as a normal one.
 const FACTOR: f64 = 2.0;
 
 #[derive(Deserialize)]
@@ -81,7 +85,7 @@ pub async fn write<D: Database>(
     .await
 }
 
-/// Runs the writes; answers with what they cost, behind what `lead` writes.
+/// Runs a write transaction. The response has the members that `lead` writes, then the capacity.
 async fn write_all<D: Database>(
     context: &Context<'_, D>,
     items: Vec<WriteItem<'_>>,
@@ -100,7 +104,7 @@ async fn write_all<D: Database>(
         let table = context.active_table(item.table(), item.action()).await?;
         prepared.push((prepare_write(item, &table, report, metrics), table));
     }
-    let all = all_right(prepared, context.operation)?;
+    let all = collect_valid(prepared, context.operation)?;
     check_distinct(all.iter().map(|(item, _)| &item.write.row[..]))?;
     let bytes: u64 = all.iter().map(|(item, _)| item.bytes).sum();
     if bytes > TRANSACTION_BYTES_MAX {
@@ -119,21 +123,23 @@ async fn write_all<D: Database>(
     let transaction = async move { database.transact(&caller, token, writes, deadline).await };
     let done = coordinate(context, returned, transaction)
         .await
-        .map_err(|error| refusal(error, &all, context.region))?;
+        .map_err(|error| transaction_error(error, &all, context.region))?;
     let (written, sizes_before) = match done {
         Transacted::Written(written) => (Some(written), Vec::new()),
         Transacted::Before(sizes) => (None, sizes),
-        Transacted::Read(_) => return Err(Error::Internal("a read among writes".into())),
+        Transacted::Read(_) => {
+            return Err(Error::Internal("unexpected read in a write request".into()));
+        }
     };
     let mut used = Vec::new();
     for (at, (item, table)) in all.iter().enumerate() {
-        let sum = used_of(&mut used, table, &item.table_name);
+        let sum = usage_entry(&mut used, table, &item.table_name);
         match written.as_ref().and_then(|written| written.get(at)) {
             Some(one) => {
                 sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
                 sum.indexes.push(&one.indexes);
             }
-            // A repetition is charged as a read of the items that the first request was charged for.
+            // A repeated request is charged as a read of the items that the first was charged for.
             None => {
                 let size = sizes_before.get(at).copied().unwrap_or(item.bytes);
                 sum.units += capacity::read_units(size, true) * FACTOR;
@@ -159,7 +165,7 @@ async fn write_all<D: Database>(
         if !collections.is_empty() {
             o.object("ItemCollectionMetrics", |o| {
                 for (table, all) in collections {
-                    o.value_of(table, |out| write_collections(all.into_iter(), out));
+                    o.value_escaped(table, |out| write_collections(all.into_iter(), out));
                 }
             });
         }
@@ -187,24 +193,24 @@ async fn coordinate<D: Database>(
         .map_err(|error| api::Error::OutcomeUnknown(error.to_string()))?
 }
 
-/// What a transaction used of a table.
-struct Used<'u> {
+/// The capacity that a transaction consumed in one table.
+struct Usage<'u> {
     table: &'u Table,
-    /// As the request names the table first: an ARN is answered with itself.
+    /// The first name or ARN that the request uses for the table. The response repeats it.
     name: &'u str,
     units: f64,
     indexes: Vec<&'u [api::IndexUse]>,
 }
 
-/// The sum of a table; tables are told of in the order in which the request comes to them.
-fn used_of<'s, 'u>(
-    used: &'s mut Vec<Used<'u>>,
+/// Returns the entry for a table, adding it if needed. Tables are reported in request order.
+fn usage_entry<'s, 'u>(
+    used: &'s mut Vec<Usage<'u>>,
     table: &'u Table,
     name: &'u str,
-) -> &'s mut Used<'u> {
+) -> &'s mut Usage<'u> {
     let at = used.iter().position(|sum| sum.table.id == table.id);
     let at = at.unwrap_or_else(|| {
-        used.push(Used {
+        used.push(Usage {
             table,
             name,
             units: 0.0,
@@ -215,20 +221,21 @@ fn used_of<'s, 'u>(
     &mut used[at]
 }
 
-fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used: &[Used<'_>]) {
+fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used: &[Usage<'_>]) {
     if report == Report::None {
         return;
     }
     o.array("ConsumedCapacity", used, |used, out| {
-        // Indexes are written once, however their entries come to be (measured on the service in nubo-db/dynoxide pull request 188).
-        let indexes = capacity::sum_uses(used.indexes.iter().copied());
+        // Index writes are not charged double (measured on DynamoDB in nubo-db/dynoxide pull
+        // request 188).
+        let indexes = capacity::sum_index_usage(used.indexes.iter().copied());
         output::object(out, |o| {
             capacity::describe_transaction(o, report, direction, used.name, used.units, &indexes);
         });
     });
 }
 
-/// An item is part of a transaction at most once.
+/// Rejects a transaction that contains an item twice.
 fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error> {
     let mut rows: Vec<&[u8]> = rows.collect();
     rows.sort_unstable();
@@ -240,10 +247,11 @@ fn check_distinct<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Result<(), Error>
     Ok(())
 }
 
-/// Items with their tables; refuses a transaction some of whose items can't be right for theirs. The first of them is told, as
-/// the service does (Alternator's `test_transact_write_cancellation_reasons_validationerror`), but of statements all.
-fn all_right<T>(
-    prepared: Vec<(Result<T, Wrong>, Arc<Table>)>,
+/// Returns the items with their tables, or cancels the transaction if any item is invalid. As in
+/// DynamoDB, only the first invalid item gets a reason (Alternator's
+/// `test_transact_write_cancellation_reasons_validationerror`), except in PartiQL, where all do.
+fn collect_valid<T>(
+    prepared: Vec<(Result<T, PrepareError>, Arc<Table>)>,
     operation: Operation,
 ) -> Result<Vec<(T, Arc<Table>)>, Error> {
     let mut all = Vec::with_capacity(prepared.len());
@@ -254,13 +262,13 @@ fn all_right<T>(
                 all.push((item, table));
                 reasons.push(Reason::none());
             }
-            Err(Wrong::Item(message))
-                if reasons.len() == all.len() || operation.is_of_statements() =>
+            Err(PrepareError::Item(message))
+                if reasons.len() == all.len() || operation.is_partiql() =>
             {
                 reasons.push(Reason::new("ValidationError", message));
             }
-            Err(Wrong::Item(_)) => reasons.push(Reason::none()),
-            Err(Wrong::Request(error)) => return Err(error),
+            Err(PrepareError::Item(_)) => reasons.push(Reason::none()),
+            Err(PrepareError::Request(error)) => return Err(error),
         }
     }
     match all.len() == reasons.len() {
@@ -276,11 +284,12 @@ pub async fn get<D: Database>(
 ) -> Result<(), Error> {
     let request: ReadRequest<'_> = read(&TRANSACT_GET_ITEMS, body)?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    // An item of which nothing is asked for has no member (reference of the service, `ItemResponse`; getmoto/moto pull request 3420).
+    // An item with an empty projection has no `Item` member (DynamoDB's reference, `ItemResponse`;
+    // getmoto/moto pull request 3420).
     get_all(context, request.transact_items, report, out).await
 }
 
-/// Runs the reads. Only statements show an item that has nothing of what is asked for.
+/// Runs a read transaction. Only PartiQL returns an item whose projection is empty.
 async fn get_all<D: Database>(
     context: &Context<'_, D>,
     items: Vec<ReadItem<'_>>,
@@ -296,7 +305,7 @@ async fn get_all<D: Database>(
         let table = context.active_table(item.table(), "GetItem").await?;
         prepared.push((prepare_read(item, &table), table));
     }
-    let all = all_right(prepared, context.operation)?;
+    let all = collect_valid(prepared, context.operation)?;
     check_distinct(all.iter().map(|(item, _)| &item.get.row[..]))?;
     let gets = all.iter().map(|(item, _)| item.get.clone()).collect();
     let (database, caller) = (context.database.clone(), context.caller.clone());
@@ -304,20 +313,20 @@ async fn get_all<D: Database>(
     let transaction = async move { database.transact_read(&caller, gets, deadline).await };
     let done = coordinate(context, 0, transaction)
         .await
-        .map_err(|error| refusal(error, &all, context.region))?;
+        .map_err(|error| transaction_error(error, &all, context.region))?;
     let Transacted::Read(found) = done else {
-        return Err(Error::Internal("a write among reads".into()));
+        return Err(Error::Internal("unexpected write in a read request".into()));
     };
     // Until now, the coordinator's own limit has covered the items.
     let items = found.iter().filter_map(|got| got.item.as_ref());
     context
         .memory
         .try_grow(items.map(|item| item.len()).sum())?;
-    check_shown(&all, &found)?;
+    check_response_size(&all, &found)?;
     let mut used = Vec::new();
     for ((item, table), got) in all.iter().zip(&found) {
         let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
-        let sum = used_of(&mut used, table, &item.table_name);
+        let sum = usage_entry(&mut used, table, &item.table_name);
         sum.units += capacity::read_units(size, true) * FACTOR;
     }
     let mut items = ItemWriter::new(context.memory);
@@ -330,10 +339,12 @@ async fn get_all<D: Database>(
                 let start = out.len();
                 output::object(out, |o| {
                     if let Some(encoded) = &got.item {
-                        o.value("Item", |out| items.item(encoded, item.wanted.as_ref(), out));
+                        o.value("Item", |out| {
+                            items.item(encoded, item.selection.as_ref(), out)
+                        });
                     }
                 });
-                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_of_statements() {
+                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_partiql() {
                     out.truncate(start);
                     out.extend_from_slice(b"{}");
                 }
@@ -343,24 +354,25 @@ async fn get_all<D: Database>(
     items.finish()
 }
 
-/// Refuses to answer with more than a transaction may hold: what is asked for of each item, with the name of its member. Sum and words are
-/// those of DynamoDB Local 2.6; the service's reference says as much of the sum.
-fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
-    let there = all.iter().zip(found);
-    let there = there.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
+/// Rejects a response above the transaction size limit. Each item counts with its projected size
+/// plus its member name. The formula and the message are from DynamoDB Local 2.6, and DynamoDB's
+/// reference confirms the limit.
+fn check_response_size(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
+    let present = all.iter().zip(found);
+    let present = present.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
     let member = "Item".len() as u64;
-    let whole: u64 = there.clone().map(|(_, item)| member + size(item)).sum();
+    let whole: u64 = present.clone().map(|(_, item)| member + size(item)).sum();
     if whole <= TRANSACTION_BYTES_MAX {
         return Ok(());
     }
     let mut shown = 0;
-    for (item, encoded) in there {
-        let own = match &item.wanted {
+    for (item, encoded) in present {
+        let own = match &item.selection {
             None => size(encoded),
-            Some(wanted) => {
+            Some(selection) => {
                 let whole = item::decode(encoded);
                 let whole = whole.map_err(|error| Error::Internal(error.to_string()))?;
-                item_size(&wanted.projection.apply(&whole)) as u64
+                item_size(&selection.projection.apply(&whole)) as u64
             }
         };
         shown += member + own;
@@ -373,11 +385,12 @@ fn check_shown(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<
     }
 }
 
-/// What a transaction of these items is answered with if it was not done.
-fn refusal<T>(error: TransactError, items: &[(T, Arc<Table>)], region: &str) -> Error {
+/// Converts the error of a failed transaction to an error response.
+fn transaction_error<T>(error: TransactError, items: &[(T, Arc<Table>)], region: &str) -> Error {
     match error {
         TransactError::Failed(error) => error.into(),
-        // As the service words it (aws/aws-sdk-java-v2 issue 2518); its documentation has other words.
+        // DynamoDB's actual message (aws/aws-sdk-java-v2 issue 2518) differs from its
+        // documentation.
         TransactError::InProgress => Error::Named(
             "TransactionInProgressException",
             "Transaction from previous request is still in progress".into(),
@@ -417,7 +430,7 @@ fn reason(error: api::Error, table: &Table, region: &str) -> Reason {
                 true => "ProvisionedThroughputExceeded",
                 false => "ThrottlingError",
             };
-            Reason::new(code, throttle.words())
+            Reason::new(code, throttle.message())
         }
         api::Error::CollectionFull => Reason::new(
             "ItemCollectionSizeLimitExceeded",

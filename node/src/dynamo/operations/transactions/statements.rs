@@ -1,4 +1,4 @@
-//! `ExecuteTransaction`: PartiQL statements, planned into the items of a transaction.
+//! `ExecuteTransaction`: plans PartiQL statements into the items of a transaction.
 
 use kv_core::api::Consistency;
 use serde::Deserialize;
@@ -10,20 +10,21 @@ use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::{Error, Reason};
 use crate::dynamo::input::{EXECUTE_TRANSACTION, Text};
-use crate::dynamo::operations::statements::{in_statement, keys};
+use crate::dynamo::operations::statements::{keys, strip_expression_names};
 use crate::dynamo::operations::{Context, read};
 use crate::dynamo::output::Object;
 use crate::dynamo::partiql::plan::{self, RequestOptions};
 use crate::dynamo::partiql::{self, Statement, limits};
 
-/// Stands before the tokens of statements, since those of `TransactWriteItems` are others: none of theirs is as long.
+/// The prefix that separates these request tokens from those of `TransactWriteItems`, which are
+/// always shorter.
 const TOKEN: &str = "ClientRequestToken of ExecuteTransaction: ";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Request<'a> {
     #[serde(borrow)]
-    transact_statements: Vec<One<'a>>,
+    transact_statements: Vec<StatementRequest<'a>>,
     #[serde(borrow)]
     client_request_token: Option<Text<'a>>,
     #[serde(borrow)]
@@ -32,7 +33,7 @@ struct Request<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct One<'a> {
+struct StatementRequest<'a> {
     #[serde(borrow)]
     statement: Text<'a>,
     #[serde(borrow)]
@@ -41,7 +42,7 @@ struct One<'a> {
     return_values_on_condition_check_failure: Option<Text<'a>>,
 }
 
-/// A statement, or a condition in the shape of one.
+/// A statement, or a condition check that is written as one.
 enum Parsed {
     Statement(Statement),
     /// `EXISTS(SELECT …)`.
@@ -60,7 +61,7 @@ impl Parsed {
     }
 }
 
-impl One<'_> {
+impl StatementRequest<'_> {
     fn parse(&self) -> Result<Parsed, Error> {
         let parameters = self.parameters.iter().flatten();
         let parameters: Vec<&str> = parameters.map(|value| value.get()).collect();
@@ -71,8 +72,9 @@ impl One<'_> {
         })
     }
 
-    /// What is wrong with a statement is told of with its place, unless it, or a parameter, can't be read at all (as DynamoDB Local 2.6 does).
-    fn placed(&self, index: usize, error: Error) -> Error {
+    /// Adds the statement's index to an error, unless the statement or one of its parameters is
+    /// malformed. This follows DynamoDB Local 2.6.
+    fn with_index(&self, index: usize, error: Error) -> Error {
         let mut parameters = self.parameters.iter().flatten();
         let is_of_parameter =
             parameters.any(|value| partiql::check_parameter(value.get()).as_ref() == Err(&error));
@@ -87,9 +89,9 @@ impl One<'_> {
     }
 }
 
-fn failed(index: usize, words: &str) -> Error {
+fn failed(index: usize, message: &str) -> Error {
     Error::validation(format!(
-        "Validation failed in TransactStatements[{index}]: {words}"
+        "Validation failed in TransactStatements[{index}]: {message}"
     ))
 }
 
@@ -102,7 +104,7 @@ pub async fn execute<D: Database>(
     let mut parsed = Vec::with_capacity(request.transact_statements.len());
     for (index, one) in request.transact_statements.iter().enumerate() {
         let statement = one.parse();
-        parsed.push(statement.map_err(|error| one.placed(index, error))?);
+        parsed.push(statement.map_err(|error| one.with_index(index, error))?);
     }
     let reads = parsed.iter().filter(|one| one.is_read()).count();
     if reads > 0 && reads < parsed.len() {
@@ -113,35 +115,35 @@ pub async fn execute<D: Database>(
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let mut bodies = Vec::with_capacity(parsed.len());
     for (index, (one, statement)) in request.transact_statements.iter().zip(&parsed).enumerate() {
-        let wish = RequestOptions {
+        let options = RequestOptions {
             on_failure: one.return_values_on_condition_check_failure.as_deref(),
             ..RequestOptions::default()
         };
-        bodies.push(item_of(context, index, statement, &wish).await?);
+        bodies.push(item_of(context, index, statement, &options).await?);
     }
     if reads > 0 {
         let items = bodies.iter().map(|body| serde_json::from_str(body));
         let items: Result<Vec<ReadItem<'_>>, _> = items.collect();
         let done = get_all(context, items.map_err(internal)?, report, out).await;
-        return done.map_err(in_statement);
+        return done.map_err(strip_expression_names);
     }
     let items = bodies.iter().map(|body| serde_json::from_str(body));
     let items: Result<Vec<WriteItem<'_>>, _> = items.collect();
     let token = request.client_request_token.as_deref();
     let token = token.map(|token| format!("{TOKEN}{token}"));
     let items = items.map_err(internal)?;
-    // Writes have no responses.
+    // The `Responses` list of a write transaction is empty.
     let lead = |o: &mut Object<'_>| o.array("Responses", std::iter::empty::<()>(), |(), _| {});
     let done = write_all(context, items, token, report, None, lead, out).await;
-    done.map_err(|error| reworded(in_statement(error), &parsed))
+    done.map_err(|error| translate_error(strip_expression_names(error), &parsed))
 }
 
 fn internal(error: serde_json::Error) -> Error {
     Error::Internal(error.to_string())
 }
 
-/// What is inserted must be new, and the service has words of its own for that.
-fn reworded(error: Error, parsed: &[Parsed]) -> Error {
+/// Replaces the failed condition of an `INSERT` with DynamoDB's `DuplicateItem` reason.
+fn translate_error(error: Error, parsed: &[Parsed]) -> Error {
     let Error::TransactionCanceled(mut reasons) = error else {
         return error;
     };
@@ -157,12 +159,12 @@ fn reworded(error: Error, parsed: &[Parsed]) -> Error {
     Error::TransactionCanceled(reasons)
 }
 
-/// The JSON of an item of a transaction that does what a statement says.
+/// Plans a statement and returns the JSON of the equivalent transaction item.
 async fn item_of<D: Database>(
     context: &Context<'_, D>,
     index: usize,
     parsed: &Parsed,
-    wish: &RequestOptions<'_>,
+    options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
     let statement = parsed.statement();
     limits::check(statement).map_err(|error| failed(index, &error.to_string()))?;
@@ -188,21 +190,24 @@ async fn item_of<D: Database>(
     let (kind, body) = match parsed {
         Parsed::Exists(Statement::Select(select)) => {
             let condition = select.condition.as_ref();
-            let body =
-                condition.and_then(|condition| plan::check(&select.table, condition, &keys, wish));
-            let words = "EXISTS() must contain a single item read with additional condition";
-            ("ConditionCheck", body.ok_or_else(|| failed(index, words))?)
+            let body = condition
+                .and_then(|condition| plan::check(&select.table, condition, &keys, options));
+            let message = "EXISTS() must contain a single item read with additional condition";
+            (
+                "ConditionCheck",
+                body.ok_or_else(|| failed(index, message))?,
+            )
         }
         Parsed::Exists(_) => {
             return Err(failed(index, "EXISTS must contain a SELECT statement."));
         }
         Parsed::Statement(Statement::Select(select)) => {
             let body = plan::get(select, &keys, &RequestOptions::default());
-            let words = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
-            ("Get", body.ok_or_else(|| failed(index, words))?)
+            let message = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
+            ("Get", body.ok_or_else(|| failed(index, message))?)
         }
         Parsed::Statement(Statement::Insert { table, item }) => {
-            ("Put", plan::insert(table, item, &keys, wish)?)
+            ("Put", plan::insert(table, item, &keys, options)?)
         }
         Parsed::Statement(Statement::Update {
             table,
@@ -210,8 +215,8 @@ async fn item_of<D: Database>(
             condition,
             returning,
         }) => {
-            refuse_returning(index, returning.is_some())?;
-            let body = plan::update(table, changes, condition, None, &keys, wish)?;
+            reject_returning(index, returning.is_some())?;
+            let body = plan::update(table, changes, condition, None, &keys, options)?;
             ("Update", body)
         }
         Parsed::Statement(Statement::Delete {
@@ -219,17 +224,17 @@ async fn item_of<D: Database>(
             condition,
             returning,
         }) => {
-            refuse_returning(index, returning.is_some())?;
+            reject_returning(index, returning.is_some())?;
             (
                 "Delete",
-                plan::delete_if_exists(table, condition, &keys, wish)?,
+                plan::delete_if_exists(table, condition, &keys, options)?,
             )
         }
     };
     Ok(format!("{{\"{kind}\":{body}}}"))
 }
 
-fn refuse_returning(index: usize, returning: bool) -> Result<(), Error> {
+fn reject_returning(index: usize, returning: bool) -> Result<(), Error> {
     match returning {
         true => Err(failed(
             index,
