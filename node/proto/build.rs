@@ -5,13 +5,13 @@ use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 
 /// The messages of `kv.proto` that carry stored items to clients.
 const REPLIES: [&str; 7] = [
-    "GetReply",
-    "WriteReply",
-    "BatchReply",
+    "GetResponse",
+    "WriteResponse",
+    "BatchResponse",
     "Items",
     "Page",
-    "TransactGetReply",
-    "TransactGot",
+    "TransactGetResponse",
+    "TransactGetResult",
 ];
 
 /// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire

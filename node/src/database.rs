@@ -4,8 +4,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Instant;
 
-use kv_core::api::{Caller, Error, Get, Got, Page, Paged, Rows, RowsRead, Write, Written};
-use kv_core::shard::io::{TransactError, Transacted};
+use kv_core::api::{
+    Caller, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse, Write, WriteResponse,
+};
+use kv_core::reactor::io::{TransactError, TransactResult};
 use kv_core::tables::{NewTable, Table, TableChange};
 
 /// Routes each request to the node that has its data.
@@ -68,7 +70,7 @@ pub trait Database: Send + Sync + 'static {
         caller: &Caller,
         write: Write,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Written, Error>> + Send;
+    ) -> impl Future<Output = Result<WriteResponse, Error>> + Send;
 
     /// Reads one item.
     fn get(
@@ -76,7 +78,7 @@ pub trait Database: Send + Sync + 'static {
         caller: &Caller,
         get: Get,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Got, Error>> + Send;
+    ) -> impl Future<Output = Result<GetResponse, Error>> + Send;
 
     /// Applies `writes` atomically. A request that repeats `client_token` within ten minutes is not
     /// applied again.
@@ -86,7 +88,7 @@ pub trait Database: Send + Sync + 'static {
         client_token: Option<String>,
         writes: Vec<Write>,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Transacted, TransactError>> + Send;
+    ) -> impl Future<Output = Result<TransactResult, TransactError>> + Send;
 
     /// Reads items as of a single point in time.
     fn transact_read(
@@ -94,7 +96,7 @@ pub trait Database: Send + Sync + 'static {
         caller: &Caller,
         gets: Vec<Get>,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Transacted, TransactError>> + Send;
+    ) -> impl Future<Output = Result<TransactResult, TransactError>> + Send;
 
     /// Reads raw rows from one partition.
     fn rows(
@@ -102,12 +104,12 @@ pub trait Database: Send + Sync + 'static {
         caller: &Caller,
         rows: Rows,
         deadline: Instant,
-    ) -> impl Future<Output = Result<RowsRead, Error>> + Send;
+    ) -> impl Future<Output = Result<RowsResponse, Error>> + Send;
 
     /// Waits up to one second for a table's global indexes to reflect earlier writes. Call it
     /// before reading an index. It waits only in `kv-node dev`, which matches DynamoDB Local in
     /// this.
-    fn settle_indexes(&self, table: u64, deadline: Instant) -> impl Future<Output = ()> + Send;
+    fn wait_for_indexes(&self, table: u64, deadline: Instant) -> impl Future<Output = ()> + Send;
 
     /// Returns the group id and range version of each partition of a table, from this node's
     /// metadata.
@@ -143,5 +145,5 @@ pub trait Database: Send + Sync + 'static {
         caller: &Caller,
         page: Page,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Paged, Error>> + Send;
+    ) -> impl Future<Output = Result<PageResponse, Error>> + Send;
 }

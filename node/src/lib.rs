@@ -2,10 +2,10 @@
 //! overview.
 //!
 //! Client requests:
-//! - [`dynamo`] and [`kv`]: the DynamoDB API and the gRPC API.
+//! - [`dynamo`] and [`grpc`]: the DynamoDB API and the gRPC API.
 //! - [`frontend`]: the connections and memory limits that both APIs share.
 //! - [`database`]: the interface through which the APIs use the cluster.
-//! - [`client`]: its implementation, which serves local reads and routes other requests.
+//! - [`router`]: its implementation, which serves local reads and routes other requests.
 //!
 //! Running the core:
 //! - [`runtime`]: the tasks and threads that drive the reactors.
@@ -13,24 +13,23 @@
 //! - [`transport`]: messages between nodes, and gossip.
 //!
 //! Operation:
-//! - [`node`]: assembles, starts and stops a node.
-//! - [`admin`] and [`control`]: the operator's gRPC service and its implementation.
+//! - [`server`]: assembles, starts and stops a node.
+//! - [`admin`]: the operator's gRPC service.
 //! - [`config`], [`machine`] and [`exit`]: the configuration file, resource limits and exit
 //!   statuses.
 //! - [`telemetry`]: logs, metrics and traces.
 
 pub mod admin;
-pub mod client;
 pub mod config;
-pub mod control;
 pub mod database;
 pub mod dynamo;
 pub mod exit;
 pub mod frontend;
-pub mod kv;
+pub mod grpc;
 pub mod machine;
-pub mod node;
+pub mod router;
 pub mod runtime;
+pub mod server;
 pub mod storage;
 pub mod telemetry;
 pub mod transport;

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use clap::{Args, Parser, Subcommand, value_parser};
-use kv_node::client::DEADLINE_MAX;
 use kv_node::config::{AccessKey, NodeConfig, default_account};
 use kv_node::exit::ExitStatus;
-use kv_node::node::{DevConfig, Failure, Node};
+use kv_node::router::DEADLINE_MAX;
+use kv_node::server::{DevConfig, Failure, Node};
 use kv_node::{machine, telemetry};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};

@@ -73,11 +73,11 @@ impl Admin for Fake {
     async fn get_identity(
         &self,
         _: Request<GetIdentityRequest>,
-    ) -> Result<Response<GetIdentityReply>, Status> {
+    ) -> Result<Response<GetIdentityResponse>, Status> {
         let incarnation =
             self.model(|model| Some(model.nodes.get(&self.config.node_id)?.incarnation))?;
         let is_joined = incarnation.is_some();
-        Ok(Response::new(GetIdentityReply {
+        Ok(Response::new(GetIdentityResponse {
             cluster_id: self.config.cluster_id.clone(),
             node_id: self.config.node_id,
             version: "fake".into(),
@@ -91,7 +91,7 @@ impl Admin for Fake {
     async fn bootstrap(
         &self,
         request: Request<BootstrapRequest>,
-    ) -> Result<Response<BootstrapReply>, Status> {
+    ) -> Result<Response<BootstrapResponse>, Status> {
         let request = request.into_inner();
         let is_sound = request.cluster_id == self.config.cluster_id
             && request.nodes.iter().all(|node| !node.tokens.is_empty());
@@ -105,13 +105,13 @@ impl Admin for Fake {
             &request.nodes.len().to_string(),
         )?;
         self.model(|model| model.bootstrap(&request))?;
-        Ok(Response::new(BootstrapReply {}))
+        Ok(Response::new(BootstrapResponse {}))
     }
 
     async fn get_cluster(
         &self,
         _: Request<GetClusterRequest>,
-    ) -> Result<Response<GetClusterReply>, Status> {
+    ) -> Result<Response<GetClusterResponse>, Status> {
         let reply = self.model(|model| {
             let all = model.nodes.keys().copied().collect();
             model.end_restart(&all);
@@ -127,9 +127,9 @@ impl Admin for Fake {
     async fn get_node_status(
         &self,
         _: Request<GetNodeStatusRequest>,
-    ) -> Result<Response<GetNodeStatusReply>, Status> {
+    ) -> Result<Response<GetNodeStatusResponse>, Status> {
         let node_id = self.config.node_id;
-        Ok(Response::new(GetNodeStatusReply {
+        Ok(Response::new(GetNodeStatusResponse {
             node_id,
             ready: true,
             leaders: 1,
@@ -141,70 +141,73 @@ impl Admin for Fake {
     async fn reserve_node(
         &self,
         request: Request<ReserveNodeRequest>,
-    ) -> Result<Response<ReserveNodeReply>, Status> {
+    ) -> Result<Response<ReserveNodeResponse>, Status> {
         self.call(Call::Reserve(request.into_inner()))
     }
 
     async fn describe_node(
         &self,
         request: Request<DescribeNodeRequest>,
-    ) -> Result<Response<DescribeNodeReply>, Status> {
+    ) -> Result<Response<DescribeNodeResponse>, Status> {
         self.call(Call::Describe(request.into_inner()))
     }
 
     async fn change_ring(
         &self,
         request: Request<ChangeRingRequest>,
-    ) -> Result<Response<ChangeRingReply>, Status> {
+    ) -> Result<Response<ChangeRingResponse>, Status> {
         self.call(Call::ChangeRing(request.into_inner()))
     }
 
     async fn drain_node(
         &self,
         request: Request<DrainNodeRequest>,
-    ) -> Result<Response<DrainNodeReply>, Status> {
+    ) -> Result<Response<DrainNodeResponse>, Status> {
         self.call(Call::Drain(request.into_inner()))
     }
 
     async fn remove_node(
         &self,
         request: Request<RemoveNodeRequest>,
-    ) -> Result<Response<RemoveNodeReply>, Status> {
+    ) -> Result<Response<RemoveNodeResponse>, Status> {
         self.call(Call::Remove(request.into_inner()))
     }
 
     async fn configure(
         &self,
         request: Request<ConfigureRequest>,
-    ) -> Result<Response<ConfigureReply>, Status> {
+    ) -> Result<Response<ConfigureResponse>, Status> {
         self.call(Call::Configure(request.into_inner()))
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &self,
-        request: Request<AskPermitRequest>,
-    ) -> Result<Response<AskPermitReply>, Status> {
+        request: Request<AcquireRestartLockRequest>,
+    ) -> Result<Response<AcquireRestartLockResponse>, Status> {
         let request = request.into_inner();
         let reply = self.model(|model| {
             let all = model.nodes.keys().copied().collect();
-            model.ask_permit(&request, &all, now_ms())
+            model.acquire_restart_lock(&request, &all, now_ms())
         })?;
         Ok(Response::new(reply))
     }
 
-    async fn return_permit(
+    async fn release_restart_lock(
         &self,
-        request: Request<ReturnPermitRequest>,
-    ) -> Result<Response<ReturnPermitReply>, Status> {
-        self.call(Call::ReturnPermit(request.into_inner()))
+        request: Request<ReleaseRestartLockRequest>,
+    ) -> Result<Response<ReleaseRestartLockResponse>, Status> {
+        self.call(Call::ReleaseRestartLock(request.into_inner()))
     }
 
-    async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitReply>, Status> {
+    async fn split(
+        &self,
+        request: Request<SplitRequest>,
+    ) -> Result<Response<SplitResponse>, Status> {
         let request = request.into_inner();
         match request.table.as_str() {
-            "rides" => Ok(Response::new(SplitReply { group: 7, child: 8 })),
+            "rides" => Ok(Response::new(SplitResponse { group: 7, child: 8 })),
             // The child's id tells who was asked.
-            "large" => Ok(Response::new(SplitReply {
+            "large" => Ok(Response::new(SplitResponse {
                 group: request.group,
                 child: self.config.node_id,
             })),
@@ -215,14 +218,14 @@ impl Admin for Fake {
     async fn get_progress(
         &self,
         _: Request<GetProgressRequest>,
-    ) -> Result<Response<GetProgressReply>, Status> {
-        Ok(Response::new(GetProgressReply::default()))
+    ) -> Result<Response<GetProgressResponse>, Status> {
+        Ok(Response::new(GetProgressResponse::default()))
     }
 
     async fn get_top(
         &self,
         request: Request<GetTopRequest>,
-    ) -> Result<Response<GetTopReply>, Status> {
+    ) -> Result<Response<GetTopResponse>, Status> {
         let partition = |group: u64, leader: u64, bytes: u64| TopPartition {
             group,
             leader,
@@ -239,17 +242,17 @@ impl Admin for Fake {
             cpu,
             ..TopNode::default()
         };
-        Ok(Response::new(GetTopReply {
+        Ok(Response::new(GetTopResponse {
             partitions,
             nodes: vec![node(1, 0.5), node(2, 1.5)],
-            ..GetTopReply::default()
+            ..GetTopResponse::default()
         }))
     }
 
     async fn raise_version(
         &self,
         request: Request<RaiseVersionRequest>,
-    ) -> Result<Response<RaiseVersionReply>, Status> {
+    ) -> Result<Response<RaiseVersionResponse>, Status> {
         self.call(Call::RaiseVersion(request.into_inner()))
     }
 }

@@ -4,17 +4,17 @@
 //! of three runs. The server's CPU time per request is reported next to the throughput, because the
 //! load generator shares the cores.
 //!
-//! - [`parts`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
+//! - [`cases`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
 //! - [`process`]: starts servers and measures their CPU time and memory.
 //! - [`cgroup`]: limits the CPU time of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`report`]: prints the results and whether they meet the targets.
 
+mod cases;
 mod cgroup;
 mod clients;
 mod load;
-mod parts;
 mod process;
 mod report;
 
@@ -169,85 +169,85 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
     let mut report = Report::new();
     report.environment();
     if setup.wants(Part::Get) {
-        parts::get::run(setup, &mut report).await.context("get")?;
+        cases::get::run(setup, &mut report).await.context("get")?;
     }
     if setup.wants(Part::Put) {
-        parts::put::run(setup, &mut report).await.context("put")?;
+        cases::put::run(setup, &mut report).await.context("put")?;
     }
     if setup.wants(Part::Cluster) {
-        parts::cluster::run(setup, &mut report)
+        cases::cluster::run(setup, &mut report)
             .await
             .context("cluster")?;
     }
     if setup.wants(Part::Kill) {
-        parts::kill::run(setup, &mut report).await.context("kill")?;
+        cases::kill::run(setup, &mut report).await.context("kill")?;
     }
     if setup.wants(Part::Idle) {
-        parts::idle::run(setup, &mut report).await.context("idle")?;
+        cases::idle::run(setup, &mut report).await.context("idle")?;
     }
     if setup.wants(Part::Start) {
-        parts::start::run(setup, &mut report)
+        cases::start::run(setup, &mut report)
             .await
             .context("start")?;
     }
     if setup.wants(Part::Splits) {
-        parts::splits::run(setup, &mut report)
+        cases::splits::run(setup, &mut report)
             .await
             .context("splits")?;
     }
     if setup.wants(Part::Moves) {
-        parts::moves::run(setup, &mut report)
+        cases::moves::run(setup, &mut report)
             .await
             .context("moves")?;
     }
     if setup.wants(Part::Balance) {
-        parts::balance::run(setup, &mut report)
+        cases::balance::run(setup, &mut report)
             .await
             .context("balance")?;
     }
     if setup.wants(Part::Restart) {
-        parts::restart::run(setup, &mut report)
+        cases::restart::run(setup, &mut report)
             .await
             .context("restart")?;
     }
     if setup.wants(Part::Heat) {
-        parts::heat::run(setup, &mut report).await.context("heat")?;
+        cases::heat::run(setup, &mut report).await.context("heat")?;
     }
     if setup.wants(Part::Snapshot) {
-        parts::snapshot::run(setup, &mut report)
+        cases::snapshot::run(setup, &mut report)
             .await
             .context("snapshot")?;
     }
     if setup.wants(Part::Query) {
-        parts::query::run(setup, &mut report)
+        cases::query::run(setup, &mut report)
             .await
             .context("query")?;
     }
     if setup.wants(Part::Indexes) {
-        parts::indexes::run(setup, &mut report)
+        cases::indexes::run(setup, &mut report)
             .await
             .context("indexes")?;
     }
     if setup.wants(Part::Backfill) {
-        parts::backfill::run(setup, &mut report)
+        cases::backfill::run(setup, &mut report)
             .await
             .context("backfill")?;
     }
     if setup.wants(Part::Transactions) {
-        parts::transactions::run(setup, &mut report)
+        cases::transactions::run(setup, &mut report)
             .await
             .context("transactions")?;
     }
     if setup.wants(Part::Spread) {
-        parts::spread::run(setup, &mut report)
+        cases::spread::run(setup, &mut report)
             .await
             .context("spread")?;
     }
     if setup.wants(Part::Lag) {
-        parts::lag::run(setup, &mut report).await.context("lag")?;
+        cases::lag::run(setup, &mut report).await.context("lag")?;
     }
     if setup.wants(Part::Parse) {
-        parts::parse::run(setup, &mut report).context("parse")?;
+        cases::parse::run(setup, &mut report).context("parse")?;
     }
     report.end();
     Ok(())

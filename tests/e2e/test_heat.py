@@ -121,7 +121,7 @@ def counter_by_node(rides, counter):
 
 def follower_leases(rides):
     """Returns how many follower leases each node has granted."""
-    return counter_by_node(rides, "raft_loans")
+    return counter_by_node(rides, "raft_follower_leases")
 
 
 def all_serve_locally(rides):

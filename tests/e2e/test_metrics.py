@@ -6,7 +6,7 @@ from harness.client import create_table
 from harness.metrics import expressions, family, parse_openmetrics, scrape, selectors
 
 #: These metrics are labeled by the kind of failure, so they appear only after one has occurred.
-EXPORTED_ON_FAILURE = {"ringkv_peer_dropped_messages", "ringkv_peer_refusals", "ringkv_peer_refused_by_peers", "ringkv_kv_errors"}
+EXPORTED_ON_FAILURE = {"ringkv_peer_dropped_messages", "ringkv_peer_rejections", "ringkv_peer_rejected_by_peers", "ringkv_kv_errors"}
 #: Exported only during an index build. `test_background.py` checks them.
 BUILDS = {"ringkv_index_build_done_ratio", "ringkv_index_build_remaining_seconds"}
 #: Labels that Prometheus adds from the scrape target.

@@ -1,9 +1,9 @@
 //! Support code for whole-cluster tests and benchmarks.
 //!
 //! - [`sim`]: the deterministic cluster simulator. Start here.
-//! - [`best`]: the best possible balance, as a baseline for benchmarks.
+//! - [`ideal_balance`]: the best possible balance, as a baseline for benchmarks.
 
-pub mod best;
+pub mod ideal_balance;
 pub mod sim;
 
 /// The allocator is set here for all programs, because tests are not optimized and the simulator

@@ -14,7 +14,7 @@ use rayon::prelude::*;
 /// split or a restart at the right moment get more seeds.
 fn seeds_max(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::ReplicaIdUsedAgain
+        Mutant::ReplicaIdReused
         | Mutant::FourVoters
         | Mutant::RemovesBeforeJoint
         | Mutant::LeaseKeptOverSplit
@@ -22,8 +22,8 @@ fn seeds_max(mutant: Mutant) -> u64 {
         | Mutant::SplitReplayedOverChild
         | Mutant::ChildForgetsVote
         | Mutant::SnapshotAcrossRangeChange
-        | Mutant::PermitBelowQuorum
-        | Mutant::PermitForgotten => 500,
+        | Mutant::RestartLockBelowQuorum
+        | Mutant::RestartLockForgotten => 500,
         _ => 300,
     }
 }
@@ -33,13 +33,13 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::EvaluatesBeforeOwnTerm => 25,
-        Mutant::HandsOverWithLoans => 48,
+        Mutant::TransfersWithFollowerLeases => 48,
         Mutant::VotesWithinLeaseAfterRestart => 50,
-        Mutant::StaysFullOfRequests => 45,
-        Mutant::DeadlinesOfWallClock => 17,
+        Mutant::DedupTableStaysFull => 45,
+        Mutant::DeadlinesFromWallClock => 17,
         Mutant::RequestIdsLostAtSplit => 26,
         Mutant::LeaseKeptOverSplit => 16,
-        Mutant::PermitForgotten => 32,
+        Mutant::RestartLockForgotten => 32,
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
         _ => 1,
     }
@@ -48,12 +48,12 @@ fn likely_seed(mutant: Mutant) -> u64 {
 /// Returns the scenario in which the mutant has an effect.
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
-        Mutant::KeepsNoTail => run_with_growth,
-        Mutant::LogsNothingWhileFilling
+        Mutant::KeepsNoCatchUpLog => run_with_growth,
+        Mutant::LogsNothingDuringBackfill
         | Mutant::LogsNoOldItems
-        | Mutant::FillsOnePage
-        | Mutant::SweepsPastTombstones
-        | Mutant::NamesReadersBesideIntents => run_with_backfill,
+        | Mutant::BackfillsOnePage
+        | Mutant::TruncatesPastTombstones
+        | Mutant::AddsConsumerDespiteIntents => run_with_backfill,
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => run_with_contention,
         _ => run,
     }

@@ -86,12 +86,12 @@ fn simulation_with_wrong_gossip_keeps_all_invariants() {
     });
 }
 
-/// With the mutant `KeepsNoTail`, no new replica of such a partition ever catches up.
+/// With the mutant `KeepsNoCatchUpLog`, no new replica of such a partition ever catches up.
 #[test]
 fn simulation_adds_replicas_under_constant_writes() {
     let seeds = setting("GROWTH_SEEDS", 1);
     for Outcome { seed, counts, .. } in run_seeds(run_with_growth, Some("growth"), 1, seeds) {
-        let copied = counts.replication_factor_changes > 0 && counts.pages_sent > 0;
+        let copied = counts.replication_factor_changes > 0 && counts.catch_up_pages_sent > 0;
         assert!(copied, "seed {seed}: nothing was copied");
     }
 }

@@ -66,7 +66,7 @@ pub enum RequestClass {
     Geo = 3,
     Repair = 4,
     /// Index backfill: entries for items that existed before the index.
-    Fill = 5,
+    Backfill = 5,
 }
 
 /// The identity of the client. It is sent with every forwarded request.
@@ -86,7 +86,7 @@ pub struct Caller {
 /// The attributes that a write returns, as in DynamoDB's `ReturnValues`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub enum Returns {
+pub enum ReturnValues {
     None = 0,
     AllOld = 1,
     UpdatedOld = 2,
@@ -123,7 +123,7 @@ pub struct Write {
     pub key: Bytes,
     #[prost(message, optional, tag = "4")]
     pub condition: Option<Expression>,
-    #[prost(enumeration = "Returns", tag = "5")]
+    #[prost(enumeration = "ReturnValues", tag = "5")]
     pub returns: i32,
     /// If the condition fails, returns the current item with the error.
     #[prost(bool, tag = "6")]
@@ -132,19 +132,19 @@ pub struct Write {
     pub action: Option<Action>,
     /// Returns the capacity that the write consumes in each index.
     #[prost(bool, tag = "20")]
-    pub count_indexes: bool,
+    pub return_index_capacity: bool,
     /// Applies the write only if the item has this version. 0 accepts any version.
     #[prost(uint64, tag = "21")]
-    pub only_version: u64,
+    pub expected_version: u64,
     /// Also checks an update against the size of its statement
     /// (`kv_model::expression::Update::charge`). A leader on an older build checks only the item
     /// size. That is harmless, so this field needs no version `Feature`.
     #[prost(bool, tag = "22")]
-    pub sized_by_statement: bool,
+    pub check_statement_size: bool,
     /// Skips the item size limit. A transaction record needs this, because it lists all items of
     /// the transaction.
     #[prost(bool, tag = "23")]
-    pub of_any_size: bool,
+    pub skip_size_limit: bool,
 }
 
 impl Write {
@@ -175,7 +175,7 @@ impl Write {
 
 /// The capacity that a write consumes in one index.
 #[derive(Clone, PartialEq, Message)]
-pub struct IndexUse {
+pub struct IndexCapacity {
     #[prost(string, tag = "1")]
     pub index: String,
     #[prost(bool, tag = "2")]
@@ -190,7 +190,7 @@ pub struct IndexUse {
 
 /// The response to a [`Write`].
 #[derive(Clone, PartialEq, Message)]
-pub struct Written {
+pub struct WriteResponse {
     /// The attributes selected by [`Returns`], as an encoded item.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub attributes: Option<Bytes>,
@@ -203,15 +203,15 @@ pub struct Written {
     /// The HLC timestamp of the version that was written.
     #[prost(uint64, tag = "4")]
     pub version: u64,
-    /// The indexes that the write changed, if [`Write::count_indexes`] was set.
+    /// The indexes that the write changed, if [`Write::return_index_capacity`] was set.
     #[prost(message, repeated, tag = "20")]
-    pub indexes: Vec<IndexUse>,
+    pub indexes: Vec<IndexCapacity>,
     /// A lower bound on the size of the item collection, in bytes. Set only for large collections.
     #[prost(uint64, tag = "21")]
     pub collection_bytes: u64,
 }
 
-impl Written {
+impl WriteResponse {
     /// The size by which the write is charged, in bytes: the larger of the old and the new item.
     pub fn billed_size(&self) -> u64 {
         self.old_size.max(self.new_size)
@@ -238,7 +238,7 @@ pub struct Get {
 
 /// The response to a [`Get`].
 #[derive(Clone, PartialEq, Message)]
-pub struct Got {
+pub struct GetResponse {
     /// The encoded item, if it exists.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub item: Option<Bytes>,
@@ -287,7 +287,7 @@ pub struct Page {
 
 /// The response to a [`Page`].
 #[derive(Clone, PartialEq, Message)]
-pub struct Paged {
+pub struct PageResponse {
     /// The encoded items that passed the filter, after projection.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub items: Vec<Bytes>,
@@ -309,7 +309,7 @@ pub struct Paged {
     /// The partition boundary at which the page ended, in either scan direction. Set if the
     /// partition was split after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
-    pub reached: Option<Bytes>,
+    pub split_boundary: Option<Bytes>,
 }
 
 /// An index entry derived from one version of an item.
@@ -327,7 +327,7 @@ pub struct Entry {
     /// If nonzero, `record` is a transaction record that replaces exactly this version. An empty
     /// `record` deletes that version. The entry is skipped while a write to its row is in progress.
     #[prost(uint64, tag = "4")]
-    pub only_version: u64,
+    pub expected_version: u64,
 }
 
 /// A batch of global index entries for one partition.
@@ -346,7 +346,7 @@ pub struct Entries {
 /// The column family that a [`Rows`] request reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub enum RowsOf {
+pub enum RowSource {
     Data = 0,
     ChangeLog = 1,
 }
@@ -356,8 +356,8 @@ pub enum RowsOf {
 pub struct Rows {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    #[prost(enumeration = "RowsOf", tag = "2")]
-    pub of: i32,
+    #[prost(enumeration = "RowSource", tag = "2")]
+    pub source: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
@@ -370,7 +370,7 @@ pub struct Rows {
     pub max_rows: u32,
     /// Returns only expired items.
     #[prost(message, optional, tag = "7")]
-    pub expired: Option<Expired>,
+    pub expired: Option<TtlFilter>,
     #[prost(enumeration = "Consistency", tag = "8")]
     pub consistency: i32,
 }
@@ -378,7 +378,7 @@ pub struct Rows {
 /// Selects items whose TTL attribute is greater than `after_s` and less than `before_s`. Times are
 /// in seconds since the Unix epoch.
 #[derive(Clone, PartialEq, Message)]
-pub struct Expired {
+pub struct TtlFilter {
     #[prost(string, tag = "1")]
     pub attribute: String,
     #[prost(uint64, tag = "2")]
@@ -389,7 +389,7 @@ pub struct Expired {
 
 /// The response to [`Rows`].
 #[derive(Clone, PartialEq, Message)]
-pub struct RowsRead {
+pub struct RowsResponse {
     #[prost(message, repeated, tag = "1")]
     pub rows: Vec<Row>,
     /// The last row scanned, if the response ended before the end of the range.
@@ -397,7 +397,7 @@ pub struct RowsRead {
     pub last: Option<Bytes>,
     /// The state of the partition's change log consumers at the time of the read.
     #[prost(message, optional, tag = "3")]
-    pub log: Option<LogState>,
+    pub log: Option<ChangeLogState>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -410,11 +410,11 @@ pub struct Row {
 
 /// The state of a partition's change log.
 #[derive(Clone, PartialEq, Message)]
-pub struct LogState {
+pub struct ChangeLogState {
     #[prost(uint64, tag = "1")]
     pub range_version: u64,
     #[prost(message, repeated, tag = "2")]
-    pub feeds: Vec<crate::partition::feeds::Feed>,
+    pub consumers: Vec<crate::partition::consumers::Consumer>,
     /// The change log offset after the last applied change.
     #[prost(bytes = "bytes", tag = "3")]
     pub applied: Bytes,
@@ -490,7 +490,7 @@ pub enum Operation {
 
 impl Operation {
     /// Whether the operation may have changed data when its outcome is unknown.
-    pub fn changes(&self) -> bool {
+    pub fn is_mutation(&self) -> bool {
         matches!(
             self,
             Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_)
@@ -509,21 +509,21 @@ impl Operation {
 
 /// The response to an [`Operation`]. All operations that change data return `Written`.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Answer {
+pub enum Response {
     #[prost(message, tag = "10")]
-    Written(Written),
+    Write(WriteResponse),
     #[prost(message, tag = "11")]
-    Got(Got),
+    Get(GetResponse),
     #[prost(message, tag = "12")]
-    Paged(Paged),
+    Page(PageResponse),
     #[prost(message, tag = "21")]
-    Rows(RowsRead),
+    Rows(RowsResponse),
 }
 
 /// The part of a table that receives more writes than it can handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub enum Pressed {
+pub enum ThrottleReason {
     /// A single item.
     Item = 1,
     /// A global index that lags far behind its table.
@@ -561,7 +561,7 @@ pub enum Error {
     Throttled(String),
     /// Like [`Error::Throttled`], but the overloaded part of the table is known.
     #[error("throttled: too many writes to the same {0:?}")]
-    Pressed(Pressed),
+    ThrottledBy(ThrottleReason),
     /// The item collection has reached the size limit for tables with local indexes. Nothing was
     /// written. Writes that shrink the collection are still accepted.
     #[error("the item collection is full")]

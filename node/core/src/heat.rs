@@ -51,22 +51,22 @@ pub struct Meter {
 
 impl Meter {
     /// Counts a read of a row, or of a range that starts at the row.
-    pub fn read(&self, row: &[u8], bytes: usize) {
+    pub fn record_read(&self, row: &[u8], bytes: usize) {
         let number = self.reads.fetch_add(1, Ordering::Relaxed);
         self.served.store(true, Ordering::Relaxed);
-        self.found(bytes);
+        self.add_read_bytes(bytes);
         self.sample(number, row);
     }
 
     /// Counts a write of a row.
-    pub fn write(&self, row: &[u8], bytes: usize) {
+    pub fn record_write(&self, row: &[u8], bytes: usize) {
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.sample(number, row);
     }
 
     /// Adds the result size of a read that was already counted.
-    pub fn found(&self, bytes: usize) {
+    pub fn add_read_bytes(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
@@ -85,10 +85,10 @@ impl Meter {
     }
 
     /// Returns and resets the reads that a follower has served since the previous call.
-    pub fn take_reads(&self) -> Reads {
+    pub fn take_reads(&self) -> ReadStats {
         let sampled = std::mem::take(&mut self.rows.lock().rows).into_iter();
         let (rows, weights) = sampled.map(|(row, weight)| (row, weight as u32)).unzip();
-        Reads {
+        ReadStats {
             count: self.reads.swap(0, Ordering::Relaxed) as u32,
             bytes: self.bytes.swap(0, Ordering::Relaxed),
             rows,
@@ -97,7 +97,7 @@ impl Meter {
     }
 
     /// Adds the reads that a follower has served to the leader's counters.
-    pub fn add_reads(&self, reads: &Reads) {
+    pub fn add_reads(&self, reads: &ReadStats) {
         self.reads.fetch_add(reads.count.into(), Ordering::Relaxed);
         self.bytes.fetch_add(reads.bytes, Ordering::Relaxed);
         let mut rows = self.rows.lock();
@@ -125,7 +125,7 @@ impl Meter {
 
 /// The read counts that a follower's [`Meter`] sends to its leader's.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Reads {
+pub struct ReadStats {
     #[prost(uint32, tag = "1")]
     pub count: u32,
     #[prost(uint64, tag = "2")]
@@ -207,11 +207,11 @@ impl Rates {
 
 /// The distribution of load over a partition's rows: its best split keys and its hot spots.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Shape {
+pub struct LoadDistribution {
     /// The split key that best halves the load: the first row of the right part.
-    pub cut: Option<Bytes>,
+    pub split_key: Option<Bytes>,
     /// The split key that gives the right part about a third of the load.
-    pub third: Option<Bytes>,
+    pub third_split_key: Option<Bytes>,
     /// The busiest row and its share of the load, even if the row is not hot.
     pub top: Option<(Bytes, f64)>,
     /// If a partition key is hot, one of its rows and the key's share of the load.
@@ -219,7 +219,7 @@ pub struct Shape {
 }
 
 /// Whether splitting at `at` leaves at least the minimum share of the load on each side.
-pub fn divides(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
+pub fn divides_load(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
     let side_weight = |is_left: bool| -> u64 {
         let side = rows.iter().filter(|(row, _)| (row[..] < *at) == is_left);
         side.map(|(_, weight)| weight).sum()
@@ -229,10 +229,13 @@ pub fn divides(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
     least > 0 && least * 100 >= (left + right) * PART_MIN_PERCENT
 }
 
-impl Shape {
+impl LoadDistribution {
     /// Analyzes a sample. `unit` maps a row to the first row of the indivisible range that contains
     /// it, or to `None` if that range starts the partition.
-    pub fn of(rows: &[(Bytes, u64)], unit: impl Fn(&Bytes) -> Option<Bytes>) -> Shape {
+    pub fn from_sample(
+        rows: &[(Bytes, u64)],
+        unit: impl Fn(&Bytes) -> Option<Bytes>,
+    ) -> LoadDistribution {
         let total: u64 = rows.iter().map(|(_, weight)| weight).sum();
         let top = rows.iter().max_by_key(|(_, weight)| *weight);
         let top = top.map(|(row, weight)| (row.clone(), *weight as f64 / total as f64));
@@ -257,9 +260,9 @@ impl Shape {
                 .min_by_key(deviation)
                 .map(|(at, _)| at.clone())
         };
-        Shape {
-            cut: best_split_key(2),
-            third: best_split_key(3),
+        LoadDistribution {
+            split_key: best_split_key(2),
+            third_split_key: best_split_key(3),
             top,
             hot: hot_key(rows, total),
         }
@@ -284,16 +287,16 @@ mod tests {
         Bytes::from(format!("row-{n:04}"))
     }
 
-    fn shape(meter: &Meter) -> Shape {
-        Shape::of(&meter.rows(), |row| Some(row.clone()))
+    fn shape(meter: &Meter) -> LoadDistribution {
+        LoadDistribution::from_sample(&meter.rows(), |row| Some(row.clone()))
     }
 
     #[test]
     fn marks_only_the_serving_replica_as_served() {
         let (leader, follower) = (Meter::default(), Meter::default());
-        follower.read(b"a", 10);
+        follower.record_read(b"a", 10);
         leader.add_reads(&follower.take_reads());
-        leader.write(b"a", 1000);
+        leader.record_write(b"a", 1000);
         assert!(!leader.take_served() && follower.take_served());
         assert!(!follower.take_served());
     }
@@ -301,7 +304,7 @@ mod tests {
     #[test]
     fn counts_follower_reads_once_at_the_leader() {
         let (follower, leader) = (Meter::default(), Meter::default());
-        (0..80).for_each(|_| follower.read(&row(1), 10));
+        (0..80).for_each(|_| follower.record_read(&row(1), 10));
         leader.add_reads(&follower.take_reads());
         leader.add_reads(&follower.take_reads());
         assert_eq!(leader.totals(), [80, 0, 800]);
@@ -314,7 +317,7 @@ mod tests {
         let mut rates = Rates::new(&meter, 0);
         for tick in 1..=100 {
             for n in 0..50 {
-                meter.read(&row(n), 100);
+                meter.record_read(&row(n), 100);
             }
             rates.update(&meter, tick * 100_000);
         }
@@ -331,12 +334,12 @@ mod tests {
         let meter = Meter::default();
         // The stride is coprime to the sampling interval, so that all rows are sampled.
         for n in 0..80_000_u32 {
-            meter.read(&row(n.wrapping_mul(619) % 1000), 1);
+            meter.record_read(&row(n.wrapping_mul(619) % 1000), 1);
         }
         let shape = shape(&meter);
-        let cut = shape.cut.clone().unwrap();
+        let cut = shape.split_key.clone().unwrap();
         assert!(row(400) < cut && cut < row(600), "{cut:?}");
-        let third = shape.third.clone().unwrap();
+        let third = shape.third_split_key.clone().unwrap();
         assert!(row(570) < third && third < row(770), "{third:?}");
         assert_eq!(shape.hot, None);
         assert!(meter.rows().len() <= ROWS_MAX);
@@ -345,12 +348,18 @@ mod tests {
     #[test]
     fn detects_a_hot_key() {
         let rows = [(row(1), 5), (row(2), 90), (row(3), 5)];
-        let shape = Shape::of(&rows, |row| Some(row.clone()));
-        assert_eq!((shape.cut, shape.hot), (None, Some((row(2), 0.9))));
+        let shape = LoadDistribution::from_sample(&rows, |row| Some(row.clone()));
+        assert_eq!((shape.split_key, shape.hot), (None, Some((row(2), 0.9))));
         let rows = [(row(1), 30), (row(2), 60), (row(3), 10)];
-        let shape = Shape::of(&rows, |row| Some(row.clone()));
-        assert_eq!((shape.cut, shape.top.unwrap().0), (Some(row(2)), row(2)));
-        assert_eq!(Shape::of(&[], |row| Some(row.clone())), Shape::default());
+        let shape = LoadDistribution::from_sample(&rows, |row| Some(row.clone()));
+        assert_eq!(
+            (shape.split_key, shape.top.unwrap().0),
+            (Some(row(2)), row(2))
+        );
+        assert_eq!(
+            LoadDistribution::from_sample(&[], |row| Some(row.clone())),
+            LoadDistribution::default()
+        );
     }
 
     #[test]
@@ -362,7 +371,7 @@ mod tests {
         };
         let mut rows: Vec<(Bytes, u64)> = (0..20).map(|sort| (row("a", sort), 1)).collect();
         rows.push((row("b", 0), 5));
-        let shape = Shape::of(&rows, |row| Some(row.clone()));
+        let shape = LoadDistribution::from_sample(&rows, |row| Some(row.clone()));
         assert_eq!(shape.top, Some((row("b", 0), 0.2)));
         assert_eq!(shape.hot, Some((row("a", 0), 0.8)));
     }
@@ -373,7 +382,7 @@ mod tests {
             let meter = Meter::default();
             let write_rows = |numbers: std::ops::Range<u32>| {
                 for number in numbers {
-                    meter.write(&row(row_at(number)), 1);
+                    meter.record_write(&row(row_at(number)), 1);
                     // Simulate 1,000 requests per second.
                     if number % 1000 == 999 {
                         meter.decay();
@@ -381,15 +390,15 @@ mod tests {
                 }
             };
             write_rows(0..1000);
-            let cut = shape(&meter).cut.unwrap();
+            let cut = shape(&meter).split_key.unwrap();
             write_rows(1000..2500);
-            divides(&meter.rows(), &cut)
+            divides_load(&meter.rows(), &cut)
         };
         assert!(stays_valid(|n| n.wrapping_mul(619) % 1000));
         // Sequential writes or a scan.
         assert!(!stays_valid(|n| n));
         assert!(!stays_valid(|n| 9000 - n));
-        assert!(!divides(&[], b"m"));
+        assert!(!divides_load(&[], b"m"));
     }
 
     #[test]
@@ -397,8 +406,11 @@ mod tests {
         let rows = [(row(1), 30), (row(2), 30), (row(3), 40)];
         // Rows 2 and 3 are indivisible, and row 1 starts the partition.
         let unit = |r: &Bytes| (*r != row(1)).then(|| row(2));
-        assert_eq!(Shape::of(&rows, unit).cut, Some(row(2)));
+        assert_eq!(
+            LoadDistribution::from_sample(&rows, unit).split_key,
+            Some(row(2))
+        );
         let unit = |_: &Bytes| Some(row(0));
-        assert_eq!(Shape::of(&rows, unit).cut, None);
+        assert_eq!(LoadDistribution::from_sample(&rows, unit).split_key, None);
     }
 }

@@ -1,19 +1,19 @@
 //! The deterministic state machines of a ringkv node. They perform no I/O. The caller supplies the
 //! time and the random seed.
 //!
-//! Start reading at [`shard`]. Diagrams are in `node/DESIGN.md` and `node/core/DESIGN.md`.
+//! Start reading at [`reactor`]. Diagrams are in `node/DESIGN.md` and `node/core/DESIGN.md`.
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | [`shard`] | The reactor: one event loop per core, which drives all other components. |
+//! | [`reactor`] | The reactor: one event loop per core, which drives all other components. |
 //! | [`consensus`] | Raft replicas, their logs and their leases. |
 //! | [`partition`] | The state machine of a partition. |
 //! | [`transactions`] | Two-phase commit across partitions. |
 //! | [`meta`] | The cluster metadata and its state machine. |
-//! | [`moves`] | The scheduler, which places replicas and leaders and decides on splits. |
+//! | [`scheduler`] | The scheduler, which places replicas and leaders and decides on splits. |
 //! | [`admission`] | Admission control. |
 //! | [`read`] | Reads of items and ranges from applied state. |
-//! | [`ticket`] | The read delegate, which lets other threads serve reads locally. |
+//! | [`read_delegate`] | The read delegate, which lets other threads serve reads locally. |
 //! | [`heat`] | Load measurement per partition. |
 //! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
 //! | [`wire`] | Messages between nodes and their encoding. |
@@ -29,14 +29,14 @@ pub mod consensus;
 pub mod heat;
 pub mod ids;
 pub mod meta;
-pub mod moves;
 pub mod mutants;
 pub mod partition;
+pub mod reactor;
 pub mod read;
-pub mod shard;
+pub mod read_delegate;
+pub mod scheduler;
 pub mod store;
 pub mod tables;
-pub mod ticket;
 pub mod time;
 pub mod transactions;
 pub mod version;

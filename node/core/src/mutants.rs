@@ -29,27 +29,27 @@ mutants! {
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
-    SnapshotIndexApartFromData,
+    SnapshotIndexMismatch,
     /// Truncates the log up to the applied index.
     TruncatesAboveFlushed,
     /// Keeps no catch-up log of the entries that are written during a snapshot transfer.
-    KeepsNoTail,
+    KeepsNoCatchUpLog,
     /// Resumes lease reads after an aborted leader transfer.
     LeaseAfterAbortedTransfer,
     /// Commits an entry on a majority although a follower that lacks it holds a follower lease.
-    CommitsPastLoans,
+    CommitsPastFollowerLeases,
     /// Transfers leadership while followers hold follower leases.
-    HandsOverWithLoans,
+    TransfersWithFollowerLeases,
     /// Forgets request ids immediately.
     ForgetsRequestIds,
     /// Rejects writes while the deduplication table is full, although only a write prunes it.
-    StaysFullOfRequests,
+    DedupTableStaysFull,
     /// Derives deadlines from the local wall clock and ignores the partition's HLC.
-    DeadlinesOfWallClock,
+    DeadlinesFromWallClock,
     /// Applies global index entries without comparing their versions.
     AppliesOlderEntries,
     /// A split's child inherits no change log consumers, so its indexes start over.
-    CursorsResetAtSplit,
+    CheckpointsResetAtSplit,
     /// Purges global index tombstones immediately.
     PurgesTombstonesEarly,
     /// Deletes an expired item even if it was written after the TTL scan read it.
@@ -63,7 +63,7 @@ mutants! {
     /// A split's child does not inherit the intents in its range.
     IntentsLostAtSplit,
     /// Reuses the id of a new replica for the next one.
-    ReplicaIdUsedAgain,
+    ReplicaIdReused,
     /// Promotes a learner before the voter that it replaces is demoted.
     FourVoters,
     /// Removes a voter before the learner that replaces it is promoted.
@@ -75,7 +75,7 @@ mutants! {
     /// At a split, closes a stream shard at its trim point instead of after its last change.
     StreamShardClosedEarly,
     /// Accepts writes to a deleted table after its stream has ended.
-    WritesBehindTheLastStream,
+    WritesAfterStreamEnd,
     /// Replaying a split resets the log of its child.
     SplitReplayedOverChild,
     /// A child replica that voted before its parent was split on this node forgets its vote.
@@ -86,20 +86,20 @@ mutants! {
     /// Reads each page of a metadata snapshot from the current state instead of the pinned one.
     PagesFromLiveMetadata,
     /// Grants the restart lock although a group would lose its quorum.
-    PermitBelowQuorum,
+    RestartLockBelowQuorum,
     /// A new metadata leader ignores the restart lock that its predecessor granted.
-    PermitForgotten,
+    RestartLockForgotten,
     /// Omits writes from the change log during a backfill, as if the backfill had not reached their
     /// rows yet.
-    LogsNothingWhileFilling,
+    LogsNothingDuringBackfill,
     /// Logs no old item images for indexes, even if an entry's key changes.
     LogsNoOldItems,
     /// Marks a partition's backfill as complete after the first page.
-    FillsOnePage,
+    BackfillsOnePage,
     /// Truncates the change log without purging the index tombstones that its changes created.
-    SweepsPastTombstones,
+    TruncatesPastTombstones,
     /// Adds a new index as a change log consumer while an intent without an old item image exists.
-    NamesReadersBesideIntents,
+    AddsConsumerDespiteIntents,
     /// Lets the share of background work fall below the guaranteed share.
     BackgroundStarves,
     /// Runs background work at full speed while it delays clients.

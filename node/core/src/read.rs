@@ -12,7 +12,9 @@ use kv_model::expression::{Condition, Kind, Projection, Work, parse_condition, p
 use kv_model::index::IndexSchema;
 use kv_model::value::AttributeValue;
 
-use crate::api::{self, Expired, Get, Got, Page, Paged, Row, Rows, RowsOf, RowsRead};
+use crate::api::{
+    self, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows, RowsResponse, TtlFilter,
+};
 use crate::partition::evaluate::placeholders;
 use crate::store::{self, KeyRange, Keyspace, Reader};
 
@@ -32,11 +34,11 @@ impl Page {
     }
 }
 
-impl Paged {
+impl PageResponse {
     /// Returns the bytes that count toward the page's size limit: the scanned items or local index
     /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
     /// "Local secondary indexes").
-    pub fn looked_at(&self) -> u64 {
+    pub fn charged_bytes(&self) -> u64 {
         self.bytes + self.fetched * FETCH_UNIT_BYTES
     }
 }
@@ -56,18 +58,18 @@ pub enum Error {
 ///
 /// # Errors
 /// Fails if the store fails or the row is corrupt.
-pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<Got, store::Error> {
+pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<GetResponse, store::Error> {
     let Some(row) = reader.get(Keyspace::Data, &get.row)? else {
-        return Ok(Got::default());
+        return Ok(GetResponse::default());
     };
     let record = Record::parse(&row).map_err(|error| corrupt(&get.row, &error))?;
     let version = record.clock;
     match payload(&record, &get.row)? {
-        Some(item) => Ok(Got {
+        Some(item) => Ok(GetResponse {
             item: Some(row.slice_ref(item)),
             version,
         }),
-        None => Ok(Got {
+        None => Ok(GetResponse {
             item: None,
             version,
         }),
@@ -87,7 +89,7 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// # Errors
 /// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
 /// fails or a row is corrupt.
-pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<Paged, Error> {
+pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse, Error> {
     let mut pager = Pager::new(page)?;
     let range = KeyRange {
         keyspace: Keyspace::Data,
@@ -120,7 +122,7 @@ struct Pager<'p> {
     /// The work done so far. `units_per_item` is the minimum charged for each item.
     units: usize,
     units_per_item: usize,
-    paged: Paged,
+    paged: PageResponse,
 }
 
 impl<'p> Pager<'p> {
@@ -146,7 +148,7 @@ impl<'p> Pager<'p> {
             projection,
             units: 0,
             units_per_item: page.expression_bytes() / EXPRESSION_BYTES_PER_UNIT,
-            paged: Paged::default(),
+            paged: PageResponse::default(),
         })
     }
 
@@ -179,7 +181,7 @@ impl<'p> Pager<'p> {
         }
         let limited = self.page.limit > 0 && self.paged.scanned >= u64::from(self.page.limit);
         let is_expensive = self.units >= WORK_UNITS_MAX;
-        if limited || is_expensive || self.paged.looked_at() >= self.page.max_bytes {
+        if limited || is_expensive || self.paged.charged_bytes() >= self.page.max_bytes {
             self.paged.last = Some(Bytes::copy_from_slice(key));
             return Ok(false);
         }
@@ -231,16 +233,16 @@ fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Byt
 ///
 /// # Errors
 /// Fails if the store fails.
-pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, store::Error> {
+pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse, store::Error> {
     let range = KeyRange {
-        keyspace: match rows.of() {
-            RowsOf::Data => Keyspace::Data,
-            RowsOf::ChangeLog => Keyspace::ChangeLog,
+        keyspace: match rows.source() {
+            RowSource::Data => Keyspace::Data,
+            RowSource::ChangeLog => Keyspace::ChangeLog,
         },
         start: rows.start.clone(),
         end: rows.end.clone(),
     };
-    let mut read = RowsRead::default();
+    let mut read = RowsResponse::default();
     let mut bytes = 0;
     reader.scan(&range, false, &mut |key, value| {
         bytes += (key.len() + value.len()) as u64;
@@ -262,7 +264,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsRead, st
 }
 
 /// Whether a row holds an item whose TTL has expired.
-fn has_expired(key: &[u8], value: &[u8], expired: &Expired) -> bool {
+fn has_expired(key: &[u8], value: &[u8], expired: &TtlFilter) -> bool {
     let is_item = RowKey::parse(key).is_ok_and(|row| row.index == ITEM_INDEX);
     let record = Record::parse(value).ok().filter(|record| !record.tombstone);
     let Some(record) = record.filter(|record| is_item && !record.intent) else {
@@ -389,12 +391,15 @@ mod tests {
         let deleted = get(&rows(), &get_request("b")).unwrap();
         assert_eq!(
             deleted,
-            Got {
+            GetResponse {
                 item: None,
                 version: 7
             }
         );
-        assert_eq!(get(&rows(), &get_request("z")).unwrap(), Got::default());
+        assert_eq!(
+            get(&rows(), &get_request("z")).unwrap(),
+            GetResponse::default()
+        );
     }
 
     #[test]

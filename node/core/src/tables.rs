@@ -5,11 +5,12 @@ use kv_model::schema::{KeyAttribute, TableSchema};
 use kv_model::vector::VectorSchema;
 
 use crate::ids::TableId;
-pub use crate::meta::extras::{
-    ClassChange, Encryption, EncryptionChange, Extras, ExtrasChange, Insights, OnDemand,
-    POLICY_BYTES_MAX, Part, Policy, PolicyChange, PolicyMismatch, Tag, UnitChanges, Warm,
-};
 pub use crate::meta::records::StreamView;
+pub use crate::meta::table_settings::{
+    ClassChange, Encryption, EncryptionChange, IndexSettings, Insights, OnDemandThroughput,
+    POLICY_BYTES_MAX, Policy, PolicyChange, PolicyMismatch, TableSettings, TableSettingsChange,
+    Tag, ThroughputChanges, WarmThroughput,
+};
 
 /// The lifecycle state of a table or an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +82,7 @@ pub struct Stream {
 
 /// The time to live (TTL) settings of a table.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Expiry {
+pub struct TtlSettings {
     pub attribute: String,
     pub enabled: bool,
     pub changed_ms: u64,
@@ -100,7 +101,7 @@ pub struct NewTable {
     pub partitions: u32,
     pub indexes: Vec<NewIndex>,
     pub stream: Option<StreamView>,
-    pub extras: ExtrasChange,
+    pub settings: TableSettingsChange,
 }
 
 /// The parameters of `UpdateTable`. `None` leaves a setting unchanged.
@@ -114,8 +115,8 @@ pub struct TableChange {
     /// `Some(Some(view))` enables a stream, and `Some(None)` disables the current one.
     pub stream: Option<Option<StreamView>>,
     /// The TTL attribute, and whether TTL is enabled.
-    pub expiry: Option<(String, bool)>,
-    pub extras: Option<ExtrasChange>,
+    pub ttl: Option<(String, bool)>,
+    pub settings: Option<TableSettingsChange>,
 }
 
 /// The description of a table.
@@ -141,8 +142,8 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// At most one stream is enabled.
     pub streams: Vec<Stream>,
-    pub expiry: Option<Expiry>,
-    pub extras: Extras,
+    pub ttl: Option<TtlSettings>,
+    pub settings: TableSettings,
 }
 
 impl Index {
@@ -163,7 +164,7 @@ impl Table {
 
     /// Returns the attribute definitions: the key and search attributes of the table and its
     /// indexes, without duplicates. The table's keys come first.
-    pub fn defined(&self) -> Vec<&KeyAttribute> {
+    pub fn attribute_definitions(&self) -> Vec<&KeyAttribute> {
         let own = std::iter::once(&self.schema.hash).chain(&self.schema.range);
         let indexed = self.indexes.iter().flat_map(|index| index.schema.keys());
         let vectors = self

@@ -28,18 +28,18 @@ pub const DRIFT_US: u64 = TICK_US * ELECTION_TICKS as u64 / 10;
 pub const LEASE_US: u64 = TICK_US * (ELECTION_TICKS as u64 - 1) - DRIFT_US;
 /// A replica may serve eventually consistent reads for this long after it last had all committed
 /// entries, in µs.
-pub const EVENTUAL_US: u64 = 5_000_000;
+pub const STALENESS_MAX_US: u64 = 5_000_000;
 /// A peer's wall clock is rejected if it is ahead by more than this, in ms.
 pub const CLOCK_AHEAD_MS: u64 = 500;
 
 /// A hybrid logical clock (HLC) timestamp: wall clock milliseconds in the upper 48 bits and a
 /// counter in the lower 16 (Kulkarni et al., 2014).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Hybrid(pub u64);
+pub struct HlcTimestamp(pub u64);
 
-impl Hybrid {
-    pub fn from_wall(wall_ms: u64) -> Hybrid {
-        Hybrid(wall_ms << 16)
+impl HlcTimestamp {
+    pub fn from_wall(wall_ms: u64) -> HlcTimestamp {
+        HlcTimestamp(wall_ms << 16)
     }
 
     pub fn wall_ms(self) -> u64 {
@@ -47,14 +47,14 @@ impl Hybrid {
     }
 
     /// Returns the smallest timestamp that is greater than `self` and not behind the wall clock.
-    pub fn after(self, wall_ms: u64) -> Hybrid {
-        Hybrid((self.0 + 1).max(wall_ms << 16))
+    pub fn successor(self, wall_ms: u64) -> HlcTimestamp {
+        HlcTimestamp((self.0 + 1).max(wall_ms << 16))
     }
 
     /// Advances the timestamp for `us` elapsed microseconds, more slowly than real time so that a
     /// wall clock that is behind can catch up.
-    pub fn passed(self, us: u64) -> Hybrid {
-        Hybrid(
+    pub fn advanced_by(self, us: u64) -> HlcTimestamp {
+        HlcTimestamp(
             self.0
                 .saturating_add(us.saturating_mul(CATCH_UP_UNITS_PER_US)),
         )
@@ -71,15 +71,15 @@ const CATCH_UP_UNITS_PER_US: u64 = 49;
 /// after the wall clock was set back, until the wall clock caught up. In that period it follows the
 /// monotonic clock at a reduced rate.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct HybridClock {
-    last: Hybrid,
+pub struct Hlc {
+    last: HlcTimestamp,
     /// The time at which `last` was set, in monotonic µs.
     at_us: u64,
 }
 
-impl HybridClock {
+impl Hlc {
     /// Advances the clock to `applied` if that is later, which happens if another leader issued it.
-    pub fn hear(&mut self, applied: Hybrid, now: Now) {
+    pub fn observe(&mut self, applied: HlcTimestamp, now: Now) {
         if applied > self.last {
             (self.last, self.at_us) = (applied, now.mono_us);
         }
@@ -87,10 +87,10 @@ impl HybridClock {
 
     /// Returns a timestamp that is greater than `applied` and all earlier results, and not behind
     /// the wall clock.
-    pub fn tick(&mut self, applied: Hybrid, now: Now) -> Hybrid {
-        self.hear(applied, now);
+    pub fn tick(&mut self, applied: HlcTimestamp, now: Now) -> HlcTimestamp {
+        self.observe(applied, now);
         let passed = now.mono_us.saturating_sub(self.at_us);
-        self.last = self.last.passed(passed).after(now.wall_ms);
+        self.last = self.last.advanced_by(passed).successor(now.wall_ms);
         self.at_us = now.mono_us;
         self.last
     }
@@ -102,21 +102,21 @@ mod tests {
 
     #[test]
     fn timestamps_increase_when_the_wall_clock_does_not() {
-        let first = Hybrid::default().after(1000);
-        assert_eq!(first, Hybrid::from_wall(1000));
-        let second = first.after(1000);
+        let first = HlcTimestamp::default().successor(1000);
+        assert_eq!(first, HlcTimestamp::from_wall(1000));
+        let second = first.successor(1000);
         assert!(second > first && second.wall_ms() == 1000);
-        assert!(second.after(10) > second);
-        assert_eq!(second.after(2000).wall_ms(), 2000);
+        assert!(second.successor(10) > second);
+        assert_eq!(second.successor(2000).wall_ms(), 2000);
     }
 
     #[test]
     fn clock_advances_slowly_while_ahead_of_the_wall_clock() {
         const HOUR_MS: u64 = 3_600_000;
-        let mut clock = HybridClock::default();
+        let mut clock = Hlc::default();
         let mut at = |mono_ms: u64, wall_ms: u64| {
             let mono_us = mono_ms * 1000;
-            clock.tick(Hybrid::from_wall(HOUR_MS), Now { mono_us, wall_ms })
+            clock.tick(HlcTimestamp::from_wall(HOUR_MS), Now { mono_us, wall_ms })
         };
         let first = at(0, 0);
         // The clock advances even if very little time passes between calls.

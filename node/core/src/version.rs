@@ -53,7 +53,7 @@ impl Feature {
 }
 
 /// Returns the error message for a build that is older than the cluster version.
-pub fn too_old(cluster: u32, build: u32) -> String {
+pub fn build_too_old_message(cluster: u32, build: u32) -> String {
     format!(
         "the cluster writes version {cluster}, and this build can write version {build} at most; this node cannot join the cluster until you start the newer build again"
     )

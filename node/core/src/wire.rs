@@ -16,20 +16,20 @@
 //! Frames come from authenticated peers. Even so, an invalid length or tag causes an error and
 //! never a panic.
 //!
-//! The `beats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
+//! The `heartbeats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
 
-mod beats;
 pub(crate) mod codec;
+mod heartbeats;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use protobuf::{CodedOutputStream, Message as _};
 use raft::eraftpb;
 
-pub use self::beats::{Beat, BeatFrame, Beats};
+pub use self::heartbeats::{Heartbeat, HeartbeatFrame, Heartbeats};
 use crate::api;
 use crate::ids::GroupId;
-use crate::meta::wire::{MetaEvents, MetaReply, MetaRequest, MetaWatch, NodeReport};
+use crate::meta::wire::{MetaEvents, MetaRequest, MetaResponse, MetaWatch, NodeReport};
 
 /// The newest frame version that this build reads. A node sends frames in the version that its disk
 /// is marked with.
@@ -42,26 +42,26 @@ const RAFT_HEADER_BYTES: usize = 28;
 pub enum Target {
     Every,
     Group(GroupId),
-    Shard(u32),
+    Reactor(u32),
 }
 
 impl Target {
-    /// Whether the frame is addressed to reactor `shard` on a node with `shards` reactors.
-    pub fn is_for(self, shard: u32, shards: u32) -> bool {
+    /// Whether the frame is addressed to reactor `reactor` on a node with `reactors` reactors.
+    pub fn is_for(self, reactor: u32, reactors: u32) -> bool {
         match self {
             Target::Every => true,
-            Target::Group(group) => shard_of(group, shards) == shard,
-            Target::Shard(to) => to % shards == shard,
+            Target::Group(group) => reactor_of(group, reactors) == reactor,
+            Target::Reactor(to) => to % reactors == reactor,
         }
     }
 }
 
 /// Returns the reactor that owns a group. The metadata group is always on the first reactor.
-pub fn shard_of(group: GroupId, shards: u32) -> u32 {
+pub fn reactor_of(group: GroupId, reactors: u32) -> u32 {
     if group == GroupId::META {
         0
     } else {
-        (group.0 % u64::from(shards)) as u32
+        (group.0 % u64::from(reactors)) as u32
     }
 }
 
@@ -69,7 +69,7 @@ pub fn shard_of(group: GroupId, shards: u32) -> u32 {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("truncated frame ({0} bytes)")]
-    Short(usize),
+    Truncated(usize),
     #[error("unsupported frame version {0}; this node reads versions up to {WIRE_VERSION}")]
     Version(u8),
     #[error("unknown frame kind {0}")]
@@ -79,7 +79,7 @@ pub enum Error {
     #[error("cannot decode a message")]
     Message(#[from] prost::DecodeError),
     #[error("a Raft message contains a protobuf group")]
-    Group,
+    ProtobufGroup,
     #[error("cannot decode a Raft message")]
     Raft(#[from] protobuf::ProtobufError),
 }
@@ -113,7 +113,7 @@ pub struct Forward {
     pub caller: Option<api::Caller>,
     /// The sender's reactor that waits for the response.
     #[prost(uint32, tag = "6")]
-    pub reply_shard: u32,
+    pub reply_reactor: u32,
     /// The number of times that the request was sent before.
     #[prost(uint32, tag = "7")]
     pub attempt: u32,
@@ -139,7 +139,7 @@ pub struct RequestId {
 /// The reason that a node did not serve a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-pub enum Refusal {
+pub enum Rejection {
     /// The node has no replica or is not the leader. `leader` may contain a hint. Nothing was
     /// proposed.
     NotLeader = 1,
@@ -166,7 +166,7 @@ pub enum Refusal {
 
 /// The response to a [`Forward`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ForwardReply {
+pub struct ForwardResponse {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint64, tag = "2")]
@@ -174,8 +174,8 @@ pub struct ForwardReply {
     /// The range version of the partition that served the request.
     #[prost(uint64, tag = "3")]
     pub range_version: u64,
-    #[prost(enumeration = "Refusal", optional, tag = "4")]
-    pub refusal: Option<i32>,
+    #[prost(enumeration = "Rejection", optional, tag = "4")]
+    pub rejection: Option<i32>,
     /// The node id of the leader, or 0 if unknown.
     #[prost(uint64, tag = "5")]
     pub leader: u64,
@@ -193,26 +193,26 @@ pub struct ForwardReply {
     #[prost(uint64, tag = "9")]
     pub time: u64,
     /// With [`Refusal::Throttled`], the overloaded part of the table, if that is the cause.
-    #[prost(enumeration = "api::Pressed", optional, tag = "30")]
-    pub pressed: Option<i32>,
+    #[prost(enumeration = "api::ThrottleReason", optional, tag = "30")]
+    pub throttle_reason: Option<i32>,
     /// With [`Refusal::StaleRoute`], the current partition records as far as the replica knows
     /// them.
     #[prost(message, repeated, tag = "50")]
-    pub records: Vec<crate::meta::records::Group>,
-    #[prost(oneof = "api::Answer", tags = "10, 11, 12, 21")]
-    pub answer: Option<api::Answer>,
+    pub records: Vec<crate::meta::records::GroupRecord>,
+    #[prost(oneof = "api::Response", tags = "10, 11, 12, 21")]
+    pub response: Option<api::Response>,
 }
 
-impl ForwardReply {
+impl ForwardResponse {
     /// Returns the client error for [`Refusal::Throttled`] or [`Refusal::CollectionFull`].
-    pub fn throttled(self) -> api::Error {
-        if self.refusal == Some(Refusal::CollectionFull as i32) {
+    pub fn into_throttle_error(self) -> api::Error {
+        if self.rejection == Some(Rejection::CollectionFull as i32) {
             return api::Error::CollectionFull;
         }
         let pressed = self
-            .pressed
-            .and_then(|part| api::Pressed::try_from(part).ok());
-        pressed.map_or(api::Error::Throttled(self.message), api::Error::Pressed)
+            .throttle_reason
+            .and_then(|part| api::ThrottleReason::try_from(part).ok());
+        pressed.map_or(api::Error::Throttled(self.message), api::Error::ThrottledBy)
     }
 }
 
@@ -239,7 +239,7 @@ pub struct SnapshotChunk {
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub state: Option<Bytes>,
     #[prost(uint32, tag = "8")]
-    pub reply_shard: u32,
+    pub reply_reactor: u32,
     /// With `end`, the group's key range as of the snapshot. It is sent in the first chunk, because
     /// the transfer cannot succeed while another replica on the receiver overlaps the range.
     #[prost(bytes = "bytes", tag = "9")]
@@ -252,7 +252,7 @@ pub struct SnapshotChunk {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pair {
     #[prost(uint32, tag = "1")]
-    pub keyspace: u32,
+    pub column_family: u32,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     #[prost(bytes = "bytes", tag = "3")]
@@ -270,16 +270,16 @@ pub struct SnapshotAck {
     #[prost(uint64, tag = "3")]
     pub next: u64,
     #[prost(bool, tag = "4")]
-    pub refused: bool,
+    pub rejected: bool,
 }
 
 /// Any message between nodes other than a Raft message.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Kind {
+pub enum PeerMessage {
     #[prost(message, tag = "1")]
     Forward(Forward),
     #[prost(message, tag = "2")]
-    ForwardReply(ForwardReply),
+    ForwardResponse(ForwardResponse),
     #[prost(message, tag = "3")]
     SnapshotChunk(SnapshotChunk),
     #[prost(message, tag = "4")]
@@ -287,7 +287,7 @@ pub enum Kind {
     #[prost(message, tag = "5")]
     MetaRequest(MetaRequest),
     #[prost(message, tag = "6")]
-    MetaReply(MetaReply),
+    MetaResponse(MetaResponse),
     #[prost(message, tag = "7")]
     MetaWatch(MetaWatch),
     #[prost(message, tag = "8")]
@@ -295,11 +295,11 @@ pub enum Kind {
     #[prost(message, tag = "9")]
     NodeReport(NodeReport),
     #[prost(message, tag = "10")]
-    Lead(Lead),
+    TransferLeader(TransferLeader),
     #[prost(message, tag = "11")]
-    Borrow(Borrow),
+    FollowerLeaseRequest(FollowerLeaseRequest),
     #[prost(message, tag = "12")]
-    Loan(Loan),
+    FollowerLeaseGrant(FollowerLeaseGrant),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -307,13 +307,13 @@ struct Body {
     /// The sender's wall clock, in ms since the Unix epoch.
     #[prost(uint64, tag = "30")]
     wall_ms: u64,
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
-    kind: Option<Kind>,
+    #[prost(oneof = "PeerMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    kind: Option<PeerMessage>,
 }
 
 /// A request from the metadata leader to transfer a group's leadership to `replica`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct Lead {
+pub struct TransferLeader {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The term of the leader that should transfer. A leader of a later term ignores the request.
@@ -323,10 +323,10 @@ pub struct Lead {
     pub replica: u64,
 }
 
-/// A follower's request for a [follower lease](crate::consensus::group::loans), under which it
+/// A follower's request for a [follower lease](crate::consensus::group::follower_leases), under which it
 /// serves strong reads locally.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Borrow {
+pub struct FollowerLeaseRequest {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     #[prost(uint64, tag = "2")]
@@ -341,12 +341,12 @@ pub struct Borrow {
     pub index: u64,
     /// The reads that the follower has served since the previous tick.
     #[prost(message, optional, tag = "6")]
-    pub served: Option<crate::heat::Reads>,
+    pub served: Option<crate::heat::ReadStats>,
 }
 
 /// The follower lease that a leader grants for a [`Borrow`]. Rejections are not sent.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct Loan {
+pub struct FollowerLeaseGrant {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The number of the request.
@@ -355,7 +355,7 @@ pub struct Loan {
     /// The lease duration in µs, counted from the arrival of the request. During it, no entry is
     /// committed that the follower lacks.
     #[prost(uint64, tag = "3")]
-    pub for_us: u64,
+    pub duration_us: u64,
 }
 
 /// A decoded frame.
@@ -365,13 +365,13 @@ pub enum Frame {
         wall_ms: u64,
         messages: Vec<RaftMessage>,
     },
-    Beats {
+    Heartbeats {
         wall_ms: u64,
-        beats: Beats,
+        heartbeats: Heartbeats,
     },
-    One {
+    Message {
         wall_ms: u64,
-        kind: Kind,
+        kind: PeerMessage,
     },
 }
 
@@ -384,14 +384,14 @@ fn header(version: u8, kind: u8, target: u64, capacity: usize) -> BytesMut {
 }
 
 /// Encodes one message as a frame of the given version.
-pub fn encode(version: u32, target: Target, wall_ms: u64, kind: Kind) -> Bytes {
+pub fn encode(version: u32, target: Target, wall_ms: u64, kind: PeerMessage) -> Bytes {
     let body = Body {
         wall_ms,
         kind: Some(kind),
     };
     let (tag, to) = match target {
         Target::Group(group) => (1, group.0),
-        Target::Shard(shard) => (2, u64::from(shard)),
+        Target::Reactor(reactor) => (2, u64::from(reactor)),
         Target::Every => (2, 0),
     };
     let mut out = header(version as u8, tag, to, body.encoded_len());
@@ -446,7 +446,7 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
     // Fields are encoded in the order of their tags, so a body starts with the tag of its `Kind`.
     match (frame.get(1), frame.get(HEADER_BYTES).map(|key| key >> 3)) {
         (Some(0), _) => "raft",
-        (Some(&beats::KIND), _) => "heartbeats",
+        (Some(&heartbeats::KIND), _) => "heartbeats",
         (_, Some(1)) => "request",
         (_, Some(2)) => "response",
         (_, Some(3)) => "snapshot-chunk",
@@ -466,39 +466,39 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
 /// Decodes only the target of a frame.
 pub fn target(frame: &[u8]) -> Result<Target, Error> {
     if frame.len() < HEADER_BYTES {
-        return Err(Error::Short(frame.len()));
+        return Err(Error::Truncated(frame.len()));
     }
     if frame[0] > WIRE_VERSION {
         return Err(Error::Version(frame[0]));
     }
     let to = (&frame[2..]).get_u64();
     match frame[1] {
-        0 | beats::KIND => Ok(Target::Every),
+        0 | heartbeats::KIND => Ok(Target::Every),
         1 => Ok(Target::Group(GroupId(to))),
-        2 => Ok(Target::Shard(to as u32)),
+        2 => Ok(Target::Reactor(to as u32)),
         kind => Err(Error::Kind(kind)),
     }
 }
 
-/// Returns the reactors that a frame has messages for, on a node with `shards` reactors. A frame
+/// Returns the reactors that a frame has messages for, on a node with `reactors` reactors. A frame
 /// can carry Raft messages for many groups, and reactors that own none of them need not wake.
-pub fn receivers(frame: &[u8], shards: u32) -> Result<Vec<u32>, Error> {
+pub fn receivers(frame: &[u8], reactors: u32) -> Result<Vec<u32>, Error> {
     let target = target(frame)?;
     if target != Target::Every {
-        return Ok((0..shards)
-            .filter(|shard| target.is_for(*shard, shards))
+        return Ok((0..reactors)
+            .filter(|reactor| target.is_for(*reactor, reactors))
             .collect());
     }
     let mut receivers = Vec::new();
     let mut receive = |group| {
-        let shard = shard_of(group, shards);
-        if !receivers.contains(&shard) {
-            receivers.push(shard);
+        let reactor = reactor_of(group, reactors);
+        if !receivers.contains(&reactor) {
+            receivers.push(reactor);
         }
     };
     let mut body = &frame[HEADER_BYTES..];
-    if frame[1] == beats::KIND {
-        beats::groups(body)?.for_each(receive);
+    if frame[1] == heartbeats::KIND {
+        heartbeats::groups(body)?.for_each(receive);
         return Ok(receivers);
     }
     while !body.is_empty() {
@@ -519,7 +519,7 @@ struct RaftHeader {
 /// Reads a header and the length of the following message. Fails if either is truncated.
 fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
     if body.remaining() < RAFT_HEADER_BYTES {
-        return Err(Error::Short(body.remaining()));
+        return Err(Error::Truncated(body.remaining()));
     }
     let header = RaftHeader {
         group: GroupId(body.get_u64()),
@@ -528,7 +528,7 @@ fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
     };
     let length = body.get_u32() as usize;
     if body.remaining() < length {
-        return Err(Error::Short(body.remaining()));
+        return Err(Error::Truncated(body.remaining()));
     }
     Ok((header, length))
 }
@@ -541,15 +541,18 @@ pub fn decode(frame: &Bytes, is_wanted: impl Fn(GroupId) -> bool) -> Result<Fram
     if to != Target::Every {
         let body = Body::decode(body)?;
         let kind = body.kind.ok_or(Error::Empty)?;
-        return Ok(Frame::One {
+        return Ok(Frame::Message {
             wall_ms: body.wall_ms,
             kind,
         });
     }
     let wall_ms = (&frame[2..]).get_u64();
-    if frame[1] == beats::KIND {
-        let beats = beats::decode(&body, is_wanted)?;
-        return Ok(Frame::Beats { wall_ms, beats });
+    if frame[1] == heartbeats::KIND {
+        let heartbeats = heartbeats::decode(&body, is_wanted)?;
+        return Ok(Frame::Heartbeats {
+            wall_ms,
+            heartbeats,
+        });
     }
     let mut messages = Vec::new();
     while !body.is_empty() {
@@ -618,10 +621,18 @@ mod tests {
 
     #[test]
     fn names_frames_without_decoding() {
-        let name = |kind| kind_name(&encode(1, Target::Shard(0), 5, kind));
-        assert_eq!(name(Kind::Forward(Forward::default())), "request");
-        assert_eq!(name(Kind::MetaEvents(Default::default())), "metadata-page");
-        assert_eq!(name(Kind::Loan(Loan::default())), "read-lease");
+        let name = |kind| kind_name(&encode(1, Target::Reactor(0), 5, kind));
+        assert_eq!(name(PeerMessage::Forward(Forward::default())), "request");
+        assert_eq!(
+            name(PeerMessage::MetaEvents(Default::default())),
+            "metadata-page"
+        );
+        assert_eq!(
+            name(PeerMessage::FollowerLeaseGrant(
+                FollowerLeaseGrant::default()
+            )),
+            "read-lease"
+        );
         assert_eq!(kind_name(&RaftFrame::new(1).finish(1)), "raft");
         assert_eq!(kind_name(&[]), "unknown");
     }
@@ -632,18 +643,18 @@ mod tests {
             group: 1,
             transfer: 2,
             next: 3,
-            refused: true,
+            rejected: true,
         };
         let target_group = Target::Group(GroupId(9));
-        let whole = encode(1, target_group, 5, Kind::SnapshotAck(ack.clone()));
+        let whole = encode(1, target_group, 5, PeerMessage::SnapshotAck(ack.clone()));
         assert!(
-            matches!(decode(&whole, |_| true).unwrap(), Frame::One { wall_ms: 5, kind: Kind::SnapshotAck(a) } if a == ack)
+            matches!(decode(&whole, |_| true).unwrap(), Frame::Message { wall_ms: 5, kind: PeerMessage::SnapshotAck(a) } if a == ack)
         );
         for cut in 0..whole.len() {
             let _ = decode(&whole.slice(..cut), |_| true);
         }
         assert_eq!(receivers(&whole, 4).unwrap(), [1]);
-        assert!(matches!(target(&whole[..9]), Err(Error::Short(9))));
+        assert!(matches!(target(&whole[..9]), Err(Error::Truncated(9))));
         let mut newer = whole.to_vec();
         newer[0] = WIRE_VERSION + 1;
         assert!(matches!(target(&newer), Err(Error::Version(_))));
@@ -651,17 +662,17 @@ mod tests {
 
     #[test]
     fn throttled_response_keeps_its_reason() {
-        let reply = |pressed: Option<i32>| ForwardReply {
+        let reply = |pressed: Option<i32>| ForwardResponse {
             message: "busy".into(),
-            pressed,
+            throttle_reason: pressed,
             ..Default::default()
         };
-        let index = reply(Some(api::Pressed::Index as i32)).throttled();
-        assert_eq!(index, api::Error::Pressed(api::Pressed::Index));
+        let index = reply(Some(api::ThrottleReason::Index as i32)).into_throttle_error();
+        assert_eq!(index, api::Error::ThrottledBy(api::ThrottleReason::Index));
         // A reason that only a newer version knows is treated like no reason.
         for pressed in [None, Some(77)] {
             let busy = api::Error::Throttled("busy".into());
-            assert_eq!(reply(pressed).throttled(), busy);
+            assert_eq!(reply(pressed).into_throttle_error(), busy);
         }
     }
 }

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::meta::records::{Key, Record};
 use kv_core::partition::command::{
-    Change, Command, Do, Outcome, Place, Remembered, ReplicaState, RowChange, RowWrite, change_key,
-    intent_key, replica_key, request_key,
+    ChangeRecord, Command, CommandKind, DedupEntry, Outcome, ReplicaLocation, ReplicaState,
+    RowChange, RowWrite, change_key, intent_key, replica_key, request_key,
 };
 use kv_core::partition::counts::Count;
 use kv_core::partition::intents::Intent;
-use kv_core::wire::{self, Beat, BeatFrame, Beats, Frame, RaftFrame, RaftMessage, RequestId};
+use kv_core::wire::{
+    self, Frame, Heartbeat, HeartbeatFrame, Heartbeats, RaftFrame, RaftMessage, RequestId,
+};
 use prost::Message;
 use raft::eraftpb;
 
@@ -48,9 +50,9 @@ fn reencode_fixture(what: &str, bytes: &Bytes) -> Vec<u8> {
             command.encode_entry().into()
         }
         Some("replica") => reencode::<ReplicaState>(bytes),
-        Some("request") => reencode::<Remembered>(bytes),
+        Some("request") => reencode::<DedupEntry>(bytes),
         Some("outcome") => reencode::<Outcome>(bytes),
-        Some("change") => reencode::<Change>(bytes),
+        Some("change") => reencode::<ChangeRecord>(bytes),
         Some("intent") => reencode::<Intent>(bytes),
         Some("metadata") => {
             let key = Key::decode(&bytes[..9]).expect(what);
@@ -59,7 +61,7 @@ fn reencode_fixture(what: &str, bytes: &Bytes) -> Vec<u8> {
         }
         Some("frame") => {
             let target = wire::target(bytes).expect(what);
-            let Ok(Frame::One { wall_ms, kind }) = wire::decode(bytes, |_| true) else {
+            let Ok(Frame::Message { wall_ms, kind }) = wire::decode(bytes, |_| true) else {
                 panic!("{what}: expected a single-message frame");
             };
             wire::encode(1, target, wall_ms, kind).into()
@@ -85,25 +87,25 @@ fn text(bytes: &'static str) -> Bytes {
 #[test]
 fn v1_disk_fields_keep_their_meaning() {
     let id = |origin, number| RequestId { origin, number };
-    let change = Change {
+    let change = ChangeRecord {
         format: 1,
         id: Some(id(2, 3)),
-        stamp: 4,
+        timestamp: 4,
         origin: 5,
         cause: 6,
         row: text("b7"),
         new: Some(text("b8")),
         old: Some(text("b9")),
-        logged: 10,
+        logged_bytes: 10,
     };
-    assert_eq!(Change::decode(bytes_of("change")), Ok(change));
-    let request = Remembered {
+    assert_eq!(ChangeRecord::decode(bytes_of("change")), Ok(change));
+    let request = DedupEntry {
         id: id(1, 2),
         deadline: 3,
         outcome: text("b4"),
         more: Vec::new(),
     };
-    assert_eq!(Remembered::decode(bytes_of("request")), Ok(request));
+    assert_eq!(DedupEntry::decode(bytes_of("request")), Ok(request));
     let entry = |row, record| RowChange {
         row: text(row),
         record: Some(text(record)),
@@ -126,10 +128,10 @@ fn v1_disk_fields_keep_their_meaning() {
     let command = Command {
         term: 1,
         range_version: 2,
-        stamp: 3,
+        timestamp: 3,
         id: Some(id(4, 5)),
         deadline: 6,
-        what: Some(Do::Write(write)),
+        kind: Some(CommandKind::Write(write)),
     };
     assert_eq!(
         Command::decode_entry(&bytes_of("entry Write")),
@@ -150,7 +152,7 @@ fn unlogged_flag_encoding() {
 #[test]
 fn v1_replica_state_fields_keep_their_meaning() {
     let state = ReplicaState::decode(bytes_of("replica")).unwrap();
-    let place = |replica, node| Place { replica, node };
+    let place = |replica, node| ReplicaLocation { replica, node };
     let expected = ReplicaState {
         group: 1,
         replica: 2,
@@ -159,7 +161,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
         end: text("b5"),
         range_version: 6,
         member_version: 7,
-        places: vec![place(8, 9), place(10, 11)],
+        locations: vec![place(8, 9), place(10, 11)],
         voters: vec![12, 13],
         voters_outgoing: vec![14, 15],
         learners: vec![16, 17],
@@ -167,19 +169,22 @@ fn v1_replica_state_fields_keep_their_meaning() {
         auto_leave: true,
         applied_index: 20,
         applied_term: 21,
-        stamp: 22,
-        consumers: vec!["s23".to_owned(), "s24".to_owned()],
-        feeds: state.feeds.clone(),
-        logged: 61,
-        cut: Bytes::new(),
+        timestamp: 22,
+        named_consumers: vec!["s23".to_owned(), "s24".to_owned()],
+        consumers: state.consumers.clone(),
+        logged_bytes: 61,
+        trimmed_to: Bytes::new(),
         emptied: false,
-        newest_replica: 62,
+        highest_replica: 62,
         counts: state.counts.clone(),
-        born: 69,
+        split_index: 69,
         parent: 70,
     };
     assert_eq!(state, expected);
-    let positions = state.feeds.iter().map(|feed| (feed.id, &feed.at[..]));
+    let positions = state
+        .consumers
+        .iter()
+        .map(|feed| (feed.id, &feed.checkpoint[..]));
     assert_eq!(
         Vec::from_iter(positions),
         [(25, &b"b26"[..]), (43, &b"b44"[..])]
@@ -248,21 +253,27 @@ fn v1_heartbeat_frame_encoding() {
         "0000000000000004000000000000000200000000000000030000000000000009", // group, from, to, term
         "0000000000000005",                 // commit
     );
-    let beat = Beat {
+    let heartbeat = Heartbeat {
         group: GroupId(4),
         from: ReplicaId(2),
         to: ReplicaId(3),
         term: 9,
         commit: 5,
     };
-    let mut frame = BeatFrame::new(77, 11, 0);
-    frame.push(&beat);
+    let mut frame = HeartbeatFrame::new(77, 11, 0);
+    frame.push(&heartbeat);
     assert_eq!(hex::encode(frame.finish(1)), frozen);
     let read = wire::decode(&hex::decode(frozen).unwrap().into(), |_| true).unwrap();
-    let beats = Beats {
+    let heartbeats = Heartbeats {
         sent_at: 11,
         echo: 0,
-        beats: vec![beat],
+        heartbeats: vec![heartbeat],
     };
-    assert_eq!(read, Frame::Beats { wall_ms: 77, beats });
+    assert_eq!(
+        read,
+        Frame::Heartbeats {
+            wall_ms: 77,
+            heartbeats
+        }
+    );
 }

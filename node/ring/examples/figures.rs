@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use kv_ring::balance::{self, Options, Partition};
 use kv_ring::diff::moved_fraction;
-use kv_ring::{Error, MemberState, NodeId, NodeSpec, Ring, Token, best_loads, loads, plan, shares};
+use kv_ring::{
+    Error, MemberState, NodeId, NodeSpec, Ring, Token, ideal_loads, loads, plan, shares,
+};
 use rand::{Rng, SeedableRng};
 
 const REPLICAS: usize = 3;
@@ -80,14 +82,14 @@ fn large(count: u64) -> Result<(), Error> {
     let partitions: Vec<Partition<u64>> = (0..100 * count)
         .map(|key| Partition {
             key,
-            position: Token::of(&key.to_be_bytes()),
+            placement_token: Token::of(&key.to_be_bytes()),
             bytes: 1 << 30,
             holders: Vec::new(),
         })
         .collect();
     let started = Instant::now();
     let moved = balance::plan(&ring, &partitions, &Options::new(REPLICAS))?
-        .positions
+        .placement_tokens
         .len();
     println!(
         "  {moved} of {} partitions balanced in {:.2?}",
@@ -113,8 +115,8 @@ fn large(count: u64) -> Result<(), Error> {
 
 fn print_row(label: &str, old: &Ring, new: &Ring, delta: usize) -> Result<(), Error> {
     let (before, after) = (
-        best_loads(&specs(old), REPLICAS)?,
-        best_loads(&specs(new), REPLICAS)?,
+        ideal_loads(&specs(old), REPLICAS)?,
+        ideal_loads(&specs(new), REPLICAS)?,
     );
     let ideal: f64 = after
         .iter()

@@ -29,7 +29,7 @@ pub struct Partition<K> {
     /// Identifies the partition.
     pub key: K,
     /// Its current placement token.
-    pub position: Token,
+    pub placement_token: Token,
     /// The size of one replica, in bytes.
     pub bytes: u64,
     /// The nodes that have its data, if it has yet to move to its desired placement. Otherwise
@@ -69,7 +69,7 @@ impl Options {
 pub struct Plan<K> {
     /// New placement tokens, in the order of the keys. Empty if the nodes are balanced or no step
     /// helps.
-    pub positions: Vec<(K, Token)>,
+    pub placement_tokens: Vec<(K, Token)>,
     /// Whether the plan improves the replica counts. Otherwise it depends on the sizes alone.
     pub evens_replicas: bool,
 }
@@ -95,7 +95,7 @@ pub fn plan<K: Clone + Ord>(
         .collect();
     if nodes.len() <= replicas || partitions.is_empty() {
         return Ok(Plan {
-            positions: Vec::new(),
+            placement_tokens: Vec::new(),
             evens_replicas: false,
         });
     }
@@ -109,18 +109,18 @@ pub fn plan<K: Clone + Ord>(
     order.sort_by(|a, b| a.key.cmp(&b.key));
     let placed = order.iter().map(|partition| {
         let holders = partition.holders.iter().filter_map(index).collect();
-        let arc = layout.arc(partition.position);
+        let arc = layout.arc(partition.placement_token);
         Placed::new(&layout, arc, partition.bytes, holders)
     });
     let fixed: Vec<usize> = options.fixed.iter().filter_map(index).collect();
     let mut search = Search::new(&layout, placed.collect(), &fixed, options.bytes_min);
     let evens_replicas = search.run(options.steps_max);
     let positions = (order.iter().zip(search.arcs()).zip(0..))
-        .filter(|((old, arc), _)| layout.arc(old.position) != *arc)
+        .filter(|((old, arc), _)| layout.arc(old.placement_token) != *arc)
         .map(|((old, arc), number)| (old.key.clone(), token_in_arc(&layout, arc, number)))
         .collect();
     Ok(Plan {
-        positions,
+        placement_tokens: positions,
         evens_replicas,
     })
 }

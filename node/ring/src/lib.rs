@@ -5,7 +5,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | [`balance`] | Gives partitions new placement tokens where node tokens leave nodes uneven. |
-//! | `best` | Computes the ideal load of each node ([`best_loads`]). |
+//! | `ideal` | Computes the ideal load of each node ([`ideal_loads`]). |
 //! | `circle` | Provides the token sequences that placement walks. |
 //! | [`diff`] | Computes the replica moves between two rings. |
 //! | `error` | Defines [`Error`]. |
@@ -20,19 +20,19 @@
 #![forbid(unsafe_code)]
 
 pub mod balance;
-mod best;
 mod circle;
 pub mod diff;
 mod error;
+mod ideal;
 pub mod member;
 pub mod placement;
 pub mod plan;
 pub mod ring;
 pub mod token;
 
-pub use best::best_loads;
 pub use error::Error;
+pub use ideal::ideal_loads;
 pub use member::{Host, Member, MemberState, NodeId, NodeSpec, Zone};
 pub use placement::MAX_REPLICAS;
 pub use ring::{Ring, RingDelta, loads, shares};
-pub use token::{Token, partition_position};
+pub use token::{Token, initial_placement_token};

@@ -82,7 +82,7 @@ impl Token {
 /// ID. The rotation keeps tables whose partitions start at the same tokens from using the same
 /// nodes.
 #[must_use]
-pub fn partition_position(start: Token, table_id: u64) -> Token {
+pub fn initial_placement_token(start: Token, table_id: u64) -> Token {
     let mut hash = Md5::new();
     hash.update(TABLE_DOMAIN);
     hash.update(table_id.to_be_bytes());
@@ -162,12 +162,12 @@ mod tests {
             "900150983cd24fb0d6963f7d28e17f72"
         );
         assert_eq!(
-            partition_position(Token(0), 1).to_string(),
+            initial_placement_token(Token(0), 1).to_string(),
             "c4b2472f5b090dbbe53f377cef10703a"
         );
         assert_eq!(
-            partition_position(Token(5), 1).0,
-            partition_position(Token(0), 1).0.wrapping_add(5)
+            initial_placement_token(Token(5), 1).0,
+            initial_placement_token(Token(0), 1).0.wrapping_add(5)
         );
     }
 

@@ -3,9 +3,11 @@
 //! Only the operator certificate of this cluster may call the service. Other certificates,
 //! including those of nodes, get `PERMISSION_DENIED`.
 //!
-//! - `control`: the [`Control`] trait, to which the service delegates every call.
+//! - `handler`: the [`Control`] trait, to which the service delegates every call.
+//! - [`control`]: its implementation on a running node.
 
-mod control;
+pub mod control;
+mod handler;
 
 #[cfg(test)]
 mod tests;
@@ -14,20 +16,21 @@ use std::sync::Arc;
 
 use kv_proto::admin::admin_server::{Admin, AdminServer};
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapReply, BootstrapRequest, ChangeRingReply,
-    ChangeRingRequest, ConfigureReply, ConfigureRequest, ControlTableReply, ControlTableRequest,
-    DescribeNodeReply, DescribeNodeRequest, DrainNodeReply, DrainNodeRequest, GetClusterReply,
-    GetClusterRequest, GetIdentityReply, GetIdentityRequest, GetNodeStatusReply,
-    GetNodeStatusRequest, GetProgressReply, GetProgressRequest, GetTopReply, GetTopRequest,
-    RaiseVersionReply, RaiseVersionRequest, RemoveNodeReply, RemoveNodeRequest, ReserveNodeReply,
-    ReserveNodeRequest, ReturnPermitReply, ReturnPermitRequest, SplitReply, SplitRequest,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, BootstrapResponse,
+    ChangeRingRequest, ChangeRingResponse, ConfigureRequest, ConfigureResponse,
+    ControlTableRequest, ControlTableResponse, DescribeNodeRequest, DescribeNodeResponse,
+    DrainNodeRequest, DrainNodeResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
+    GetIdentityResponse, GetNodeStatusRequest, GetNodeStatusResponse, GetProgressRequest,
+    GetProgressResponse, GetTopRequest, GetTopResponse, RaiseVersionRequest, RaiseVersionResponse,
+    ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest, RemoveNodeResponse,
+    ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
 use kv_proto::identity::Role;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
-pub use control::{Control, ControlError};
+pub use handler::{Control, ControlError};
 
 use crate::transport::Caller;
 
@@ -75,35 +78,35 @@ impl<C: Control> Admin for Service<C> {
     async fn get_identity(
         &self,
         _: Request<GetIdentityRequest>,
-    ) -> Result<Response<GetIdentityReply>, Status> {
+    ) -> Result<Response<GetIdentityResponse>, Status> {
         respond(self.control.identity().await)
     }
 
     async fn bootstrap(
         &self,
         request: Request<BootstrapRequest>,
-    ) -> Result<Response<BootstrapReply>, Status> {
+    ) -> Result<Response<BootstrapResponse>, Status> {
         respond(self.control.bootstrap(request.into_inner()).await)
     }
 
     async fn get_cluster(
         &self,
         _: Request<GetClusterRequest>,
-    ) -> Result<Response<GetClusterReply>, Status> {
+    ) -> Result<Response<GetClusterResponse>, Status> {
         respond(self.control.cluster().await)
     }
 
     async fn get_node_status(
         &self,
         _: Request<GetNodeStatusRequest>,
-    ) -> Result<Response<GetNodeStatusReply>, Status> {
+    ) -> Result<Response<GetNodeStatusResponse>, Status> {
         respond(self.control.node_status().await)
     }
 
     async fn reserve_node(
         &self,
         request: Request<ReserveNodeRequest>,
-    ) -> Result<Response<ReserveNodeReply>, Status> {
+    ) -> Result<Response<ReserveNodeResponse>, Status> {
         let request = request.into_inner();
         if request.object_name.is_empty() || request.object_name.len() > OBJECT_NAME_LEN_MAX {
             return Err(Status::invalid_argument(format!(
@@ -116,81 +119,92 @@ impl<C: Control> Admin for Service<C> {
     async fn describe_node(
         &self,
         request: Request<DescribeNodeRequest>,
-    ) -> Result<Response<DescribeNodeReply>, Status> {
+    ) -> Result<Response<DescribeNodeResponse>, Status> {
         respond(self.control.describe_node(request.into_inner()).await)
     }
 
     async fn change_ring(
         &self,
         request: Request<ChangeRingRequest>,
-    ) -> Result<Response<ChangeRingReply>, Status> {
+    ) -> Result<Response<ChangeRingResponse>, Status> {
         respond(self.control.change_ring(request.into_inner()).await)
     }
 
     async fn drain_node(
         &self,
         request: Request<DrainNodeRequest>,
-    ) -> Result<Response<DrainNodeReply>, Status> {
+    ) -> Result<Response<DrainNodeResponse>, Status> {
         respond(self.control.drain_node(request.into_inner()).await)
     }
 
     async fn remove_node(
         &self,
         request: Request<RemoveNodeRequest>,
-    ) -> Result<Response<RemoveNodeReply>, Status> {
+    ) -> Result<Response<RemoveNodeResponse>, Status> {
         respond(self.control.remove_node(request.into_inner()).await)
     }
 
     async fn configure(
         &self,
         request: Request<ConfigureRequest>,
-    ) -> Result<Response<ConfigureReply>, Status> {
+    ) -> Result<Response<ConfigureResponse>, Status> {
         respond(self.control.configure(request.into_inner()).await)
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &self,
-        request: Request<AskPermitRequest>,
-    ) -> Result<Response<AskPermitReply>, Status> {
-        respond(self.control.ask_permit(request.into_inner()).await)
+        request: Request<AcquireRestartLockRequest>,
+    ) -> Result<Response<AcquireRestartLockResponse>, Status> {
+        respond(
+            self.control
+                .acquire_restart_lock(request.into_inner())
+                .await,
+        )
     }
 
-    async fn return_permit(
+    async fn release_restart_lock(
         &self,
-        request: Request<ReturnPermitRequest>,
-    ) -> Result<Response<ReturnPermitReply>, Status> {
-        respond(self.control.return_permit(request.into_inner()).await)
+        request: Request<ReleaseRestartLockRequest>,
+    ) -> Result<Response<ReleaseRestartLockResponse>, Status> {
+        respond(
+            self.control
+                .release_restart_lock(request.into_inner())
+                .await,
+        )
     }
 
     async fn raise_version(
         &self,
         request: Request<RaiseVersionRequest>,
-    ) -> Result<Response<RaiseVersionReply>, Status> {
+    ) -> Result<Response<RaiseVersionResponse>, Status> {
         respond(self.control.raise_version(request.into_inner()).await)
     }
 
-    async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitReply>, Status> {
+    async fn split(
+        &self,
+        request: Request<SplitRequest>,
+    ) -> Result<Response<SplitResponse>, Status> {
         respond(self.control.split(request.into_inner()).await)
     }
 
     async fn get_top(
         &self,
         request: Request<GetTopRequest>,
-    ) -> Result<Response<GetTopReply>, Status> {
+    ) -> Result<Response<GetTopResponse>, Status> {
         respond(self.control.top(request.into_inner()).await)
     }
 
     async fn control_table(
         &self,
         request: Request<ControlTableRequest>,
-    ) -> Result<Response<ControlTableReply>, Status> {
+    ) -> Result<Response<ControlTableResponse>, Status> {
         respond(self.control.control_table(request.into_inner()).await)
     }
 
     async fn get_progress(
         &self,
         _: Request<GetProgressRequest>,
-    ) -> Result<Response<GetProgressReply>, Status> {
+    ) -> Result<Response<GetProgressResponse>, Status> {
         respond(self.control.progress().await)
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use kv_proto::admin::admin_client::AdminClient;
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapReply, BootstrapRequest, ChangeRingReply,
-    ChangeRingRequest, ConfigureReply, ConfigureRequest, ControlTableReply, ControlTableRequest,
-    DescribeNodeReply, DescribeNodeRequest, DrainNodeReply, DrainNodeRequest, GetClusterReply,
-    GetClusterRequest, GetIdentityReply, GetIdentityRequest, GetNodeStatusReply,
-    GetNodeStatusRequest, GetProgressReply, GetTopReply, GetTopRequest, RaiseVersionReply,
-    RaiseVersionRequest, RemoveNodeReply, RemoveNodeRequest, ReserveNodeReply, ReserveNodeRequest,
-    ReturnPermitReply, ReturnPermitRequest, SplitReply, SplitRequest,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, BootstrapResponse,
+    ChangeRingRequest, ChangeRingResponse, ConfigureRequest, ConfigureResponse,
+    ControlTableRequest, ControlTableResponse, DescribeNodeRequest, DescribeNodeResponse,
+    DrainNodeRequest, DrainNodeResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
+    GetIdentityResponse, GetNodeStatusRequest, GetNodeStatusResponse, GetProgressResponse,
+    GetTopRequest, GetTopResponse, RaiseVersionRequest, RaiseVersionResponse,
+    ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest, RemoveNodeResponse,
+    ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
 use kv_proto::client::{ClientTls, connect_admin};
 use kv_proto::identity::Identity;
@@ -26,31 +27,37 @@ use kv_core::ids::NodeId;
 struct StubControl;
 
 impl Control for StubControl {
-    async fn identity(&self) -> Result<GetIdentityReply, ControlError> {
-        Ok(GetIdentityReply {
+    async fn identity(&self) -> Result<GetIdentityResponse, ControlError> {
+        Ok(GetIdentityResponse {
             cluster_id: CLUSTER.to_owned(),
             node_id: 1,
-            ..GetIdentityReply::default()
+            ..GetIdentityResponse::default()
         })
     }
 
-    async fn bootstrap(&self, request: BootstrapRequest) -> Result<BootstrapReply, ControlError> {
+    async fn bootstrap(
+        &self,
+        request: BootstrapRequest,
+    ) -> Result<BootstrapResponse, ControlError> {
         if request.cluster_id == CLUSTER {
-            Ok(BootstrapReply {})
+            Ok(BootstrapResponse {})
         } else {
             Err(ControlError::Conflict { what: "cluster_id" })
         }
     }
 
-    async fn cluster(&self) -> Result<GetClusterReply, ControlError> {
+    async fn cluster(&self) -> Result<GetClusterResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn node_status(&self) -> Result<GetNodeStatusReply, ControlError> {
+    async fn node_status(&self) -> Result<GetNodeStatusResponse, ControlError> {
         Err(ControlError::Timeout)
     }
 
-    async fn reserve_node(&self, _: ReserveNodeRequest) -> Result<ReserveNodeReply, ControlError> {
+    async fn reserve_node(
+        &self,
+        _: ReserveNodeRequest,
+    ) -> Result<ReserveNodeResponse, ControlError> {
         Err(ControlError::NotLeader {
             leader: Some(NodeId(2)),
         })
@@ -59,60 +66,63 @@ impl Control for StubControl {
     async fn describe_node(
         &self,
         _: DescribeNodeRequest,
-    ) -> Result<DescribeNodeReply, ControlError> {
+    ) -> Result<DescribeNodeResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn change_ring(&self, _: ChangeRingRequest) -> Result<ChangeRingReply, ControlError> {
+    async fn change_ring(&self, _: ChangeRingRequest) -> Result<ChangeRingResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn drain_node(&self, _: DrainNodeRequest) -> Result<DrainNodeReply, ControlError> {
+    async fn drain_node(&self, _: DrainNodeRequest) -> Result<DrainNodeResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn remove_node(&self, _: RemoveNodeRequest) -> Result<RemoveNodeReply, ControlError> {
+    async fn remove_node(&self, _: RemoveNodeRequest) -> Result<RemoveNodeResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn configure(&self, _: ConfigureRequest) -> Result<ConfigureReply, ControlError> {
+    async fn configure(&self, _: ConfigureRequest) -> Result<ConfigureResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn ask_permit(&self, _: AskPermitRequest) -> Result<AskPermitReply, ControlError> {
-        Err(ControlError::NotJoined)
-    }
-
-    async fn return_permit(
+    async fn acquire_restart_lock(
         &self,
-        _: ReturnPermitRequest,
-    ) -> Result<ReturnPermitReply, ControlError> {
+        _: AcquireRestartLockRequest,
+    ) -> Result<AcquireRestartLockResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn release_restart_lock(
+        &self,
+        _: ReleaseRestartLockRequest,
+    ) -> Result<ReleaseRestartLockResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
     async fn raise_version(
         &self,
         _: RaiseVersionRequest,
-    ) -> Result<RaiseVersionReply, ControlError> {
+    ) -> Result<RaiseVersionResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn split(&self, _: SplitRequest) -> Result<SplitReply, ControlError> {
+    async fn split(&self, _: SplitRequest) -> Result<SplitResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn top(&self, _: GetTopRequest) -> Result<GetTopReply, ControlError> {
+    async fn top(&self, _: GetTopRequest) -> Result<GetTopResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
     async fn control_table(
         &self,
         _: ControlTableRequest,
-    ) -> Result<ControlTableReply, ControlError> {
+    ) -> Result<ControlTableResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 
-    async fn progress(&self) -> Result<GetProgressReply, ControlError> {
+    async fn progress(&self) -> Result<GetProgressResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 }

@@ -5,7 +5,7 @@
 //! Sizes are rounded up, and a request that finds or writes nothing still costs the minimum.
 //! Queries and scans add up the item sizes first and round once.
 
-use kv_core::api::IndexUse;
+use kv_core::api::IndexCapacity;
 
 use super::output::Object;
 
@@ -31,7 +31,7 @@ pub enum Kind {
 }
 
 /// Returns the kind of the index and the cost of a write to it.
-fn cost(one: &IndexUse) -> (Kind, f64) {
+fn cost(one: &IndexCapacity) -> (Kind, f64) {
     match (one.vector_bytes, one.local) {
         (0, true) => (Kind::Local, one.units as f64),
         (0, false) => (Kind::Global, one.units as f64),
@@ -87,7 +87,7 @@ pub fn report_with_indexes(
     report: Report,
     table: &str,
     units: f64,
-    indexes: &[IndexUse],
+    indexes: &[IndexCapacity],
 ) {
     let used = indexes.iter().map(|one| {
         let (kind, cost) = cost(one);
@@ -102,7 +102,9 @@ pub fn report_with_indexes(
 }
 
 /// Adds up the cost of several writes per index.
-pub fn sum_index_usage<'u>(all: impl Iterator<Item = &'u [IndexUse]>) -> Vec<(&'u str, Kind, f64)> {
+pub fn sum_index_usage<'u>(
+    all: impl Iterator<Item = &'u [IndexCapacity]>,
+) -> Vec<(&'u str, Kind, f64)> {
     let mut sums: std::collections::BTreeMap<&str, (Kind, f64)> = Default::default();
     for one in all.flatten() {
         let (kind, cost) = cost(one);

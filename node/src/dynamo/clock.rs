@@ -47,7 +47,7 @@ fn uptime_ms() -> i64 {
 impl WallClock {
     /// Updates the correction. `peers` yields how far each peer's clock is ahead of the local
     /// clock, in milliseconds. Returns the median offset.
-    pub fn compare(&self, peers: impl IntoIterator<Item = i64>) -> i64 {
+    pub fn update_from_peers(&self, peers: impl IntoIterator<Item = i64>) -> i64 {
         let mut offsets: Vec<i64> = peers.into_iter().chain([0]).collect();
         offsets.sort_unstable();
         let (low, high) = (offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
@@ -126,7 +126,7 @@ mod tests {
             (&[HOUR, 0, 0], 0),
             (&[HOUR, HOUR, HOUR], HOUR),
         ] {
-            let found_ms = clock.compare(peers.iter().copied());
+            let found_ms = clock.update_from_peers(peers.iter().copied());
             assert!(is_about(found_ms, offset_ms), "{peers:?}: {found_ms}");
         }
         let ahead_ms = clock.now() * 1000 - local_ms();
@@ -135,7 +135,7 @@ mod tests {
         let date = date.to_str().expect("ASCII");
         assert!(date.ends_with(" GMT") && date.len() == 29, "{date}");
         // A normal amount of clock skew is ignored.
-        clock.compare([900, 900]);
+        clock.update_from_peers([900, 900]);
         assert_eq!(clock.date(), None);
     }
 

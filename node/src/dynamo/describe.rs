@@ -1,7 +1,8 @@
 //! Writes table descriptions (`TableDescription`) for responses.
 
 use kv_core::tables::{
-    Billing, Index, OnDemand, StreamView, Table, TableStatus, UnitChanges, Warm,
+    Billing, Index, OnDemandThroughput, StreamView, Table, TableStatus, ThroughputChanges,
+    WarmThroughput,
 };
 use kv_model::index::{IndexSchema, Projection};
 use kv_model::vector::VectorSchema;
@@ -16,13 +17,13 @@ const ON_DEMAND_WRITE_UNITS: u64 = 4_000;
 /// Returns the warm throughput of a table or index: the amount implied by its billing mode, or the
 /// requested amount if that is higher. DynamoDB reports it for every table, and some clients poll
 /// until it appears.
-pub fn effective_warm(billing: Billing, requested: Option<Warm>) -> Warm {
+pub fn effective_warm(billing: Billing, requested: Option<WarmThroughput>) -> WarmThroughput {
     let (read, write) = match billing {
         Billing::PayPerRequest => (ON_DEMAND_READ_UNITS, ON_DEMAND_WRITE_UNITS),
         Billing::Provisioned { read, write } => (read, write),
     };
     let requested = requested.unwrap_or_default();
-    Warm {
+    WarmThroughput {
         read_units: requested.read_units.max(read),
         write_units: requested.write_units.max(write),
     }
@@ -84,7 +85,7 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     let region = view.region;
     let keys = || std::iter::once(&table.schema.hash).chain(&table.schema.range);
     // DynamoDB sorts the definitions by name, regardless of their order in the request.
-    let mut defined = table.defined();
+    let mut defined = table.attribute_definitions();
     defined.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     o.array("AttributeDefinitions", defined, |key, out| {
         output::object(out, |o| {
@@ -143,7 +144,7 @@ pub fn status(status: TableStatus) -> &'static str {
 }
 
 fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
-    let extras = &table.extras;
+    let extras = &table.settings;
     if extras.has_class() {
         o.object("TableClassSummary", |o| {
             let class = match extras.infrequent {
@@ -173,8 +174,8 @@ fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
 }
 
 /// Writes the on-demand throughput limits. A limit of 0 is unset and is omitted.
-fn on_demand(o: &mut Object<'_>, limits: Option<OnDemand>) {
-    let OnDemand {
+fn on_demand(o: &mut Object<'_>, limits: Option<OnDemandThroughput>) {
+    let OnDemandThroughput {
         read_max,
         write_max,
     } = limits.unwrap_or_default();
@@ -195,7 +196,7 @@ fn on_demand(o: &mut Object<'_>, limits: Option<OnDemand>) {
     });
 }
 
-fn warm(o: &mut Object<'_>, warm: Warm, status: Option<&str>) {
+fn warm(o: &mut Object<'_>, warm: WarmThroughput, status: Option<&str>) {
     let Some(status) = status else { return };
     o.object("WarmThroughput", |o| {
         o.number("ReadUnitsPerSecond", warm.read_units);
@@ -218,7 +219,7 @@ fn indexes(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
                     let billing = index_billing(table, one);
                     index(o, one, &arn(table, region));
                     if !local {
-                        let part = table.extras.part(&one.schema.name);
+                        let part = table.settings.index_settings(&one.schema.name);
                         units(o, billing, part.and_then(|part| part.units), view);
                         on_demand(o, part.and_then(|part| part.on_demand));
                         let requested = part.and_then(|part| part.warm);
@@ -380,19 +381,24 @@ fn civil(days: u64) -> (u64, u64, u64) {
     )
 }
 
-fn units(o: &mut Object<'_>, billing: Billing, changes: Option<UnitChanges>, view: &View<'_>) {
+fn units(
+    o: &mut Object<'_>,
+    billing: Billing,
+    changes: Option<ThroughputChanges>,
+    view: &View<'_>,
+) {
     let (read, write) = provisioned_units(billing);
     let changes = changes.unwrap_or_default();
     o.object("ProvisionedThroughput", |o| {
         for (name, at_ms) in [
-            ("LastIncreaseDateTime", changes.raised_ms),
-            ("LastDecreaseDateTime", changes.lowered_ms),
+            ("LastIncreaseDateTime", changes.increased_ms),
+            ("LastDecreaseDateTime", changes.decreased_ms),
         ] {
             if at_ms > 0 {
                 o.float(name, seconds(at_ms));
             }
         }
-        let lowered = changes.lowered_today(view.now_ms);
+        let lowered = changes.decreases_today(view.now_ms);
         o.number("NumberOfDecreasesToday", u64::from(lowered));
         o.number("ReadCapacityUnits", read);
         o.number("WriteCapacityUnits", write);
@@ -408,7 +414,10 @@ pub fn provisioned_units(billing: Billing) -> (u64, u64) {
 }
 
 fn billing(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
-    let changes = table.extras.part("").and_then(|part| part.units);
+    let changes = table
+        .settings
+        .index_settings("")
+        .and_then(|part| part.units);
     units(o, table.billing, changes, view);
     // A table that has never been in on-demand mode has no summary.
     let (mode, since) = match (table.billing, table.billing_changed_ms) {

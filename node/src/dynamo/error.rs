@@ -282,7 +282,7 @@ impl From<api::Error> for Error {
                 Error::Named("PolicyNotFoundException", error.to_string())
             }
             api::Error::Throttled(_) => Error::throttled(),
-            api::Error::Pressed(part) => Error::WriteThrottled(Throttle::without_table(part)),
+            api::Error::ThrottledBy(part) => Error::WriteThrottled(Throttle::without_table(part)),
             // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(
                 "ItemCollectionSizeLimitExceededException",

@@ -55,7 +55,7 @@ impl Metrics {
 
     /// Registers the metrics of the gRPC API (`kv_…`), labelled with the equivalent DynamoDB
     /// operations.
-    pub fn native(registry: &mut Registry) -> Self {
+    pub fn grpc(registry: &mut Registry) -> Self {
         Self::of(registry.sub_registry_with_prefix("kv"))
     }
 

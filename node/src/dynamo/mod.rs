@@ -79,7 +79,7 @@ pub struct Config {
     /// The region in ARNs if a request's signature does not specify one.
     pub region: String,
     /// Whether each pair of access key and region has its own tables. Applies only without keys.
-    pub apart: bool,
+    pub isolate_by_key: bool,
     /// The maximum time that the cluster may spend on a request.
     pub deadline: Duration,
     /// The maximum wait for the headers of the first or the next request on a connection.
@@ -111,7 +111,7 @@ impl Default for Config {
             cors_origins: Vec::new(),
             default_account: "000000000000".into(),
             region: DEFAULT_REGION.into(),
-            apart: false,
+            isolate_by_key: false,
             deadline: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             body_timeout: Duration::from_secs(60),
@@ -158,7 +158,7 @@ pub(crate) async fn run<D: Database>(
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
 /// HTTP would. It resizes `memory` to what it needs.
-pub async fn answer<D: Database>(
+pub async fn run_as_root<D: Database>(
     database: &Arc<D>,
     operation: Operation,
     caller: Caller,
@@ -227,7 +227,7 @@ pub async fn serve<D: Database>(
             config.keys.clone(),
             config.default_account.clone(),
             config.region.clone(),
-            config.apart,
+            config.isolate_by_key,
         ),
         in_flight: Semaphore::new(config.in_flight_max),
         ids: request_id::Ids::new(),

@@ -5,7 +5,7 @@
 //! from DynamoDB responses quoted in its clients' issue trackers. The exception is the message for
 //! on-demand indexes, which is from the API reference (`TransactionCanceledException`).
 
-use kv_core::api::Pressed;
+use kv_core::api::ThrottleReason;
 use kv_core::tables::{Billing, Table};
 
 use super::describe::arn;
@@ -19,21 +19,21 @@ const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput 
 /// The details of a throttled write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Throttle {
-    cause: Pressed,
+    cause: ThrottleReason,
     provisioned: bool,
     /// The ARN of the throttled table or index, if known.
     resource: Option<String>,
 }
 
 impl Throttle {
-    pub fn of(cause: Pressed, table: &Table, region: &str) -> Self {
+    pub fn of(cause: ThrottleReason, table: &Table, region: &str) -> Self {
         let mut resource = arn(table, region);
         let mut global = table
             .indexes
             .iter()
             .filter(|index| !index.schema.is_local());
         // With several global indexes, the lagging one is unknown, so the table is reported.
-        if let (Pressed::Index, Some(only), None) = (cause, global.next(), global.next()) {
+        if let (ThrottleReason::Index, Some(only), None) = (cause, global.next(), global.next()) {
             resource = format!("{resource}/index/{}", only.schema.name);
         }
         Throttle {
@@ -44,7 +44,7 @@ impl Throttle {
     }
 
     /// Returns the details without a table, as for a request in a batch.
-    pub fn without_table(cause: Pressed) -> Self {
+    pub fn without_table(cause: ThrottleReason) -> Self {
         Throttle {
             cause,
             provisioned: false,
@@ -59,10 +59,10 @@ impl Throttle {
     /// Returns the exception's message.
     pub fn message(&self) -> &'static str {
         match (self.provisioned, self.cause) {
-            (false, Pressed::Item) => ON_DEMAND,
-            (false, Pressed::Index) => ON_DEMAND_INDEX,
-            (true, Pressed::Item) => PROVISIONED,
-            (true, Pressed::Index) => PROVISIONED_INDEX,
+            (false, ThrottleReason::Item) => ON_DEMAND,
+            (false, ThrottleReason::Index) => ON_DEMAND_INDEX,
+            (true, ThrottleReason::Item) => PROVISIONED,
+            (true, ThrottleReason::Index) => PROVISIONED_INDEX,
         }
     }
 
@@ -74,8 +74,8 @@ impl Throttle {
             false => "throttlingReasons",
         };
         let reason = match self.cause {
-            Pressed::Item => "TableWriteKeyRangeThroughputExceeded",
-            Pressed::Index => "IndexWriteKeyRangeThroughputExceeded",
+            ThrottleReason::Item => "TableWriteKeyRangeThroughputExceeded",
+            ThrottleReason::Index => "IndexWriteKeyRangeThroughputExceeded",
         };
         o.array(member, [reason], |reason, out| {
             output::object(out, |o| {

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 
 use flume::{Receiver, RecvTimeoutError};
 use kv_core::ids::GroupId;
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 use kv_core::store::{Batch, Error, KeyRange, Result, Store};
 
-use super::full::{RETRY_INTERVAL, SpaceWaiter};
+use super::disk_full::{RETRY_INTERVAL, SpaceWaiter};
 use super::mailbox::Mailboxes;
 use super::{FatalError, OnFatal};
 

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use flume::{Receiver, RecvTimeoutError, Sender};
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 use kv_core::store::{Error, LogStore, LogWrite};
 
-use super::full::SpaceWaiter;
+use super::disk_full::SpaceWaiter;
 use super::mailbox::{Event, Mailboxes};
 use super::{FatalError, OnFatal};
 

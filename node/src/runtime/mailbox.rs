@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use flume::{Sender, TrySendError};
-use kv_core::api::{Answer, Caller, Error, Operation};
+use kv_core::api::{Caller, Error, Operation, Response};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
 use kv_core::meta::wire::{Change, Outcome};
-use kv_core::shard::io::{Transact, TransactError, TransactRead, Transacted};
-use kv_core::shard::{Input, MetaError, Shard};
-use kv_core::wire::shard_of;
+use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
+use kv_core::reactor::{Input, MetaError, Reactor};
+use kv_core::wire::reactor_of;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
@@ -34,7 +34,7 @@ pub enum Event {
         caller: Caller,
         operation: Operation,
         deadline_us: u64,
-        reply: oneshot::Sender<Result<Answer, Error>>,
+        reply: oneshot::Sender<Result<Response, Error>>,
     },
     Meta {
         change: Change,
@@ -42,16 +42,16 @@ pub enum Event {
         reply: oneshot::Sender<Result<Outcome, MetaError>>,
     },
     /// The reactor's task assigns the `token` field.
-    Transact(Transact, oneshot::Sender<TransactResult>),
-    TransactRead(TransactRead, oneshot::Sender<TransactResult>),
+    Transact(TransactWrite, oneshot::Sender<TransactResponse>),
+    TransactRead(TransactRead, oneshot::Sender<TransactResponse>),
     /// Runs a closure with read access to the reactor.
-    Inspect(Box<dyn FnOnce(&Shard) + Send>),
+    Inspect(Box<dyn FnOnce(&Reactor) + Send>),
     /// Wakes the reactor for a notification or a new view, which bypass the mailbox.
     Wake,
     Stop,
 }
 
-pub type TransactResult = Result<Transacted, TransactError>;
+pub type TransactResponse = Result<TransactResult, TransactError>;
 
 /// The reactors' mailboxes, and the state that the reactors publish.
 pub struct Mailboxes {
@@ -96,7 +96,7 @@ impl Mailboxes {
 
     /// Sends an event to the reactor that owns `group`. Never blocks.
     pub fn to_group(&self, group: GroupId, event: Event) -> Result<(), Full> {
-        self.to_reactor(shard_of(group, self.reactors()), event)
+        self.to_reactor(reactor_of(group, self.reactors()), event)
     }
 
     pub fn to_reactor(&self, reactor: u32, event: Event) -> Result<(), Full> {
@@ -127,12 +127,12 @@ impl Mailboxes {
     /// stalled are omitted.
     pub async fn inspect<T: Send + 'static>(
         &self,
-        query: impl Fn(&Shard) -> T + Clone + Send + 'static,
+        query: impl Fn(&Reactor) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
         let pending = (0..self.reactors()).map(|reactor| {
             let (sender, receiver) = oneshot::channel();
             let query = query.clone();
-            let run_query = move |reactor: &Shard| {
+            let run_query = move |reactor: &Reactor| {
                 // The caller may have timed out long ago.
                 if !sender.is_closed() {
                     let _ = sender.send(query(reactor));
@@ -156,13 +156,13 @@ impl Mailboxes {
     /// Tells all reactors whether to reject writes because the disk is nearly full. Never blocks.
     /// If a mailbox is full, as when its reactor waits for space, the next call tries again.
     pub fn reject_writes(&self, reject: bool) {
-        self.broadcast_flag(&self.reject_writes, reject, Input::RefuseWrites);
+        self.broadcast_flag(&self.reject_writes, reject, Input::RejectWrites);
     }
 
     /// Tells all reactors whether to reject log entries because the disk has only the space that
     /// recovery needs. Never blocks.
     pub fn reject_entries(&self, reject: bool) {
-        self.broadcast_flag(&self.reject_entries, reject, Input::RefuseEntries);
+        self.broadcast_flag(&self.reject_entries, reject, Input::RejectEntries);
     }
 
     /// Tells all reactors that the volume was expanded.

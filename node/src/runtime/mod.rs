@@ -8,26 +8,26 @@
 //!                                      └───────────────── Appended, Flushed, Installed ──────────┘
 //! ```
 //!
-//! - `shard_task`: the task that drives one reactor.
+//! - `reactor_task`: the task that drives one reactor.
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
 //! - [`reads`]: engine reads with bounded latency and memory.
-//! - `full`: retries on a full disk.
+//! - `disk_full`: retries on a full disk.
 //! - [`clock`]: the monotonic clock and the wall clock.
 //!
 //! Invariants:
 //! - A reactor's outputs are executed in order. Work that completes later comes back as an input
-//!   (see `kv_core::shard::io`).
+//!   (see `kv_core::reactor::io`).
 //! - A reactor may wait for the log, the engine and the disk. None of these, and no other reactor,
 //!   ever waits for a reactor.
 
 pub mod clock;
+mod disk_full;
 mod engine_thread;
-mod full;
 mod log_thread;
 pub mod mailbox;
+mod reactor_task;
 pub mod reads;
-mod shard_task;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -39,14 +39,14 @@ use bytes::Bytes;
 use flume::{bounded, unbounded};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
-use kv_core::shard::{self, Fatal, Input, Lane, Shard};
+use kv_core::reactor::{self, Fatal, Input, Lane, Reactor};
 use kv_core::store::{LogStore, Store};
 use kv_core::wire;
 use tokio::sync::watch;
 
 use self::clock::Clock;
-pub use self::full::OnFull;
-use self::full::SpaceWaiter;
+pub use self::disk_full::OnFull;
+use self::disk_full::SpaceWaiter;
 use self::mailbox::{Event, Mailboxes};
 use crate::machine::Memory;
 use crate::telemetry::{latency_seconds, trace};
@@ -65,7 +65,7 @@ const FLUSH_LOG_BYTES_MAX: usize = 32 << 20;
 
 fn flush_log_bytes(memory: u64, reactors: u32) -> usize {
     let logs = usize::try_from(memory / LOG_MEMORY_DIVISOR / u64::from(reactors));
-    let bytes = logs.unwrap_or(usize::MAX) / shard::LOGS_MAX;
+    let bytes = logs.unwrap_or(usize::MAX) / reactor::LOGS_MAX;
     bytes.clamp(FLUSH_LOG_BYTES_MIN, FLUSH_LOG_BYTES_MAX)
 }
 
@@ -142,14 +142,14 @@ pub struct Config {
     /// The cluster version that is recorded on disk.
     pub version: u32,
     pub seeds: Vec<NodeId>,
-    /// See [`shard::Config::replicas_max`].
+    /// See [`reactor::Config::replicas_max`].
     pub replicas_max: u32,
-    /// See [`shard::Config::buffer_scale`].
+    /// See [`reactor::Config::buffer_scale`].
     pub buffer_scale: usize,
     /// The interval between scans for expired items. Zero selects the default.
     pub ttl_interval: std::time::Duration,
     /// The minimum duration of each phase of an index that is added to an existing table.
-    pub index_phases: shard::IndexPhases,
+    pub index_phases: reactor::IndexPhases,
 }
 
 impl Config {
@@ -157,13 +157,13 @@ impl Config {
         &self,
         reactor: u32,
         flush_log_bytes: usize,
-        territory: Arc<shard::Territory>,
-        allowance: Arc<shard::Allowance>,
-    ) -> shard::Config {
-        shard::Config {
+        reservations: Arc<reactor::RangeReservations>,
+        snapshot_bandwidth: Arc<reactor::SnapshotBandwidth>,
+    ) -> reactor::Config {
+        reactor::Config {
             node: self.node,
-            shard: reactor,
-            shards: self.reactors,
+            reactor,
+            reactors: self.reactors,
             seed: self.seed,
             incarnation: self.incarnation,
             nonce: self.nonce,
@@ -173,17 +173,17 @@ impl Config {
             meta_page_bytes: kv_core::meta::watch::PAGE_BYTES,
             flush_log_bytes,
             buffer_scale: self.buffer_scale,
-            expire_us: self.ttl_interval.as_micros() as u64,
+            ttl_interval_us: self.ttl_interval.as_micros() as u64,
             tombstone_ms: 0,
             stream_ms: 0,
-            fill_bytes: 0,
+            backfill_page_bytes: 0,
             index_phases: self.index_phases,
             hot_requests: 0,
-            requests_max: 0,
-            calm_us: 0,
-            crowded_us: 0,
-            territory,
-            allowance,
+            dedup_entries_max: 0,
+            balance_delay_us: 0,
+            low_space_backoff_us: 0,
+            reservations,
+            snapshot_bandwidth,
         }
     }
 }
@@ -273,9 +273,10 @@ impl Prepared {
         } = hooks;
         let space_waiter = SpaceWaiter::new(full);
         let logs = log.recover().map_err(StartError::Log)?;
-        let territory = shard::Territory::recovered(&*store, &logs).map_err(StartError::Recover)?;
-        let territory = Arc::new(territory);
-        let allowance = Arc::new(shard::Allowance::default());
+        let reservations =
+            reactor::RangeReservations::recovered(&*store, &logs).map_err(StartError::Recover)?;
+        let reservations = Arc::new(reservations);
+        let snapshot_bandwidth = Arc::new(reactor::SnapshotBandwidth::default());
         let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
         let (mut reactors, mut threads) = (Vec::new(), Vec::new());
@@ -284,11 +285,13 @@ impl Prepared {
         // still recovering.
         let seen = mailboxes.view();
         for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
-            let (territory, allowance) = (territory.clone(), allowance.clone());
-            let reactor_config = config.for_reactor(number as u32, log_bytes, territory, allowance);
+            let (reservations, snapshot_bandwidth) =
+                (reservations.clone(), snapshot_bandwidth.clone());
+            let reactor_config =
+                config.for_reactor(number as u32, log_bytes, reservations, snapshot_bandwidth);
             let reactor =
-                Shard::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;
-            let task = shard_task::ReactorTask {
+                Reactor::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;
+            let task = reactor_task::ReactorTask {
                 reactor,
                 number: number as u32,
                 receiver,
@@ -360,7 +363,7 @@ pub enum StartError {
     #[error("cannot read the Raft log: {0}")]
     Log(#[source] kv_core::store::Error),
     #[error("cannot recover the node's state: {0}")]
-    Recover(#[source] shard::RecoverError),
+    Recover(#[source] reactor::RecoverError),
     #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
 }
@@ -411,7 +414,7 @@ pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
             mailboxes.dropped_frames.inc();
             mailboxes
                 .drop_log
-                .dropped("shard-queue-full", from, None, &frame);
+                .dropped("reactor-queue-full", from, None, &frame);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv_core::api::{Answer, Operation, Page};
+use kv_core::api::{Operation, Page, Response};
 use kv_core::partition::ReadResult;
 use kv_core::read;
 use kv_core::store::{KeyRange, Keyspace, Reader, Result, Store, Visitor};
@@ -73,7 +73,7 @@ impl Reader for InlineReader<'_> {
 #[derive(Debug)]
 pub struct PageMemory {
     /// One permit per MiB.
-    permits: Arc<Semaphore>,
+    restart_locks: Arc<Semaphore>,
     total_mib: usize,
     /// A thread holds one of these while it decodes a large item, which can take 20 MB.
     decoders: Vec<Mutex<()>>,
@@ -92,7 +92,7 @@ impl PageMemory {
         let total_mib = ((memory / 16) >> 20).clamp(48, 4096) as usize;
         let decoders = (memory >> 29).clamp(1, 64);
         PageMemory {
-            permits: Arc::new(Semaphore::new(total_mib)),
+            restart_locks: Arc::new(Semaphore::new(total_mib)),
             total_mib,
             decoders: (0..decoders).map(|_| Mutex::new(())).collect(),
             next_decoder: AtomicUsize::new(0),
@@ -103,7 +103,7 @@ impl PageMemory {
     pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<OwnedSemaphorePermit> {
         let expression_mib = (page.expression_bytes() * Self::EXPRESSION_FACTOR) >> 20;
         let mib = (Self::PAGE_MIB + expression_mib).min(self.total_mib);
-        let permit = self.permits.clone().acquire_many_owned(mib as u32);
+        let permit = self.restart_locks.clone().acquire_many_owned(mib as u32);
         timeout_at(deadline.into(), permit).await.ok()?.ok()
     }
 
@@ -162,7 +162,7 @@ pub fn bytes_of(result: &ReadResult) -> usize {
     match result {
         ReadResult::Record(record) => length(record),
         ReadResult::Records(records) => records.iter().map(length).sum(),
-        ReadResult::Answer(answer) => answer.encoded_len(),
+        ReadResult::Response(answer) => answer.encoded_len(),
         ReadResult::Failed(_) | ReadResult::Invalid(_) => 0,
     }
 }
@@ -172,9 +172,9 @@ pub fn bytes_of(result: &ReadResult) -> usize {
 pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
     Ok(match operation {
         Operation::Get(get) if raw => ReadResult::Record(reader.get(Keyspace::Data, &get.row)?),
-        Operation::Get(get) => ReadResult::Answer(Answer::Got(read::get(reader, get)?)),
+        Operation::Get(get) => ReadResult::Response(Response::Get(read::get(reader, get)?)),
         Operation::Page(page) => match read::page(reader, page) {
-            Ok(paged) => ReadResult::Answer(Answer::Paged(paged)),
+            Ok(paged) => ReadResult::Response(Response::Page(paged)),
             Err(read::Error::Request(error)) => ReadResult::Invalid(error.to_string()),
             Err(read::Error::Store(error)) => return Err(error),
         },
@@ -183,7 +183,7 @@ pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<
             let found = found.map(|entry| reader.get(Keyspace::Data, &entry.row));
             ReadResult::Records(found.collect::<Result<_>>()?)
         }
-        Operation::Rows(rows) => ReadResult::Answer(Answer::Rows(read::rows(reader, rows)?)),
+        Operation::Rows(rows) => ReadResult::Response(Response::Rows(read::rows(reader, rows)?)),
         Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
             ReadResult::Failed("the operation is a write, not a read".into())
         }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use kv_core::api::{Answer, Operation, Rows, RowsOf};
+use kv_core::api::{Operation, Response, RowSource, Rows};
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::ReadResult;
 use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
@@ -30,7 +30,7 @@ fn config() -> Config {
         replicas_max: 0,
         buffer_scale: 1,
         ttl_interval: Duration::ZERO,
-        index_phases: shard::IndexPhases::default(),
+        index_phases: reactor::IndexPhases::default(),
     }
 }
 
@@ -224,7 +224,7 @@ fn reactor_task(
     prepared: Prepared,
     store: Arc<dyn Store>,
     network: Arc<dyn Network>,
-) -> shard_task::ReactorTask {
+) -> reactor_task::ReactorTask {
     let Prepared {
         mailboxes,
         mut receivers,
@@ -234,8 +234,8 @@ fn reactor_task(
     let (receiver, notifications) = receivers.remove(0);
     let reactor_config = config().for_reactor(0, 0, Arc::default(), Arc::default());
     let now = mailboxes.clock.now();
-    shard_task::ReactorTask {
-        reactor: Shard::start(reactor_config, &*store, &[], now).unwrap(),
+    reactor_task::ReactorTask {
+        reactor: Reactor::start(reactor_config, &*store, &[], now).unwrap(),
         number: 0,
         receiver,
         notifications,
@@ -278,17 +278,17 @@ fn batches_frames_and_sends_them_before_blocking() {
     });
     let store = Arc::new(MemoryStore::default());
     let mut task = reactor_task(prepared, store, network.clone());
-    let send = |to| shard::Output::Send {
+    let send = |to| reactor::Output::Send {
         to: NodeId(to),
         lane: Lane::Small,
         frame: Bytes::new(),
     };
-    let append = shard::Output::Append {
+    let append = reactor::Output::Append {
         number: 1,
         writes: Vec::new(),
         sync: true,
     };
-    let write = shard::Output::Write(Batch::default());
+    let write = reactor::Output::Write(Batch::default());
     let outputs = vec![send(2), write, send(3), send(2), append, send(2)];
     task.execute_all(outputs, &mut Vec::new());
     assert_eq!(*network.calls.lock(), [(3, 0), (1, 1)]);
@@ -297,8 +297,8 @@ fn batches_frames_and_sends_them_before_blocking() {
 /// Returns whether the only tokio worker runs another task while a reactor is blocked on `output`.
 /// `unblock` releases the reactor.
 fn other_tasks_run(
-    mut task: shard_task::ReactorTask,
-    output: shard::Output,
+    mut task: reactor_task::ReactorTask,
+    output: reactor::Output,
     unblock: impl FnOnce(),
 ) -> bool {
     let mut workers = tokio::runtime::Builder::new_multi_thread();
@@ -321,7 +321,7 @@ fn waiting_for_space_does_not_block_other_tasks() {
     let task = reactor_task(Prepared::new(&config()), store.clone(), Arc::new(NoNetwork));
     let mut batch = Batch::default();
     batch.put(Keyspace::Data, "k", "v");
-    let write = shard::Output::Write(batch);
+    let write = reactor::Output::Write(batch);
     assert!(other_tasks_run(task, write, || store.set_fault(Fault::None)));
     assert!(store.get(Keyspace::Data, b"k").unwrap().is_some());
 }
@@ -333,7 +333,11 @@ fn waiting_for_a_thread_does_not_block_other_tasks() {
     let (engine, jobs) = bounded(0);
     task.engine = engine;
     let receive_job = || assert!(jobs.recv_timeout(TIMEOUT).is_ok());
-    assert!(other_tasks_run(task, shard::Output::Flush(1), receive_job));
+    assert!(other_tasks_run(
+        task,
+        reactor::Output::Flush(1),
+        receive_job
+    ));
 }
 
 #[test]
@@ -352,7 +356,7 @@ fn uncached_read_completes_despite_a_full_mailbox() {
     let store = Arc::new(open());
     let task = reactor_task(with_full_mailbox(), store, Arc::new(NoNetwork));
     let rows = Rows {
-        of: RowsOf::ChangeLog as i32,
+        source: RowSource::ChangeLog as i32,
         start: "a".into(),
         end: "z".into(),
         max_bytes: 100,
@@ -365,7 +369,7 @@ fn uncached_read_completes_despite_a_full_mailbox() {
     let is_found = |input: Input, id| match input {
         Input::Read {
             id: of,
-            result: ReadResult::Answer(Answer::Rows(read)),
+            result: ReadResult::Response(Response::Rows(read)),
             ..
         } => of == id && read.rows.len() == 1,
         _ => false,

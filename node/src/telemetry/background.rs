@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use kv_core::shard::IndexBuild;
+use kv_core::reactor::IndexBuild;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

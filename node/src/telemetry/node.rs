@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv_core::shard::Counts;
+use kv_core::reactor::Counts;
 use kv_core::store::Space;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -131,7 +131,7 @@ impl NodeMetrics {
             &self.read_indexes,
         );
         count(
-            "raft_loans",
+            "raft_follower_leases",
             "Follower leases granted, ten per second to each follower that serves strong reads",
             &self.follower_leases,
         );
@@ -218,7 +218,7 @@ impl NodeMetrics {
             &self.leaderless,
         );
         register_gauge(
-            "requests_remembered",
+            "dedup_entries",
             "Ids of applied requests that are kept for deduplication",
             &self.dedup_entries,
         );
@@ -228,7 +228,7 @@ impl NodeMetrics {
             &self.requests_in_flight,
         );
         register_gauge(
-            "shard_queue_events",
+            "reactor_queue_events",
             "Events queued in the mailboxes of the reactors",
             &self.queued_events,
         );
@@ -300,7 +300,7 @@ impl NodeMetrics {
         set_counter(&self.snapshots_installed, sum(&|r| r.0.snapshots_installed));
         set_counter(&self.truncations, sum(&|r| r.0.truncations));
         set_counter(&self.read_indexes, sum(&|r| r.0.read_indexes));
-        set_counter(&self.follower_leases, sum(&|r| r.0.loans));
+        set_counter(&self.follower_leases, sum(&|r| r.0.follower_leases));
         set_counter(&self.expired_leases, sum(&|r| r.0.expired_leases));
         set_counter(&self.stale_routes, sum(&|r| r.0.stale_routes));
         set_counter(&self.bad_frames, sum(&|r| r.0.bad_frames));

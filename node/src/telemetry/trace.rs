@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use kv_core::ids::NodeId;
-use kv_core::wire::{self, Frame, Kind, Target};
+use kv_core::wire::{self, Frame, PeerMessage, Target};
 use opentelemetry::trace::{
     Span, SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt, TraceFlags, TraceId,
     TraceState, Tracer, TracerProvider,
@@ -146,8 +146,8 @@ pub(crate) fn hop(from: NodeId, frame: &Bytes) {
     if matches!(wire::target(frame), Err(_) | Ok(Target::Every)) {
         return;
     }
-    let Ok(Frame::One {
-        kind: Kind::Forward(forward),
+    let Ok(Frame::Message {
+        kind: PeerMessage::Forward(forward),
         ..
     }) = wire::decode(frame, |_| false)
     else {

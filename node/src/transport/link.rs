@@ -36,7 +36,7 @@ use tonic::{Status, Streaming};
 use super::connect::{DialError, dial};
 use super::metrics::DropReason;
 use super::outbox::{Outbox, Pushed};
-use super::refusal::Reason;
+use super::rejection::Reason;
 use super::{
     FRAME_BYTES_MAX, Fingerprint, Lane, LinkEvent, LinkKind, SendError, Shared, WINDOW_BYTES,
 };

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
 use super::Shared;
-use super::guests::Registration;
+use super::connections::Registration;
 use super::tls::{IdentityError, identity_of};
 
 /// A client that has not finished its handshake by this time is disconnected.

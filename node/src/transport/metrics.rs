@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::refusal::Reason;
+use super::rejection::Reason;
 use super::{Fingerprint, Lane};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -135,12 +135,12 @@ impl Metrics {
             self.dropped.clone(),
         );
         registry.register(
-            "refusals",
+            "rejections",
             "Streams from peers that this node rejected",
             self.rejected.clone(),
         );
         registry.register(
-            "refused_by_peers",
+            "rejected_by_peers",
             "Streams from this node that peers rejected",
             self.rejected_by_peers.clone(),
         );

@@ -16,20 +16,20 @@
 //!
 //! Modules:
 //! - Sending: `outbox` (queues), `link` (the connection's lifecycle) and `connect` (dialing).
-//! - Receiving: `listen` (TLS handshakes), `guests` (open connections), `serve` (the gRPC service),
-//!   `sessions` (open streams) and `refusal` (rejection reasons).
+//! - Receiving: `listen` (TLS handshakes), `connections` (open connections), `serve` (the gRPC service),
+//!   `sessions` (open streams) and `rejection` (rejection reasons).
 //! - `tls`: loads and reloads certificates.
 //! - `gossip`: failure detection and hints.
 //! - `metrics`: the transport's metrics.
 
 mod connect;
+mod connections;
 mod gossip;
-mod guests;
 mod link;
 mod listen;
 mod metrics;
 mod outbox;
-mod refusal;
+mod rejection;
 mod serve;
 mod sessions;
 mod tls;
@@ -66,11 +66,11 @@ use tonic::transport::Server;
 pub use gossip::{Gossip, GossipConfig, GossipError, Hint, PeerHints};
 pub use listen::Caller;
 pub use metrics::{DropReason, Metrics};
-pub use refusal::{Reason, Rejection};
+pub use rejection::{Reason, Rejection};
 pub use tls::{Fingerprint, IdentityError, TlsError, TlsFiles, identity_of};
 
 use crate::telemetry::DropLog;
-use guests::Connections;
+use connections::Connections;
 use link::Link;
 use metrics::LaneMetrics;
 use serve::PeerService;

@@ -17,7 +17,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::listen::Caller;
-use super::refusal::Rejection;
+use super::rejection::Rejection;
 use super::sessions::Session;
 use super::{Admission, Lane, LinkKind, Shared};
 

@@ -9,7 +9,7 @@ use kv_core::ids::NodeId;
 use parking_lot::Mutex;
 
 use super::LinkKind;
-use super::refusal::Rejection;
+use super::rejection::Rejection;
 
 /// The open streams. The number of peers with a certificate of the cluster bounds their number.
 #[derive(Debug, Default)]

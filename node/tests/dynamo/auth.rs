@@ -8,7 +8,7 @@ use http::Method;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
 use kv_node::dynamo::{AccessKey, Config, WallClock};
-use kv_node::kv;
+use kv_node::grpc;
 use kv_proto::kv::kv_client::KvClient;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
@@ -232,7 +232,7 @@ async fn rejects_invalid_signatures() {
 async fn checks_signature_dates_against_the_cluster_clock() {
     const AHEAD: i64 = 3600;
     let clock: Arc<WallClock> = Arc::default();
-    clock.compare([AHEAD * 1000; 2]);
+    clock.update_from_peers([AHEAD * 1000; 2]);
     let config = Config {
         keys: keys(),
         clock: clock.clone(),
@@ -252,17 +252,17 @@ async fn checks_signature_dates_against_the_cluster_clock() {
     let ahead = reported.timestamp().as_second() - Timestamp::now().as_second();
     assert!((AHEAD - 20..=AHEAD + 1).contains(&ahead), "{ahead} s");
 
-    let config = kv::Config {
+    let config = grpc::Config {
         keys: keys(),
         clock,
-        ..kv::Config::default()
+        ..grpc::Config::default()
     };
     let (address, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&address, None).await);
     for (ahead, code) in [(AHEAD, Code::NotFound), (0, Code::Unauthenticated)] {
         let seconds = (Timestamp::now().as_second() + ahead).unsigned_abs();
         let signature =
-            kv::authorization("AKID", "secret", "Get", seconds, &get("k").encode_to_vec());
+            grpc::authorization("AKID", "secret", "Get", seconds, &get("k").encode_to_vec());
         let mut call = tonic::Request::new(get("k"));
         let signature = signature.parse().expect("ASCII");
         call.metadata_mut().insert("authorization", signature);

@@ -17,7 +17,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kv_node::dynamo::{Config, Metrics, serve};
 use kv_node::frontend::{Limits, Sizes};
-use kv_node::kv;
+use kv_node::grpc;
 use kv_proto::kv::kv_client::KvClient;
 use kv_proto::kv::{GetRequest, Item, PutRequest, ScanRequest, Value, value};
 use prometheus_client::registry::Registry;
@@ -365,9 +365,9 @@ async fn a_signed_body_without_memory_still_authenticates_its_connection() {
 async fn http2_streams_without_bodies_close_their_connection() {
     let (limits, metric) = small_limits();
     let server = start_with_limits(limits.clone()).await;
-    let config = kv::Config {
+    let config = grpc::Config {
         limits,
-        ..kv::Config::default()
+        ..grpc::Config::default()
     };
     let (grpc, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&grpc, None).await);
@@ -399,7 +399,7 @@ async fn http2_streams_without_bodies_close_their_connection() {
 #[tokio::test]
 async fn a_grpc_message_is_limited_by_its_decoded_size() {
     let server = Server::start().await;
-    let (address, _stop) = start_grpc(&server, kv::Config::default()).await;
+    let (address, _stop) = start_grpc(&server, grpc::Config::default()).await;
     let message = b"\x0a\x00".repeat(300_000);
     let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
     let request = Request::post(format!("http://{address}/ringkv.kv.v1.Kv/TransactWrite"));
@@ -491,9 +491,9 @@ async fn closes_connections_with_unread_responses() {
     let ended = timeout(LONG, response.into_body().collect()).await;
     assert!(ended.expect("the HTTP/2 connection is closed").is_err());
 
-    let config = kv::Config {
+    let config = grpc::Config {
         unread_timeout,
-        ..kv::Config::default()
+        ..grpc::Config::default()
     };
     let (address, _stop) = start_grpc(&server, config).await;
     let mut stalled_client = KvClient::new(channel(&address, Some(0)).await);
@@ -506,9 +506,9 @@ async fn an_unread_scan_does_not_block_other_calls() {
     let server = Server::start().await;
     server.hash_table().await;
     large_items(&server, 16).await;
-    let config = kv::Config {
+    let config = grpc::Config {
         in_flight_max: 1,
-        ..kv::Config::default()
+        ..grpc::Config::default()
     };
     let (address, _stop) = start_grpc(&server, config).await;
     let mut kv = KvClient::new(channel(&address, Some(65_535)).await);
@@ -576,9 +576,9 @@ async fn closes_idle_connections() {
         assert!(is_disconnected(&address, prefix).await, "{prefix:?}");
     }
 
-    let config = kv::Config {
+    let config = grpc::Config {
         opening_timeout: Duration::from_millis(50),
-        ..kv::Config::default()
+        ..grpc::Config::default()
     };
     let (address, _stop) = start_grpc(&server, config).await;
     for prefix in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
@@ -624,7 +624,7 @@ async fn grpc_connections_have_no_maximum_age() {
     let server = Server::start().await;
     server.hash_table().await;
     large_items(&server, 16).await;
-    let (address, _stop) = start_grpc(&server, kv::Config::default()).await;
+    let (address, _stop) = start_grpc(&server, grpc::Config::default()).await;
     let mut kv = KvClient::new(channel(&address, Some(65_535)).await);
     let scan = ScanRequest {
         table: "hash".into(),
@@ -645,13 +645,19 @@ async fn grpc_connections_have_no_maximum_age() {
 }
 
 /// Starts the gRPC API on a free port with the same database. It stops when the guard is dropped.
-pub async fn start_grpc(server: &Server, config: kv::Config) -> (String, DropGuard) {
+pub async fn start_grpc(server: &Server, config: grpc::Config) -> (String, DropGuard) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let metrics = Arc::new(Metrics::new(&mut Registry::default()));
     let stop = CancellationToken::new();
     let database = Arc::clone(&server.database);
-    tokio::spawn(kv::serve(listener, database, config, metrics, stop.clone()));
+    tokio::spawn(grpc::serve(
+        listener,
+        database,
+        config,
+        metrics,
+        stop.clone(),
+    ));
     (address, stop.drop_guard())
 }
 

@@ -3,7 +3,7 @@
 //! dynalite's tests recorded the messages from DynamoDB. Those of its newer validation layer were
 //! recorded by paritysuite/dynamodb-conformance in October 2026.
 
-use kv_core::api::{Error, Pressed};
+use kv_core::api::{Error, ThrottleReason};
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
@@ -712,19 +712,19 @@ async fn throttling_errors_name_the_table_or_index() {
         }
         for (part, expected_message, reason, resource) in [
             (
-                Pressed::Item,
+                ThrottleReason::Item,
                 expected_message[0],
                 "TableWriteKeyRangeThroughputExceeded",
                 of_table.to_owned(),
             ),
             (
-                Pressed::Index,
+                ThrottleReason::Index,
                 expected_message[1],
                 "IndexWriteKeyRangeThroughputExceeded",
                 format!("{of_table}/index/by_b"),
             ),
         ] {
-            *server.database.write_error.lock() = Some(Error::Pressed(part));
+            *server.database.write_error.lock() = Some(Error::ThrottledBy(part));
             let error = server.call_text("PutItem", &put).await;
             assert_eq!(error.status, 400, "{part:?}");
             let error = error.json();

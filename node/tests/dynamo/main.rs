@@ -1,21 +1,21 @@
 //! Tests the DynamoDB API over real HTTP, against an in-memory database.
 
-mod absent;
 mod auth;
+mod backups_and_kinesis;
 mod batches;
 mod connections;
 mod errors;
+mod global_tables;
 mod indexes;
 mod items;
 mod memory;
-mod not_offered;
 mod pages;
 mod policies;
-mod replicas;
 mod statements;
 mod streams;
 mod support;
-mod surroundings;
+mod table_settings;
 mod tables;
 mod transactions;
+mod unsupported;
 mod vectors;

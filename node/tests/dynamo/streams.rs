@@ -7,9 +7,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_core::api::LogState;
-use kv_core::partition::feeds::{Closed, Feed, FeedKind, STREAM_MS, position};
-use kv_core::time::Hybrid;
+use kv_core::api::ChangeLogState;
+use kv_core::partition::consumers::{
+    ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position,
+};
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::value::AttributeValue;
 use serde_json::{Value, json};
@@ -27,28 +29,28 @@ async fn create_with_stream(server: &Server) -> Value {
 }
 
 /// Returns the stream's consumer state in a partition, starting at `at`.
-fn feed(at: Bytes) -> Feed {
-    Feed {
+fn feed(at: Bytes) -> Consumer {
+    Consumer {
         id: 1,
-        kind: FeedKind::Stream as i32,
-        since: 1,
-        began: at.clone(),
-        at,
+        kind: ConsumerKind::Stream as i32,
+        start_version: 1,
+        start_position: at.clone(),
+        checkpoint: at,
         ..Default::default()
     }
 }
 
-fn log(feed: Feed, range_version: u64) -> LogState {
-    LogState {
+fn log(feed: Consumer, range_version: u64) -> ChangeLogState {
+    ChangeLogState {
         range_version,
-        feeds: vec![feed],
-        applied: position(range_version, 9_999, u32::MAX),
+        consumers: vec![feed],
+        applied: log_position(range_version, 9_999, u32::MAX),
         ..Default::default()
     }
 }
 
 /// Gives the table the single partition 7, with this consumer state.
-fn set_consumer(server: &Server, feed: Feed) {
+fn set_consumer(server: &Server, feed: Consumer) {
     *server.database.logged.lock() = Logged {
         logs: [(7, log(feed, 1))].into(),
         known: vec![(7, 1)],
@@ -62,7 +64,7 @@ fn set_partitions(server: &Server, count: u64) {
     let known: Vec<(u64, u64)> = groups().map(|group| (group, 1)).collect();
     *server.database.logged.lock() = Logged {
         logs: groups()
-            .map(|group| (group, log(feed(position(1, 3, 0)), 1)))
+            .map(|group| (group, log(feed(log_position(1, 3, 0)), 1)))
             .collect(),
         known: known.clone(),
         newest: known,
@@ -74,7 +76,7 @@ fn write(server: &Server, changes: impl Iterator<Item = (u64, u64)>) {
     for (index, wall_ms) in changes {
         let name = AttributeValue::S(index.to_string());
         let item = item::encode(&[("a".to_owned(), name)].into());
-        let at = position(1, index, 0);
+        let at = log_position(1, index, 0);
         server.database.log(7, &at, wall_ms, &item);
     }
 }
@@ -109,23 +111,23 @@ async fn records(server: &Server, iterator: &mut Value, limit: u32) -> Vec<Strin
 async fn lists_both_children_of_a_split() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
-    let split_at = Hybrid::from_wall(CREATED_MS + 10).0;
-    let closed = Closed {
+    let split_at = HlcTimestamp::from_wall(CREATED_MS + 10).0;
+    let closed = ClosedVersion {
         range_version: 1,
-        end: position(1, 90, u32::MAX),
-        stamp: split_at,
+        end: log_position(1, 90, u32::MAX),
+        timestamp: split_at,
         next: 2,
-        logged: 0,
+        logged_bytes: 0,
     };
-    let parent = Feed {
+    let parent = Consumer {
         closed: vec![closed],
-        ..feed(position(1, 3, 0))
+        ..feed(log_position(1, 3, 0))
     };
-    let child = Feed {
-        since: 2,
+    let child = Consumer {
+        start_version: 2,
         parent_group: 7,
         parent_version: 1,
-        born: split_at,
+        started_at: split_at,
         ..feed(Bytes::new())
     };
     let is_behind = || server.database.logged.lock().known = vec![(7, 1)];
@@ -151,7 +153,7 @@ async fn skips_changes_from_before_the_stream() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
     write(&server, (1..=2_501).map(|index| (index, CREATED_MS)));
-    set_consumer(&server, feed(position(1, 2_500, 0)));
+    set_consumer(&server, feed(log_position(1, 2_500, 0)));
     let shard = &shards(&server, &stream).await[0];
     let mut iterator = oldest(&server, &stream, shard).await;
     assert_eq!(records(&server, &mut iterator, 1_000).await, ["2501"]);
@@ -163,13 +165,13 @@ async fn trim_horizon_starts_ahead_of_trimming() {
     let stream = create_with_stream(&server).await;
     let created = [1, 2, 60_000, 60_001].map(|after_ms| CREATED_MS + after_ms);
     write(&server, (4..).zip(created));
-    let trimmed = |index| Feed {
-        at: position(1, index, 0),
-        ..feed(position(1, 3, 0))
+    let trimmed = |index| Consumer {
+        checkpoint: log_position(1, index, 0),
+        ..feed(log_position(1, 3, 0))
     };
     set_consumer(&server, trimmed(3));
     let ahead_ms = &server.database.ahead_ms;
-    ahead_ms.store(STREAM_MS, Ordering::Relaxed);
+    ahead_ms.store(STREAM_VISIBLE_MS, Ordering::Relaxed);
     let shard = &shards(&server, &stream).await[0];
     let mut iterator = oldest(&server, &stream, shard).await;
     assert_eq!(records(&server, &mut iterator, 1).await, ["6"]);
@@ -187,15 +189,15 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
     write(&server, (4..=7).map(|index| (index, CREATED_MS)));
-    let trimmed = Feed {
-        at: position(1, 6, 0),
-        ..feed(position(1, 3, 0))
+    let trimmed = Consumer {
+        checkpoint: log_position(1, 6, 0),
+        ..feed(log_position(1, 3, 0))
     };
-    for ended in [Bytes::new(), position(1, 8, 0)] {
+    for ended in [Bytes::new(), log_position(1, 8, 0)] {
         set_consumer(
             &server,
-            Feed {
-                ended,
+            Consumer {
+                end_position: ended,
                 ..trimmed.clone()
             },
         );
@@ -256,7 +258,7 @@ async fn reports_an_unknown_shard() {
 async fn a_forged_iterator_is_a_validation_error() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
-    set_consumer(&server, feed(position(1, 3, 0)));
+    set_consumer(&server, feed(log_position(1, 3, 0)));
     let arn = stream.as_str().expect("an ARN");
     let request = |shard_ms: u64, group: u64, version: u64, made_ms: u64| {
         let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||{made_ms}");
@@ -288,7 +290,7 @@ async fn records_of_two_shards_have_different_event_ids() {
     for group in [7, 8] {
         server
             .database
-            .log(group, &position(1, 4, 0), CREATED_MS, &item);
+            .log(group, &log_position(1, 4, 0), CREATED_MS, &item);
     }
     let mut ids = Vec::new();
     for shard in shards(&server, &stream).await {
@@ -311,10 +313,10 @@ async fn a_stream_is_disabling_until_all_of_its_shards_are_closed() {
         table.streams[0].ended_ms = Some(CREATED_MS + 1);
     });
     for (closed, status) in [(7, "DISABLING"), (8, "DISABLED")] {
-        let ended = position(1, 9, 0);
-        let feed = Feed {
-            ended,
-            ..feed(position(1, 3, 0))
+        let ended = log_position(1, 9, 0);
+        let feed = Consumer {
+            end_position: ended,
+            ..feed(log_position(1, 3, 0))
         };
         server
             .database

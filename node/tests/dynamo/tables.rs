@@ -1,6 +1,6 @@
 //! Operations on tables.
 
-use kv_core::tables::{Expiry, Table, TableStatus, Tag};
+use kv_core::tables::{Table, TableStatus, Tag, TtlSettings};
 use serde_json::{Value, json};
 
 use crate::support::memory::CREATED_MS;
@@ -555,9 +555,9 @@ async fn stale_metadata_causes_no_rejection() {
         (
             "UpdateTimeToLive",
             json!({"TableName": "hash", "TimeToLiveSpecification": {"AttributeName": "at", "Enabled": false}}),
-            |table| table.expiry = None,
+            |table| table.ttl = None,
             |table| {
-                table.expiry = Some(Expiry {
+                table.ttl = Some(TtlSettings {
                     attribute: "at".into(),
                     enabled: true,
                     changed_ms: CREATED_MS,
@@ -572,9 +572,9 @@ async fn stale_metadata_causes_no_rejection() {
                     key: number.to_string(),
                     value: String::new(),
                 };
-                table.extras.tags = (0..50).map(tag).collect();
+                table.settings.tags = (0..50).map(tag).collect();
             },
-            |table| table.extras.tags.clear(),
+            |table| table.settings.tags.clear(),
         ),
         (
             "UpdateContributorInsights",
@@ -629,7 +629,7 @@ async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_l
             |table| table.deletion_protection = true,
         ),
         ("DescribeTimeToLive", name, "expires", |table| {
-            table.expiry = Some(Expiry {
+            table.ttl = Some(TtlSettings {
                 attribute: "expires".into(),
                 enabled: true,
                 changed_ms: CREATED_MS,
@@ -641,7 +641,7 @@ async fn descriptions_reflect_changes_by_other_nodes_while_there_is_a_metadata_l
             "team",
             |table| {
                 let (key, value) = ("team".into(), String::new());
-                table.extras.tags = vec![Tag { key, value }];
+                table.settings.tags = vec![Tag { key, value }];
             },
         ),
     ];

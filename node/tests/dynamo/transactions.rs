@@ -1,7 +1,7 @@
 //! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`.
 
-use kv_core::api::{Error, Pressed};
-use kv_core::shard::io::TransactError;
+use kv_core::api::{Error, ThrottleReason};
+use kv_core::reactor::io::TransactError;
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
@@ -216,7 +216,7 @@ async fn maps_transaction_failures_to_dynamodb_errors() {
     let mut of_paid = put("x", 1);
     of_paid["Put"]["TableName"] = json!("paid");
     let body = json!({"TransactItems": [put("x", 1), of_paid]}).to_string();
-    let throttled = || Some(Error::Pressed(Pressed::Item));
+    let throttled = || Some(Error::ThrottledBy(ThrottleReason::Item));
     let named = |name: &str| format!("com.amazonaws.dynamodb.v20120810#{name}");
     // Clients in typed languages read `Message`, as DynamoDB's service model spells it.
     for (error, expected) in [

@@ -6,7 +6,7 @@ mod lint;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_node::node::{DevConfig, Node};
+use kv_node::server::{DevConfig, Node};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -73,7 +73,7 @@ async fn metrics_follow_prometheus_naming() {
         "ringkv_raft_entries_applied_total",
         "ringkv_storage_flushes_total",
         "ringkv_disk_free_bytes",
-        "ringkv_shard_queue_events",
+        "ringkv_reactor_queue_events",
     ] {
         assert!(text.contains(expected), "{expected} is missing in\n{text}");
     }

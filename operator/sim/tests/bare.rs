@@ -16,7 +16,7 @@ use kv_operator::metrics::Metrics;
 use kv_operator::model::ClusterView;
 use kv_operator_sim::api::{Call, Fate, Gate, Key, Open, Refusal, Server, Writer, kinds};
 use kv_operator_sim::clock;
-use kv_proto::admin::{AskPermitReply, AskPermitRequest, BootstrapRequest};
+use kv_proto::admin::{AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -49,11 +49,11 @@ impl DataPlane for Nobody {
         Err(Error::Nobody)
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &mut self,
         _addresses: &[String],
-        _request: AskPermitRequest,
-    ) -> Result<AskPermitReply, Error> {
+        _request: AcquireRestartLockRequest,
+    ) -> Result<AcquireRestartLockResponse, Error> {
         Err(Error::Nobody)
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use kv_proto::admin::admin_client::AdminClient;
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapRequest, ControlTableReply, ControlTableRequest,
-    GetClusterReply, GetClusterRequest, GetIdentityRequest, GetNodeStatusRequest, GetProgressReply,
-    GetProgressRequest, GetTopReply, GetTopRequest, SplitReply, SplitRequest,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ControlTableRequest,
+    ControlTableResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
+    GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetTopRequest, GetTopResponse,
+    SplitRequest, SplitResponse,
 };
 use kv_proto::client::{self, ClientTls};
 use kv_ring::NodeId;
@@ -120,7 +121,7 @@ pub struct AdminClients {
 #[derive(Clone, Debug)]
 struct Answer {
     node: NodeView,
-    cluster: Option<GetClusterReply>,
+    cluster: Option<GetClusterResponse>,
 }
 
 impl AdminClients {
@@ -243,7 +244,7 @@ impl AdminClients {
         &mut self,
         addresses: &[String],
         request: GetTopRequest,
-    ) -> Result<GetTopReply, Error> {
+    ) -> Result<GetTopResponse, Error> {
         self.any(addresses, |mut client| {
             let request = request.clone();
             async move { client.get_top(request).await }
@@ -259,7 +260,7 @@ impl AdminClients {
         &mut self,
         addresses: &[String],
         request: ControlTableRequest,
-    ) -> Result<ControlTableReply, Error> {
+    ) -> Result<ControlTableResponse, Error> {
         self.any(addresses, |mut client| {
             let request = request.clone();
             async move { client.control_table(request).await }
@@ -281,7 +282,7 @@ impl AdminClients {
         &mut self,
         addresses: &[String],
         request: SplitRequest,
-    ) -> Result<SplitReply, Error> {
+    ) -> Result<SplitResponse, Error> {
         self.any(addresses, |mut client| {
             let request = request.clone();
             async move { client.split(request).await }
@@ -294,7 +295,7 @@ impl AdminClients {
         &mut self,
         targets: &Targets,
         view: &ClusterView,
-    ) -> Option<GetProgressReply> {
+    ) -> Option<GetProgressResponse> {
         let leader = view.cluster.as_ref().map(|known| NodeId(known.meta_leader));
         let mut on_time = view.nodes.iter().filter(|(_, node)| !node.is_late);
         let first = on_time.clone().next();
@@ -396,14 +397,14 @@ impl DataPlane for AdminClients {
             .await
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &mut self,
         addresses: &[String],
-        request: AskPermitRequest,
-    ) -> Result<AskPermitReply, Error> {
+        request: AcquireRestartLockRequest,
+    ) -> Result<AcquireRestartLockResponse, Error> {
         self.any(addresses, |mut client| {
             let request = request.clone();
-            async move { client.ask_permit(request).await }
+            async move { client.acquire_restart_lock(request).await }
         })
         .await
     }
@@ -457,8 +458,8 @@ async fn dispatch(
             .configure(request)
             .await
             .map(|reply| reply.map(|_| ())),
-        Call::ReturnPermit(request) => client
-            .return_permit(request)
+        Call::ReleaseRestartLock(request) => client
+            .release_restart_lock(request)
             .await
             .map(|reply| reply.map(|_| ())),
         Call::RaiseVersion(request) => client
@@ -534,7 +535,10 @@ async fn ask(
     ))
 }
 
-fn newer(one: Option<GetClusterReply>, other: Option<GetClusterReply>) -> Option<GetClusterReply> {
+fn newer(
+    one: Option<GetClusterResponse>,
+    other: Option<GetClusterResponse>,
+) -> Option<GetClusterResponse> {
     match (one, other) {
         // Only the metadata's leader knows how the groups are; a follower may not even have heard who leads.
         (Some(one), Some(other)) => Some(if rank(&other) > rank(&one) {
@@ -546,8 +550,12 @@ fn newer(one: Option<GetClusterReply>, other: Option<GetClusterReply>) -> Option
     }
 }
 
-fn rank(reply: &GetClusterReply) -> (bool, u64, bool) {
-    (reply.is_informed, reply.revision, reply.meta_leader != 0)
+fn rank(reply: &GetClusterResponse) -> (bool, u64, bool) {
+    (
+        reply.has_all_reports,
+        reply.revision,
+        reply.meta_leader != 0,
+    )
 }
 
 #[cfg(test)]
@@ -557,7 +565,7 @@ mod tests {
     #[test]
     fn the_newest_answer_counts_and_of_equals_the_one_that_knows_the_leader() {
         let reply = |revision, meta_leader| {
-            Some(GetClusterReply {
+            Some(GetClusterResponse {
                 revision,
                 meta_leader,
                 ..Default::default()

@@ -1,6 +1,6 @@
 //! Tables as a whole, through the admin service: the DynamoDB API's own operations in its own JSON.
 
-use kv_proto::admin::{ControlTableReply, ControlTableRequest};
+use kv_proto::admin::{ControlTableRequest, ControlTableResponse};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -416,7 +416,7 @@ fn changing(name: &str, change: &Change) -> (&'static str, Value) {
 
 fn read<T: DeserializeOwned>(
     operation: &'static str,
-    reply: &ControlTableReply,
+    reply: &ControlTableResponse,
 ) -> Result<T, Error> {
     let unreadable = |source| Error::Unreadable { operation, source };
     if reply.status == 200 {
@@ -449,8 +449,8 @@ fn read<T: DeserializeOwned>(
 mod tests {
     use super::*;
 
-    fn reply(status: u32, body: &Value) -> ControlTableReply {
-        ControlTableReply {
+    fn reply(status: u32, body: &Value) -> ControlTableResponse {
+        ControlTableResponse {
             status,
             body: body.to_string().into_bytes().into(),
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::future::Future;
 
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapRequest, ChangeRingRequest, ConfigureRequest,
-    DescribeNodeRequest, DrainNodeRequest, RaiseVersionRequest, RemoveNodeRequest,
-    ReserveNodeRequest, ReturnPermitRequest,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ChangeRingRequest,
+    ConfigureRequest, DescribeNodeRequest, DrainNodeRequest, RaiseVersionRequest,
+    ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
 };
 use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
@@ -30,7 +30,7 @@ pub enum Call {
     /// Updates the cluster-wide settings.
     Configure(ConfigureRequest),
     /// Releases the restart lock.
-    ReturnPermit(ReturnPermitRequest),
+    ReleaseRestartLock(ReleaseRestartLockRequest),
     /// Raises the cluster's version.
     RaiseVersion(RaiseVersionRequest),
 }
@@ -70,9 +70,9 @@ pub trait DataPlane: ObserveNodes {
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Requests the restart lock for a node.
-    fn ask_permit(
+    fn acquire_restart_lock(
         &mut self,
         addresses: &[String],
-        request: AskPermitRequest,
-    ) -> impl Future<Output = Result<AskPermitReply, Error>> + Send;
+        request: AcquireRestartLockRequest,
+    ) -> impl Future<Output = Result<AcquireRestartLockResponse, Error>> + Send;
 }

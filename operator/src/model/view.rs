@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use kv_proto::admin::{GetClusterReply, GetIdentityReply, GetNodeStatusReply, GetProgressReply};
+use kv_proto::admin::{
+    GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, GetProgressResponse,
+};
 use kv_ring::NodeId;
 
 /// The response of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeView {
     /// The node's ID, its cluster and whether it has joined.
-    pub identity: GetIdentityReply,
+    pub identity: GetIdentityResponse,
     /// The node's load and health.
-    pub status: Option<GetNodeStatusReply>,
+    pub status: Option<GetNodeStatusResponse>,
     /// Whether this is an earlier response, kept because the current one is late. It may be
     /// displayed, but must not cause a step.
     pub is_late: bool,
@@ -23,9 +25,9 @@ pub struct ClusterView {
     /// The nodes that responded with the expected node ID and cluster ID.
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// The cluster metadata, at the highest revision that any node reported.
-    pub cluster: Option<GetClusterReply>,
+    pub cluster: Option<GetClusterResponse>,
     /// The pending replica moves, if a node reported them.
-    pub progress: Option<GetProgressReply>,
+    pub progress: Option<GetProgressResponse>,
 }
 
 impl ClusterView {

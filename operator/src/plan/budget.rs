@@ -1,16 +1,18 @@
 //! The `PodDisruptionBudget`: how many pods evictions must leave running.
 
-use kv_proto::admin::{GetClusterReply, Node};
+use kv_proto::admin::{GetClusterResponse, Node};
 
 use super::World;
 use crate::model::{NodeObject, Phase};
 
 /// Whether the restart lock is held for the current incarnation of a node.
-fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
-    known.permit.as_ref().is_some_and(|permit| {
+fn is_to_end(known: &GetClusterResponse, now_ms: u64) -> bool {
+    known.restart_lock.as_ref().is_some_and(|restart_lock| {
         let mut nodes = known.nodes.iter();
-        permit.expires_ms > now_ms
-            && nodes.any(|node| (node.id, node.incarnation) == (permit.node_id, permit.incarnation))
+        restart_lock.expires_ms > now_ms
+            && nodes.any(|node| {
+                (node.id, node.incarnation) == (restart_lock.node_id, restart_lock.incarnation)
+            })
     })
 }
 
@@ -63,10 +65,10 @@ impl Budget {
     /// `may_stop` is the current Unix time in milliseconds if the spec allows unavailability. The
     /// budget then allows an eviction while the restart lock is held, and always with fewer than
     /// three replicas.
-    fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
+    fn of_nodes(there: i32, known: Option<&GetClusterResponse>, may_stop: Option<u64>) -> Self {
         let can_spare = known.is_some_and(|known| {
-            known.is_informed
-                && known.weakened == 0
+            known.has_all_reports
+                && known.under_replicated == 0
                 && known.without_quorum == 0
                 && known.replication_factor >= 3
         });
@@ -88,7 +90,7 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::Permit;
+    use kv_proto::admin::RestartLock;
     use kv_ring::NodeId;
 
     use super::*;
@@ -140,12 +142,12 @@ mod tests {
 
     #[test]
     fn allows_an_eviction_only_if_every_group_can_spare_a_member() {
-        let fine = GetClusterReply {
-            is_informed: true,
+        let fine = GetClusterResponse {
+            has_all_reports: true,
             replication_factor: 3,
-            ..GetClusterReply::default()
+            ..GetClusterResponse::default()
         };
-        let with = |change: fn(&mut GetClusterReply)| {
+        let with = |change: fn(&mut GetClusterResponse)| {
             let mut known = fine.clone();
             change(&mut known);
             Budget::of_nodes(5, Some(&known), None)
@@ -155,9 +157,9 @@ mod tests {
             is_tight,
         };
         for (change, expected) in [
-            ((|_| ()) as fn(&mut GetClusterReply), budget(4, false)),
-            (|known| known.is_informed = false, budget(5, true)),
-            (|known| known.weakened = 1, budget(5, true)),
+            ((|_| ()) as fn(&mut GetClusterResponse), budget(4, false)),
+            (|known| known.has_all_reports = false, budget(5, true)),
+            (|known| known.under_replicated = 1, budget(5, true)),
             (|known| known.without_quorum = 1, budget(5, true)),
             // With one or two replicas, a group can never spare a member.
             (|known| known.replication_factor = 2, budget(5, false)),
@@ -177,27 +179,27 @@ mod tests {
             let allowed = Budget::of_nodes(3, Some(&known), Some(0));
             assert_eq!(allowed, budget(2, false), "a worker can be drained");
         }
-        (known.replication_factor, known.weakened) = (3, 1);
+        (known.replication_factor, known.under_replicated) = (3, 1);
         known.nodes = vec![Node {
             id: 1,
             incarnation: 3,
             ..Node::default()
         }];
-        let weak = |known: &GetClusterReply| Budget::of_nodes(3, Some(known), Some(0));
+        let weak = |known: &GetClusterResponse| Budget::of_nodes(3, Some(known), Some(0));
         assert_eq!(weak(&known), budget(3, true), "nobody is restarted");
-        let permit = |incarnation, expires_ms| Permit {
+        let restart_lock = |incarnation, expires_ms| RestartLock {
             node_id: 1,
             incarnation,
             expires_ms,
-            ..Permit::default()
+            ..RestartLock::default()
         };
-        for (permit, expected) in [
-            (permit(3, 1), budget(2, true)),
+        for (restart_lock, expected) in [
+            (restart_lock(3, 1), budget(2, true)),
             // The node has already restarted, or the lock has expired.
-            (permit(2, 1), budget(3, true)),
-            (permit(3, 0), budget(3, true)),
+            (restart_lock(2, 1), budget(3, true)),
+            (restart_lock(3, 0), budget(3, true)),
         ] {
-            known.permit = Some(permit);
+            known.restart_lock = Some(restart_lock);
             assert_eq!(weak(&known), expected);
         }
     }

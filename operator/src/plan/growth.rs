@@ -10,7 +10,7 @@
 //!   requested after the last resize completed.
 //! - Repeating a decision from a stale cache requests the same size.
 
-use kv_proto::admin::GetNodeStatusReply;
+use kv_proto::admin::GetNodeStatusResponse;
 
 use crate::model::volume::{Claim, Growth};
 
@@ -37,14 +37,14 @@ pub struct Aim {
 impl Fill {
     /// Reads a node's status. Returns `None` if the node could not measure its disk.
     #[must_use]
-    pub const fn of(status: &GetNodeStatusReply) -> Option<Self> {
+    pub const fn of(status: &GetNodeStatusResponse) -> Option<Self> {
         if status.disk_total_bytes == 0 {
             return None;
         }
         Some(Self {
             total: status.disk_total_bytes,
             free: status.disk_free_bytes,
-            refuses_writes: status.writes_refused,
+            refuses_writes: status.writes_rejected,
         })
     }
 

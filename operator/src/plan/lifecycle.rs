@@ -14,7 +14,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kv_proto::admin::{GetClusterReply, Node, Settings};
+use kv_proto::admin::{GetClusterResponse, Node, Settings};
 use kv_ring::{NodeId, Ring};
 
 use super::members;
@@ -44,7 +44,7 @@ pub(super) struct Entry<'a> {
 /// What the stages of a plan share.
 pub(super) struct Scene<'a> {
     pub world: &'a World<'a>,
-    pub known: &'a GetClusterReply,
+    pub known: &'a GetClusterResponse,
     /// Nodes that are not removed and have a place: by the platform or by the metadata.
     pub nodes: BTreeMap<NodeId, Entry<'a>>,
     pub membership: MembershipPlan,
@@ -53,9 +53,9 @@ pub(super) struct Scene<'a> {
 }
 
 /// Plans the life of a cluster from its metadata.
-pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan) {
+pub fn plan_members(world: &World<'_>, known: &GetClusterResponse, plan: &mut Plan) {
     let scene = Scene::of(world, known);
-    let is_missed = |id: &&NodeId| scene.nodes[id].member.missed;
+    let is_missed = |id: &&NodeId| scene.nodes[id].member.failed_but_needed;
     let (missed, lost): (Vec<&NodeId>, Vec<&NodeId>) = scene.lost.iter().partition(is_missed);
     plan.lost = lost.into_iter().copied().collect();
     plan.missed = missed.into_iter().copied().collect();
@@ -83,7 +83,7 @@ pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan)
 
 impl<'a> Scene<'a> {
     /// Who is there and who should be.
-    pub fn of(world: &'a World<'a>, known: &'a GetClusterReply) -> Self {
+    pub fn of(world: &'a World<'a>, known: &'a GetClusterResponse) -> Self {
         let objects = &world.inventory.nodes;
         let entries = known
             .nodes
@@ -189,7 +189,7 @@ impl<'a> Scene<'a> {
             // Who answers runs, whatever the platform has heard of it.
             let answers = self.world.view.nodes.get(&id);
             let answers = answers.is_some_and(|node| !node.is_late);
-            let is_marked_failed = entry.member.lost && !entry.member.missed;
+            let is_marked_failed = entry.member.failed && !entry.member.failed_but_needed;
             if object.phase != Phase::Absent || is_marked_failed || answers {
                 continue;
             }
@@ -433,7 +433,7 @@ impl<'a> Scene<'a> {
             }
             let should_drain = is_leaving || self.is_held(id);
             match (should_drain, entry.is_draining()) {
-                (false, true) if !entry.member.lost => {
+                (false, true) if !entry.member.failed => {
                     plan.steps.push(Step::Drain {
                         id,
                         undo: true,
@@ -453,7 +453,7 @@ impl<'a> Scene<'a> {
                     Some(why) if plan.waiting.contains(&why) => {}
                     Some(why) => plan.waiting.push(why),
                 },
-                (true, true) if self.lost.contains(&id) && !entry.member.lost => {
+                (true, true) if self.lost.contains(&id) && !entry.member.failed => {
                     plan.steps.push(Step::Drain {
                         id,
                         undo: false,
@@ -461,11 +461,11 @@ impl<'a> Scene<'a> {
                     });
                 }
                 // Before the metadata leader has heard all leaders its counts say nothing.
-                (true, true) if self.is_done(id, entry) && self.known.is_informed => {
+                (true, true) if self.is_done(id, entry) && self.known.has_all_reports => {
                     let phase = entry.object.map(|object| object.phase);
                     plan.steps.extend(match phase {
                         // Nobody asks one that was given up for anything.
-                        _ if entry.member.lost => Some(Step::Remove(id)),
+                        _ if entry.member.failed => Some(Step::Remove(id)),
                         Some(Phase::Starting | Phase::Running) => Some(Step::Stop(id)),
                         Some(Phase::Terminating) => None,
                         Some(Phase::Absent | Phase::Unknown) | None => Some(Step::Remove(id)),
@@ -542,7 +542,7 @@ impl<'a> Scene<'a> {
         if down.is_empty() {
             // Nor while nobody knows what lies where.
             let why = format!("{name} is drained once all partitions have told how they are");
-            return (!self.known.is_informed).then_some(why);
+            return (!self.known.has_all_reports).then_some(why);
         }
         Some(format!(
             "{name} is drained once {} is up again, which is given up after {} s (spec.repair.after)",
@@ -651,12 +651,15 @@ impl<'a> Scene<'a> {
             )
         });
         let is_moving = self.known.moves_left > 0 || self.known.splits_left > 0;
-        let crowded = self.nodes.iter().filter(|(_, entry)| entry.member.crowded);
-        let crowded: BTreeSet<NodeId> = crowded.map(|(&id, _)| id).collect();
-        if self.known.moves_left > 0 && !crowded.is_empty() {
+        let low_space = self
+            .nodes
+            .iter()
+            .filter(|(_, entry)| entry.member.low_space);
+        let low_space: BTreeSet<NodeId> = low_space.map(|(&id, _)| id).collect();
+        if self.known.moves_left > 0 && !low_space.is_empty() {
             plan.waiting.push(format!(
                 "partitions that are to come to {} wait for room on the disk there; enlarge it (spec.storage), or delete data",
-                self.names(&crowded)
+                self.names(&low_space)
             ));
         }
         plan.activity = [
@@ -774,5 +777,5 @@ fn is_lost(world: &World<'_>, id: NodeId, member: &Node) -> bool {
         |object: &NodeObject| object.is_retired || (is_doomed && object.disk == Disk::Empty);
     let is_marked_failed =
         object.is_some_and(has_no_disk) || world.operations.replace.contains(&id.0);
-    member.lost || member.overdue || (is_down && is_marked_failed)
+    member.failed || member.overdue || (is_down && is_marked_failed)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_proto::admin::{Arc, GetClusterReply, GetProgressReply};
+use kv_proto::admin::{Arc, GetClusterResponse, GetProgressResponse};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token};
 
 use super::World;
@@ -69,8 +69,8 @@ const RATE_ASSUMED: f64 = 50e6;
 #[must_use]
 pub fn preview(
     world: &World<'_>,
-    known: &GetClusterReply,
-    progress: Option<&GetProgressReply>,
+    known: &GetClusterResponse,
+    progress: Option<&GetProgressResponse>,
 ) -> Preview {
     let scene = Scene::of(world, known);
     let copies = (known.replication_factor, world.cluster.replication_factor());
@@ -200,8 +200,8 @@ fn weigh(
     preview: &mut Preview,
     before: &Ring,
     after: &Ring,
-    known: &GetClusterReply,
-    progress: Option<&GetProgressReply>,
+    known: &GetClusterResponse,
+    progress: Option<&GetProgressResponse>,
 ) {
     let owners = |ring: &Ring| -> BTreeMap<Token, NodeId> {
         let members = ring.members().iter();

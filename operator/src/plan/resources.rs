@@ -73,7 +73,7 @@ fn plan_volumes(world: &World<'_>, resources: &Resources, plan: &mut ResourcePla
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::GetNodeStatusReply;
+    use kv_proto::admin::GetNodeStatusResponse;
 
     use super::*;
     use crate::crd::KvCluster;
@@ -116,9 +116,9 @@ mod tests {
 
     fn with_full_disk(is_late: bool) -> ClusterView {
         let node = NodeView {
-            status: Some(GetNodeStatusReply {
+            status: Some(GetNodeStatusResponse {
                 disk_total_bytes: GIBIBYTE,
-                ..GetNodeStatusReply::default()
+                ..GetNodeStatusResponse::default()
             }),
             is_late,
             ..NodeView::default()

@@ -1,7 +1,7 @@
 //! Restarts, one by one, each by the cluster's one permit.
 //!
 //! ```text
-//! outdated ─► AskPermit ─given─► the process ends in order ─► Start with the new revision ─► registered anew, caught up: the permit ends
+//! outdated ─► AcquireRestartLock ─given─► the process ends in order ─► Start with the new revision ─► registered anew, caught up: the permit ends
 //!                │                                                                                                        │
 //!                └─ not given: a group would lose its quorum, or the one before is not caught up as its peers see it ◄────┘
 //! ```
@@ -31,15 +31,15 @@ const BEGINS_FOR: Duration = Duration::from_secs(300);
 
 /// Plans the next restart.
 pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
-    if let Some(permit) = &scene.known.permit {
-        let id = NodeId(permit.node_id);
-        if permit.node_id != 0 && !scene.nodes.contains_key(&id) {
-            plan.steps.push(Step::ReturnPermit {
+    if let Some(restart_lock) = &scene.known.restart_lock {
+        let id = NodeId(restart_lock.node_id);
+        if restart_lock.node_id != 0 && !scene.nodes.contains_key(&id) {
+            plan.steps.push(Step::ReleaseRestartLock {
                 id,
-                incarnation: permit.incarnation,
+                incarnation: restart_lock.incarnation,
             });
         }
-        if permit.node_id != 0 && permit.expires_ms > scene.world.now_ms {
+        if restart_lock.node_id != 0 && restart_lock.expires_ms > scene.world.now_ms {
             plan.activity = Some(Activity::Restarting);
         }
     }
@@ -51,13 +51,13 @@ pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
     // Nobody else is restarted while one is silent. The one that has the permit goes before others, so that it does not lapse.
     let silent = outdated.iter().copied().filter(|&id| is_silent(scene, id));
     let silent = silent.min_by_key(|&id| !is_requested(scene, id));
-    let permit = scene
+    let restart_lock = scene
         .known
-        .permit
+        .restart_lock
         .as_ref()
-        .map(|permit| NodeId(permit.node_id));
-    let permit = permit.filter(|id| outdated.contains(id));
-    let id = silent.or(permit).unwrap_or(first);
+        .map(|restart_lock| NodeId(restart_lock.node_id));
+    let restart_lock = restart_lock.filter(|id| outdated.contains(id));
+    let id = silent.or(restart_lock).unwrap_or(first);
     let others_are_up = scene
         .membership
         .keep
@@ -124,11 +124,11 @@ pub(super) fn waits_for_window(scene: &Scene<'_>, id: NodeId) -> bool {
 
 /// Whether it has the permit for the end of the very incarnation that runs.
 fn is_at_hand(scene: &Scene<'_>, id: NodeId) -> bool {
-    let permit = scene.known.permit.as_ref();
-    permit.is_some_and(|permit| {
-        permit.node_id == id.0
-            && permit.expires_ms > scene.world.now_ms
-            && permit.incarnation == scene.nodes[&id].member.incarnation
+    let restart_lock = scene.known.restart_lock.as_ref();
+    restart_lock.is_some_and(|restart_lock| {
+        restart_lock.node_id == id.0
+            && restart_lock.expires_ms > scene.world.now_ms
+            && restart_lock.incarnation == scene.nodes[&id].member.incarnation
     })
 }
 
@@ -211,7 +211,9 @@ fn is_outdated(scene: &Scene<'_>, id: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::{GetClusterReply, GetIdentityReply, GetNodeStatusReply, Node, Permit};
+    use kv_proto::admin::{
+        GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, Node, RestartLock,
+    };
 
     use super::*;
     use crate::crd::{KvCluster, KvClusterSpec};
@@ -246,7 +248,7 @@ mod tests {
     fn planned(
         missed: &[Missed],
         operations: OperationRequests,
-        permit: Option<Permit>,
+        restart_lock: Option<RestartLock>,
     ) -> (Vec<u64>, String) {
         let missed = |id| missed.iter().find(|missed| missed.id == id);
         let spec = KvClusterSpec {
@@ -291,25 +293,25 @@ mod tests {
             ..Inventory::default()
         };
         let answer = NodeView {
-            identity: GetIdentityReply {
+            identity: GetIdentityResponse {
                 joined: true,
                 incarnation: 1,
-                ..GetIdentityReply::default()
+                ..GetIdentityResponse::default()
             },
-            status: Some(GetNodeStatusReply {
+            status: Some(GetNodeStatusResponse {
                 ready: true,
-                ..GetNodeStatusReply::default()
+                ..GetNodeStatusResponse::default()
             }),
             is_late: false,
         };
         let answering = (1..=3).filter(|&id| missed(id).is_none());
         let view = ClusterView {
             nodes: answering.map(|id| (NodeId(id), answer.clone())).collect(),
-            cluster: Some(GetClusterReply {
+            cluster: Some(GetClusterResponse {
                 nodes: nodes().map(member).collect(),
                 replication_factor: 3,
-                permit,
-                ..GetClusterReply::default()
+                restart_lock,
+                ..GetClusterResponse::default()
             }),
             progress: None,
         };
@@ -355,15 +357,15 @@ mod tests {
         );
 
         // It was told to end just now.
-        let permit = |expires_ms| Permit {
+        let restart_lock = |expires_ms| RestartLock {
             node_id: 2,
             incarnation: 1,
             expires_ms,
-            ..Permit::default()
+            ..RestartLock::default()
         };
-        let restarted = |permit| planned(&hangs, prepared([2]), Some(permit)).0;
-        assert_eq!(restarted(permit(NOW_MS + 1)), [0; 0]);
-        assert_eq!(restarted(permit(NOW_MS)), [2]);
+        let restarted = |restart_lock| planned(&hangs, prepared([2]), Some(restart_lock)).0;
+        assert_eq!(restarted(restart_lock(NOW_MS + 1)), [0; 0]);
+        assert_eq!(restarted(restart_lock(NOW_MS)), [2]);
     }
 
     #[test]

@@ -93,8 +93,9 @@ pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
 fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
     let members = world.view.cluster.iter().flat_map(|known| &known.nodes);
     // Who is missed is taken back, and is heard only if it trusts what the others have by now.
-    let (gone, members): (Vec<_>, Vec<_>) =
-        members.partition(|member| member.state == "Removed" || (member.lost && !member.missed));
+    let (gone, members): (Vec<_>, Vec<_>) = members.partition(|member| {
+        member.state == "Removed" || (member.failed && !member.failed_but_needed)
+    });
     let gone: BTreeSet<u64> = gone.into_iter().map(|member| member.id).collect();
     // That the platform does not show a node does not mean that it does not run.
     let unseen = members.into_iter().filter(|member| {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_proto::admin::GetNodeStatusReply;
+use kv_proto::admin::GetNodeStatusResponse;
 use kv_ring::{Member, MemberState, NodeId, Ring, Token};
 
 use super::tokens::{self, Wishes};
@@ -33,7 +33,7 @@ pub struct Short {
 
 /// Bytes that a node can take before it refuses writes; none if it has not measured. `limit` is how large its disk may become by itself.
 #[must_use]
-pub fn room(status: &GetNodeStatusReply, limit: Option<u64>) -> Option<u64> {
+pub fn room(status: &GetNodeStatusResponse, limit: Option<u64>) -> Option<u64> {
     let (total, free) = (status.disk_total_bytes, status.disk_free_bytes);
     if total == 0 {
         return None;
@@ -146,7 +146,7 @@ fn rounded(number: u64, up: bool) -> u64 {
 
 /// How full a disk is, for the status: in steps, and as it was told before while it is less than a step away.
 #[must_use]
-pub fn used_percent(status: &GetNodeStatusReply, before: Option<u32>) -> Option<u32> {
+pub fn used_percent(status: &GetNodeStatusResponse, before: Option<u32>) -> Option<u32> {
     let (total, free) = (status.disk_total_bytes, status.disk_free_bytes);
     if total == 0 {
         return None;
@@ -167,11 +167,11 @@ mod tests {
 
     const MEBIBYTE: u64 = 1 << 20;
 
-    fn disk(total: u64, free: u64) -> GetNodeStatusReply {
-        GetNodeStatusReply {
+    fn disk(total: u64, free: u64) -> GetNodeStatusResponse {
+        GetNodeStatusResponse {
             disk_total_bytes: total * MEBIBYTE,
             disk_free_bytes: free * MEBIBYTE,
-            ..GetNodeStatusReply::default()
+            ..GetNodeStatusResponse::default()
         }
     }
 

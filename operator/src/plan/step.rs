@@ -93,7 +93,7 @@ pub enum Step {
         revision: String,
     },
     /// Releases the restart lock of a node that has left.
-    ReturnPermit {
+    ReleaseRestartLock {
         /// The node that holds the lock.
         id: NodeId,
         /// The incarnation for which the lock was granted.

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
+use kv_proto::admin::{GetClusterResponse, GetIdentityResponse, Node};
 use kv_ring::NodeId;
 use kv_ring::{MemberState, NodeSpec, Ring};
 
@@ -64,10 +64,10 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
 
 fn view(joined: &[bool]) -> ClusterView {
     let node = |joined: bool| NodeView {
-        identity: GetIdentityReply {
+        identity: GetIdentityResponse {
             joined,
             bootstrapped: joined,
-            ..GetIdentityReply::default()
+            ..GetIdentityResponse::default()
         },
         ..NodeView::default()
     };
@@ -184,14 +184,14 @@ fn a_late_answer_is_not_acted_on() {
 fn a_cluster_is_changed_only_while_one_of_its_members_answers() {
     let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     let mut view = view(&[true, false, false]);
-    view.cluster = Some(GetClusterReply {
+    view.cluster = Some(GetClusterResponse {
         nodes: vec![Node {
             id: 1,
             state: "Up".into(),
             incarnation: 1,
             ..Node::default()
         }],
-        ..GetClusterReply::default()
+        ..GetClusterResponse::default()
     });
     assert_ne!(planned(&inventory, &view).steps, []);
     view.nodes.get_mut(&NodeId(1)).expect("asked").is_late = true;
@@ -206,15 +206,15 @@ fn partitions_that_wait_for_room_are_told_of() {
         name: format!("rides-{id}"),
         state: "Up".into(),
         incarnation: 1,
-        crowded: id == 2,
+        low_space: id == 2,
         ..Node::default()
     };
     let is_told = |moves_left| {
         let mut view = view(&[true; 3]);
-        view.cluster = Some(GetClusterReply {
+        view.cluster = Some(GetClusterResponse {
             nodes: [1, 2, 3].map(member).to_vec(),
             moves_left,
-            ..GetClusterReply::default()
+            ..GetClusterResponse::default()
         });
         let waiting = planned(&inventory, &view).waiting;
         let words = "partitions that are to come to rides-2 wait for room";
@@ -245,10 +245,10 @@ fn fourth(phase: Phase, change: fn(&mut Node)) -> Vec<Step> {
         ..object(node.id, Phase::Running, Disk::Used)
     });
     let mut view = view(&[true; 3]);
-    view.cluster = Some(GetClusterReply {
+    view.cluster = Some(GetClusterResponse {
         nodes: nodes.clone(),
-        is_informed: true,
-        ..GetClusterReply::default()
+        has_all_reports: true,
+        ..GetClusterResponse::default()
     });
     let steps = planned(&inventory(Some(true), objects), &view).steps;
     let fourth = Some(NodeId(4));
@@ -265,19 +265,19 @@ fn who_is_empty_ends_before_it_is_removed() {
     assert_eq!(fourth(Phase::Running, |_| {}), [Step::Stop(id)]);
     assert_eq!(fourth(Phase::Terminating, |_| {}), []);
     assert_eq!(fourth(Phase::Absent, |_| {}), [Step::Remove(id)]);
-    let lost = |node: &mut Node| node.lost = true;
+    let lost = |node: &mut Node| node.failed = true;
     assert_eq!(fourth(Phase::Running, lost), [Step::Remove(id)]);
 }
 
 #[test]
 fn who_was_given_up_is_started_only_while_data_are_nowhere_else() {
     let lost = |node: &mut Node| {
-        (node.lost, node.replicas) = (true, 1);
+        (node.failed, node.replicas) = (true, 1);
         node.peer_address = "there".into();
     };
     assert_eq!(fourth(Phase::Absent, lost), []);
     let missed = |node: &mut Node| {
-        (node.lost, node.missed, node.replicas) = (true, true, 1);
+        (node.failed, node.failed_but_needed, node.replicas) = (true, true, 1);
         node.peer_address = "there".into();
     };
     assert!(matches!(
@@ -305,14 +305,14 @@ fn who_was_given_up_gets_certificates_only_while_data_are_nowhere_else() {
         let lost = Node {
             id: silent.0,
             state: "Draining".into(),
-            lost: true,
-            missed,
+            failed: true,
+            failed_but_needed: missed,
             ..up.clone()
         };
         let mut view = view(&[true]);
-        view.cluster = Some(GetClusterReply {
+        view.cluster = Some(GetClusterResponse {
             nodes: vec![up, lost],
-            ..GetClusterReply::default()
+            ..GetClusterResponse::default()
         });
         let give = Step::Certify(Certify::Give([silent].into()));
         planned(&inventory, &view).steps.contains(&give)
@@ -339,9 +339,9 @@ fn who_is_about_to_start_is_given_what_it_takes() {
         ..inventory(Some(true), nodes)
     };
     let mut view = view(&[true]);
-    view.cluster = Some(GetClusterReply {
+    view.cluster = Some(GetClusterResponse {
         nodes: vec![member(1, "Up"), member(2, "Down")],
-        ..GetClusterReply::default()
+        ..GetClusterResponse::default()
     });
     let give = Step::Certify(Certify::Give([NodeId(2)].into()));
     assert!(planned(&inventory, &view).steps.contains(&give));

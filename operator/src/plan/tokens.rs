@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_proto::admin::{GetClusterReply, Node};
+use kv_proto::admin::{GetClusterResponse, Node};
 use kv_ring::{Member, MemberState, NodeId, NodeSpec, Ring, RingDelta, Token};
 
 use crate::model::DesiredMember;
@@ -71,7 +71,7 @@ pub struct Wishes {
 ///
 /// # Errors
 /// What `kv-ring` refuses; never of metadata that a data plane holds.
-pub fn ring(known: &GetClusterReply) -> Result<Ring, kv_ring::Error> {
+pub fn ring(known: &GetClusterResponse) -> Result<Ring, kv_ring::Error> {
     let members = known
         .nodes
         .iter()

@@ -186,10 +186,13 @@ async fn run<P: Platform, D: DataPlane>(
             if active(Mutant::ForgetsPermit) {
                 return task_result(platform.apply(&action).await, true);
             }
-            match dataplane.ask_permit(addresses, request.clone()).await {
-                Ok(reply) if reply.given => task_result(platform.apply(&action).await, true),
+            match dataplane
+                .acquire_restart_lock(addresses, request.clone())
+                .await
+            {
+                Ok(reply) if reply.granted => task_result(platform.apply(&action).await, true),
                 Ok(reply) => {
-                    let why = [Some(reply.why_not.as_str()), *way_out];
+                    let why = [Some(reply.denial_reason.as_str()), *way_out];
                     let why: Vec<&str> = why.into_iter().flatten().collect();
                     TaskResult::Wait(format!(
                         "node {id} can't be restarted yet: {}",

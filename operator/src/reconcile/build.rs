@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kv_proto::admin::{
-    AskPermitRequest, BootstrapRequest, ChangeRingRequest, ConfigureRequest, DescribeNodeRequest,
-    DrainNodeRequest, Node, NodeTokens, RaiseVersionRequest, RemoveNodeRequest, ReserveNodeRequest,
-    ReturnPermitRequest,
+    AcquireRestartLockRequest, BootstrapRequest, ChangeRingRequest, ConfigureRequest,
+    DescribeNodeRequest, DrainNodeRequest, Node, NodeTokens, RaiseVersionRequest,
+    ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
 };
 use kv_ring::{NodeId, Token};
 
@@ -38,7 +38,7 @@ pub enum Task {
         /// The node to restart.
         id: NodeId,
         /// The request for the lock.
-        request: AskPermitRequest,
+        request: AcquireRestartLockRequest,
         /// The revision with which the node starts again.
         revision: String,
         /// How long the node keeps serving after it is told to stop.
@@ -150,14 +150,14 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
             Task::Call(Call::Drain(DrainNodeRequest {
                 node_id: id.0,
                 undo,
-                lost,
+                failed: lost,
                 leaves_zone: known.is_some_and(|known| cluster.leaves_zone(&known.nodes, id.0)),
             }))
         }
         Step::Remove(id) => Task::Call(Call::Remove(RemoveNodeRequest { node_id: id.0 })),
-        Step::ReturnPermit { id, incarnation } => {
+        Step::ReleaseRestartLock { id, incarnation } => {
             let node_id = id.0;
-            Task::Call(Call::ReturnPermit(ReturnPermitRequest {
+            Task::Call(Call::ReleaseRestartLock(ReleaseRestartLockRequest {
                 node_id,
                 incarnation,
             }))
@@ -173,7 +173,7 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
 
 fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) -> Task {
     let ttl = PERMIT + Duration::from_secs(u64::from(cluster.drain_seconds));
-    let request = AskPermitRequest {
+    let request = AcquireRestartLockRequest {
         node_id: id.0,
         incarnation,
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
@@ -223,7 +223,7 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
     ChangeRingRequest {
         expected_epoch,
         nodes: nodes.collect(),
-        positions: Vec::new(),
+        placements: Vec::new(),
     }
 }
 

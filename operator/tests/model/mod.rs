@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_operator::admin_client::Call;
 use kv_operator::plan::tokens;
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapRequest, DrainNodeRequest, GetClusterReply, Node,
-    Permit, Settings,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, DrainNodeRequest,
+    GetClusterResponse, Node, RestartLock, Settings,
 };
 use kv_ring::{NodeId, Ring, Token};
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub struct Model {
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Part>,
     /// Node, incarnation, expiry.
-    pub permit: Option<(u64, u64, u64)>,
+    pub restart_lock: Option<(u64, u64, u64)>,
     /// Nodes that run and lag behind their peers.
     pub behind: BTreeSet<u64>,
     /// Moves that nodes make of their own accord, to even out their disks.
@@ -110,7 +110,7 @@ impl Model {
         tokens::ring(&self.reply()).expect("a ring")
     }
 
-    pub fn reply(&self) -> GetClusterReply {
+    pub fn reply(&self) -> GetClusterResponse {
         let (
             repair_after_ms,
             move_bytes_per_second,
@@ -137,8 +137,8 @@ impl Model {
                 state: peer.state.clone(),
                 tokens: peer.tokens.clone(),
                 incarnation: peer.incarnation,
-                lost: peer.lost,
-                missed: peer.lost && self.is_missed(id),
+                failed: peer.lost,
+                failed_but_needed: peer.lost && self.is_missed(id),
                 down_since_ms: peer.down_since_ms,
                 overdue: peer.overdue,
                 peer_address,
@@ -150,7 +150,7 @@ impl Model {
                 ..Node::default()
             }
         });
-        GetClusterReply {
+        GetClusterResponse {
             cluster_id: self.cluster_id.clone(),
             cluster_version: self.version,
             revision: self.revision,
@@ -169,17 +169,17 @@ impl Model {
                 split_paused,
                 background_share_percent,
             }),
-            permit: self
-                .permit
-                .map(|(node_id, incarnation, expires_ms)| Permit {
+            restart_lock: self
+                .restart_lock
+                .map(|(node_id, incarnation, expires_ms)| RestartLock {
                     node_id,
                     incarnation,
                     expires_ms,
-                    ..Permit::default()
+                    ..RestartLock::default()
                 }),
             moves_left: self.moves_left() + self.balancing,
-            is_informed: true,
-            ..GetClusterReply::default()
+            has_all_reports: true,
+            ..GetClusterResponse::default()
         }
     }
 
@@ -287,11 +287,11 @@ impl Model {
                     settings.background_share_percent,
                 );
             }
-            Call::ReturnPermit(request) => {
-                if self.permit.is_some_and(|(node, incarnation, _)| {
+            Call::ReleaseRestartLock(request) => {
+                if self.restart_lock.is_some_and(|(node, incarnation, _)| {
                     (node, incarnation) == (request.node_id, request.incarnation)
                 }) {
-                    self.permit = None;
+                    self.restart_lock = None;
                 }
             }
             Call::RaiseVersion(request) => self.version = self.version.max(request.version),
@@ -336,7 +336,7 @@ impl Model {
         let DrainNodeRequest {
             node_id: id,
             undo,
-            lost,
+            failed: lost,
             leaves_zone,
         } = *request;
         let loses_zone = !leaves_zone && self.loses_zone(id);
@@ -369,14 +369,14 @@ impl Model {
     }
 
     /// Given if every partition keeps a majority of replicas on nodes that are up, without this one.
-    pub fn ask_permit(
+    pub fn acquire_restart_lock(
         &mut self,
-        request: &AskPermitRequest,
+        request: &AcquireRestartLockRequest,
         up: &BTreeSet<u64>,
         now_ms: u64,
-    ) -> AskPermitReply {
+    ) -> AcquireRestartLockResponse {
         let out = self
-            .permit
+            .restart_lock
             .filter(|&(_, _, expires_ms)| expires_ms > now_ms);
         let is_same = out.is_none_or(|(node, incarnation, _)| {
             (node, incarnation) == (request.node_id, request.incarnation)
@@ -391,7 +391,7 @@ impl Model {
         });
         let given = is_same && (keeps_quorum || request.allow_unavailable);
         if given {
-            self.permit = Some((
+            self.restart_lock = Some((
                 request.node_id,
                 request.incarnation,
                 now_ms + request.ttl_ms,
@@ -402,10 +402,10 @@ impl Model {
         } else {
             "another node has the permit"
         };
-        AskPermitReply {
-            given,
-            why_not: why_not.into(),
-            permit: None,
+        AcquireRestartLockResponse {
+            granted: given,
+            denial_reason: why_not.into(),
+            restart_lock: None,
         }
     }
 
@@ -454,13 +454,13 @@ impl Model {
 
     /// Takes the permit back once its node has started again and caught up.
     pub fn end_restart(&mut self, up: &BTreeSet<u64>) {
-        let is_back = self.permit.is_some_and(|(id, incarnation, _)| {
+        let is_back = self.restart_lock.is_some_and(|(id, incarnation, _)| {
             let peer = self.nodes.get(&id);
             let is_anew = peer.is_some_and(|peer| peer.incarnation > incarnation);
             is_anew && up.contains(&id) && !self.behind.contains(&id)
         });
         if is_back {
-            self.permit = None;
+            self.restart_lock = None;
         }
     }
 

@@ -31,8 +31,8 @@ use kv_operator::model::{
 use kv_operator::platform::{Observe, Platform};
 use kv_operator::reconcile;
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapRequest, GetClusterReply, GetIdentityReply,
-    GetNodeStatusReply,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, GetClusterResponse,
+    GetIdentityResponse, GetNodeStatusResponse,
 };
 use kv_ring::NodeId;
 use model::Model;
@@ -62,7 +62,7 @@ struct World {
     silent: Option<NodeId>,
     /// How many rounds old the metadata are that nodes show, as if those that answer lagged behind.
     lag: usize,
-    past: VecDeque<GetClusterReply>,
+    past: VecDeque<GetClusterResponse>,
     /// Nodes whose answers are late: what they said before is shown, and must not be acted on.
     late: BTreeSet<NodeId>,
     /// By how much the nodes' build is newer than the version that the cluster began with.
@@ -184,7 +184,10 @@ impl World {
             }
             Action::Stop(id) | Action::Restart { id, .. } => {
                 let peer = &self.model.nodes[&id.0];
-                let has_permit = self.model.permit.is_some_and(|(node, _, _)| node == id.0);
+                let has_permit = self
+                    .model
+                    .restart_lock
+                    .is_some_and(|(node, _, _)| node == id.0);
                 assert!(
                     peer.state == "Removed" || self.model.is_done(id.0) || has_permit,
                     "{id} is stopped without leave"
@@ -301,7 +304,7 @@ impl ObserveNodes for Shared {
             .filter(|id| Some(*id) != world.silent && up.contains(&id.0));
         let node = |id: NodeId| {
             let is_member = world.model.nodes.contains_key(&id.0);
-            let identity = GetIdentityReply {
+            let identity = GetIdentityResponse {
                 joined: joined && is_member,
                 bootstrapped: joined && is_member,
                 cluster_version_max: 1 + world.newer,
@@ -310,13 +313,13 @@ impl ObserveNodes for Shared {
                     .nodes
                     .get(&id.0)
                     .map_or(0, |peer| peer.incarnation),
-                ..GetIdentityReply::default()
+                ..GetIdentityResponse::default()
             };
-            let status = identity.joined.then(|| GetNodeStatusReply {
+            let status = identity.joined.then(|| GetNodeStatusResponse {
                 ready: true,
                 disk_total_bytes: world.disk.0,
                 disk_free_bytes: world.disk.1,
-                ..GetNodeStatusReply::default()
+                ..GetNodeStatusResponse::default()
             });
             (
                 id,
@@ -377,17 +380,17 @@ impl DataPlane for Shared {
         }
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &mut self,
         addresses: &[String],
-        request: AskPermitRequest,
-    ) -> Result<AskPermitReply, admin_client::Error> {
+        request: AcquireRestartLockRequest,
+    ) -> Result<AcquireRestartLockResponse, admin_client::Error> {
         let mut world = self.get();
         let (fate, up, now_ms) = (world.fate(), world.up(), world.now_ms);
         if fate == Fate::Failed {
             return Err(lost(&addresses[0]));
         }
-        let reply = world.model.ask_permit(&request, &up, now_ms);
+        let reply = world.model.acquire_restart_lock(&request, &up, now_ms);
         if fate == Fate::Done {
             Ok(reply)
         } else {

@@ -31,7 +31,7 @@ fn restarts_go_one_by_one_and_end() {
         .map(|peer| peer.incarnation)
         .collect();
     assert_eq!(incarnations, [2, 2, 2]);
-    assert!(run.shared.get().model.permit.is_none());
+    assert!(run.shared.get().model.restart_lock.is_none());
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
     run.shared.get().fates = vec![Fate::Failed, Fate::Done];
     run.reconcile();
     assert_eq!(run.incarnations(), [1, 1, 1]);
-    assert!(run.shared.get().model.permit.is_some());
+    assert!(run.shared.get().model.restart_lock.is_some());
     run.set_clock("2023-11-14T22:14:00Z");
     let status = run.reconcile_times(20);
     assert_eq!(run.incarnations(), [2, 1, 1]);
@@ -151,7 +151,7 @@ fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
             && message.contains("2023-11-15T22:13:00Z"),
         "{message}"
     );
-    assert!(run.shared.get().model.permit.is_none());
+    assert!(run.shared.get().model.restart_lock.is_none());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The clients that generate load, and the baselines that results are compared with.
 //!
 //! - [`mod@http`]: the DynamoDB API over HTTP/1.1.
-//! - [`roam`]: a client that fails over between nodes.
+//! - [`failover`]: a client that fails over between nodes.
 //! - [`routed`]: a client that sends each request to the partition leader.
 //! - [`bulk`]: batch loading of large tables.
 //! - [`etcd`]: etcd's gRPC API.
@@ -11,8 +11,8 @@
 pub mod bulk;
 pub mod constant;
 pub mod etcd;
+pub mod failover;
 pub mod http;
-pub mod roam;
 pub mod routed;
 pub mod stream;
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::failover::FailoverClient;
 use super::http::Requests;
-use super::roam::FailoverClient;
 use crate::load::Connection;
 
 /// The index of each key's leader in the list of servers.

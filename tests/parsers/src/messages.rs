@@ -8,8 +8,8 @@ use bytes::Bytes;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::{Key, Record};
 use kv_core::meta::wire::{MetaEvents, MetaRequest};
-use kv_core::partition::command::{Change, Command, Outcome, Remembered, ReplicaState};
-use kv_core::wire::{self, BeatFrame, Frame, RaftFrame, Target};
+use kv_core::partition::command::{ChangeRecord, Command, DedupEntry, Outcome, ReplicaState};
+use kv_core::wire::{self, Frame, HeartbeatFrame, RaftFrame, Target};
 use kv_proto::{admin, kv, peer};
 use prost::Message;
 
@@ -30,9 +30,9 @@ pub fn frame(bytes: &[u8]) {
     let version = wire::version(&bytes);
     let _ = wire::decode(&bytes, |group| group.0 % 2 == 0);
     match wire::decode(&bytes, |_| true) {
-        Ok(Frame::One { wall_ms, kind }) => {
+        Ok(Frame::Message { wall_ms, kind }) => {
             let encoded = wire::encode(version, target, wall_ms, kind);
-            let Ok(Frame::One { wall_ms, kind }) = wire::decode(&encoded, |_| true) else {
+            let Ok(Frame::Message { wall_ms, kind }) = wire::decode(&encoded, |_| true) else {
                 panic!("the frame changed its type in a round trip");
             };
             assert_eq!(wire::encode(version, target, wall_ms, kind), encoded);
@@ -52,9 +52,15 @@ pub fn frame(bytes: &[u8]) {
             };
             assert_eq!(round_tripped, messages);
         }
-        Ok(Frame::Beats { wall_ms, beats }) => {
-            let mut frame = BeatFrame::new(wall_ms, beats.sent_at, beats.echo);
-            beats.beats.iter().for_each(|beat| frame.push(beat));
+        Ok(Frame::Heartbeats {
+            wall_ms,
+            heartbeats,
+        }) => {
+            let mut frame = HeartbeatFrame::new(wall_ms, heartbeats.sent_at, heartbeats.echo);
+            heartbeats
+                .heartbeats
+                .iter()
+                .for_each(|beat| frame.push(beat));
             assert_eq!(frame.finish(version), bytes);
         }
         Err(_) => {}
@@ -74,10 +80,10 @@ pub fn command(bytes: &[u8]) {
         let mut copy = state.clone();
         copy.set_conf_state(&state.conf_state());
         assert_eq!(copy, state);
-        kv_core::partition::command::content(&state);
+        kv_core::partition::command::replica_ranges(&state);
     }
-    check_stable_encoding::<Change>(&bytes);
-    check_stable_encoding::<Remembered>(&bytes);
+    check_stable_encoding::<ChangeRecord>(&bytes);
+    check_stable_encoding::<DedupEntry>(&bytes);
     check_stable_encoding::<Outcome>(&bytes);
 }
 
@@ -159,10 +165,10 @@ fn admin_messages(bytes: &Bytes) {
     check_stable_encoding::<admin::DescribeNodeRequest>(bytes);
     check_stable_encoding::<admin::ChangeRingRequest>(bytes);
     check_stable_encoding::<admin::ConfigureRequest>(bytes);
-    check_stable_encoding::<admin::AskPermitRequest>(bytes);
+    check_stable_encoding::<admin::AcquireRestartLockRequest>(bytes);
     check_stable_encoding::<admin::SplitRequest>(bytes);
-    check_stable_encoding::<admin::GetClusterReply>(bytes);
-    check_stable_encoding::<admin::GetTopReply>(bytes);
+    check_stable_encoding::<admin::GetClusterResponse>(bytes);
+    check_stable_encoding::<admin::GetTopResponse>(bytes);
 }
 
 fn peer_messages(bytes: &Bytes) {

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use kv_core::api::{Action, Operation, Write};
 use kv_core::meta::records::{Index, KeyAttribute, ProjectionKind, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, UpdateTable};
-use kv_core::shard::io::Transact;
-use kv_core::shard::{Input, Request};
+use kv_core::reactor::io::TransactWrite;
+use kv_core::reactor::{Input, Request};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
@@ -86,8 +86,8 @@ impl World {
         };
         let now_us = self.nodes[node as usize - 1].clock.mono_us(self.at_us);
         // As in the ledger workload, a small dedup table would block transactions from finishing.
-        let input = match is_transaction && self.plan.requests_max == 0 {
-            true => Input::Transact(Transact {
+        let input = match is_transaction && self.plan.dedup_entries_max == 0 {
+            true => Input::TransactWrite(TransactWrite {
                 token: 0,
                 caller: caller(),
                 client_token: None,
@@ -182,14 +182,14 @@ impl World {
         let Some(table) = newest.and_then(|view| view.state.table_named(ACCOUNT, TABLE)) else {
             return Ok(());
         };
-        let (shards, mut entries) = (self.shards(), 0);
+        let (reactors, mut entries) = (self.reactors(), 0);
         for index in &table.indexes {
             if index.state() != TableState::Active {
                 return Err(format!("index {} is still {:?}", index.name, index.state()));
             }
-            entries += built_indexes::check(&shards, table, index)?;
+            entries += built_indexes::check(&reactors, table, index)?;
         }
-        tombstones::check(&shards, table)?;
+        tombstones::check(&reactors, table)?;
         self.entries_built += entries;
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Metadata barriers, which table descriptions rely on: a barrier returns a revision that includes
 //! every change that was acknowledged before the barrier was requested (linearizability).
 
-use kv_core::meta::wire::{Change, MetaRefusal, Outcome};
-use kv_core::shard::MetaError;
+use kv_core::meta::wire::{Change, MetaRejection, Outcome};
+use kv_core::reactor::MetaError;
 
 use super::world::World;
 
@@ -24,7 +24,7 @@ impl World {
         let Ok(outcome) = result else {
             return;
         };
-        if outcome.refusal() != MetaRefusal::None {
+        if outcome.rejection() != MetaRejection::None {
             return;
         }
         let revision = outcome.revision;

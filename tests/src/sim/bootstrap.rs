@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::{
-    Expiry, Index, KeyAttribute, Node, NodeState, ProjectionKind, Settings, Stream,
+    Index, KeyAttribute, Node, NodeState, ProjectionKind, Settings, Stream, TtlSettings,
 };
 use kv_core::meta::wire::{Change, CreateTable, TableName, UpdateTable};
 use kv_ring::{NodeId, NodeSpec, Token, plan};
@@ -102,7 +102,7 @@ pub fn create_table(name: &str, uuid: u64, partitions: u32) -> Change {
 pub fn expire(name: &str) -> Change {
     Change::UpdateTable(UpdateTable {
         table: table_name(name),
-        expiry: Some(Expiry {
+        ttl: Some(TtlSettings {
             attribute: EXPIRY.to_owned(),
             enabled: true,
             changed_ms: 1,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kv_core::api::{Action, Operation, Write};
 use kv_core::meta::records::{Index, KeyAttribute, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, NodeChange, NodeEvent, UpdateTable};
-use kv_core::shard::{IndexBuild, Input, Request};
+use kv_core::reactor::{IndexBuild, Input, Request};
 use kv_core::store::{KeyRange, Keyspace, Reader as _};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
@@ -67,7 +67,7 @@ pub fn run(options: Options) -> Outcome {
             scenario: Scenario::Contention,
             nodes: if work == Work::Rebalance { 5 } else { 3 },
             flush_log_bytes: 200_000,
-            fill_bytes: 1_000,
+            backfill_page_bytes: 1_000,
             background_share_percent: percent,
             operator_requests: Vec::new(),
             ..growth::plan()
@@ -279,15 +279,15 @@ impl World {
         let index = self.table()?.indexes.first()?.id;
         let slots = self.nodes[0].slots.iter();
         slots
-            .flat_map(|slot| slot.shard.inspect())
+            .flat_map(|slot| slot.reactor.inspect())
             .find_map(|(_, state)| {
-                let feed = state.feeds.iter().find(|feed| feed.id == index)?;
-                (feed.fill > state.start).then(|| feed.is_filled(&state.end))
+                let feed = state.consumers.iter().find(|feed| feed.id == index)?;
+                (feed.backfill_watermark > state.start).then(|| feed.is_backfilled(&state.end))
             })
     }
 
     fn reported_build(&self) -> Option<IndexBuild> {
         let slots = self.nodes.iter().flat_map(|node| &node.slots);
-        slots.flat_map(|slot| slot.shard.index_builds()).next()
+        slots.flat_map(|slot| slot.reactor.index_builds()).next()
     }
 }

@@ -1,7 +1,7 @@
 //! Event counters of one or more runs. They show that the simulator exercised the behavior that it
 //! claims to cover.
 
-use kv_core::shard::Counts as Core;
+use kv_core::reactor::Counts as Core;
 
 use super::ledger;
 use super::workload::Tally;
@@ -27,15 +27,15 @@ macro_rules! counts {
 
 counts! {
     events, writes_acknowledged, conditions_failed, outcomes_unknown, unavailable, strong_reads, local_reads, eventual_reads,
-    elections, snapshots_sent, snapshots_installed, pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, loans, votes_held, beats,
+    elections, snapshots_sent, snapshots_installed, catch_up_pages_sent, truncations, not_applied, duplicate_ids, expired_leases, read_indexes, follower_leases, votes_held, heartbeats,
     flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bit_flips_detected, corrupt_blocks_detected,
-    disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, forgetful_followers,
+    disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, lease_voters_restarted,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
-    replicas_left, leads_moved, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
+    replicas_removed, load_leader_transfers, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
     transactions_unknown, transactions_repeated, transactional_reads, intents_resolved, orphans_found,
-    splits_requested, splits, early_votes, children_met, children_replayed, children_declined, snapshots_held_back,
-    splits_of_stuck_leaders, splits_of_mute_leaders, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
-    restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, misdated, ids_full,
+    splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
+    splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
+    restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
     meta_snapshot_pages, meta_history_pages, barriers,
     joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,
 }
@@ -47,19 +47,19 @@ impl Counts {
             elections,
             snapshots_sent,
             snapshots_installed,
-            pages_sent,
+            catch_up_pages_sent,
             meta_snapshot_pages,
             meta_history_pages,
             truncations,
             not_applied,
             duplicate_requests,
-            misdated,
-            ids_full,
+            clock_skew_rejections,
+            dedup_table_full,
             expired_leases,
             read_indexes,
-            loans,
+            follower_leases,
             votes_held,
-            beats,
+            heartbeats,
             applied: _,
             flushes,
             stale_routes,
@@ -68,15 +68,15 @@ impl Counts {
             index_entries,
             expired_items,
             member_changes,
-            replicas_left,
-            leads_moved,
+            replicas_removed,
+            load_leader_transfers,
             repositioned,
             splits,
             early_votes,
-            children_met,
+            children_existing,
             children_replayed,
-            children_declined,
-            snapshots_held_back,
+            children_discarded,
+            snapshots_overlapping,
             tombstones_purged,
             index_lag_ms: _,
             transactions_committed,
@@ -94,32 +94,32 @@ impl Counts {
         self.index_entries += index_entries;
         self.snapshots_sent += snapshots_sent;
         self.snapshots_installed += snapshots_installed;
-        self.pages_sent += pages_sent;
+        self.catch_up_pages_sent += catch_up_pages_sent;
         self.meta_snapshot_pages += meta_snapshot_pages;
         self.meta_history_pages += meta_history_pages;
         self.truncations += truncations;
         self.not_applied += not_applied;
         self.duplicate_ids += duplicate_requests;
-        self.misdated += misdated;
-        self.ids_full += ids_full;
+        self.clock_skew_rejections += clock_skew_rejections;
+        self.dedup_table_full += dedup_table_full;
         self.expired_leases += expired_leases;
         self.read_indexes += read_indexes;
-        self.loans += loans;
+        self.follower_leases += follower_leases;
         self.votes_held += votes_held;
-        self.beats += beats;
+        self.heartbeats += heartbeats;
         self.flushes += flushes;
         self.stale_routes += stale_routes;
         self.replays += replays;
         self.member_changes += member_changes;
-        self.replicas_left += replicas_left;
-        self.leads_moved += leads_moved;
+        self.replicas_removed += replicas_removed;
+        self.load_leader_transfers += load_leader_transfers;
         self.repositioned += repositioned;
         self.splits += splits;
         self.early_votes += early_votes;
-        self.children_met += children_met;
+        self.children_existing += children_existing;
         self.children_replayed += children_replayed;
-        self.children_declined += children_declined;
-        self.snapshots_held_back += snapshots_held_back;
+        self.children_discarded += children_discarded;
+        self.snapshots_overlapping += snapshots_overlapping;
     }
 
     pub fn add_ledger(&mut self, tally: &ledger::Tally) {

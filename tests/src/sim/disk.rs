@@ -19,7 +19,7 @@ pub const RETRY_US: u64 = 100_000;
 /// An append that waits for its sync.
 #[derive(Debug)]
 pub struct Pending {
-    pub shard: u32,
+    pub reactor: u32,
     pub number: u64,
     pub writes: Vec<LogWrite>,
     pub sync: bool,

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use kv_core::ids::{GroupId, NodeId};
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 
-use super::network::Weather;
+use super::network::NetworkConditions;
 use super::node::{Process, REACTORS};
 use super::schedule::Fault;
 use super::world::{Event, World};
@@ -32,19 +32,21 @@ impl World {
                 node.flipped |= node.disk.log.flip(choice);
             }
             // Before the first commit, this disk may hold the only replica of the metadata.
-            Fault::SpoilBlock { .. } if self.nodes.iter().all(|n| n.view.revision() <= 1) => {}
-            Fault::SpoilBlock { node, choice } => {
+            Fault::CorruptBlock { .. } if self.nodes.iter().all(|n| n.view.revision() <= 1) => {}
+            Fault::CorruptBlock { node, choice } => {
                 let done = self.node(node).disk.corrupt_block(choice);
                 self.check(done.map_err(|error| error.to_string()));
             }
             Fault::Suspend { node } => self.suspend(node),
             Fault::Resume { node } => self.resume(node),
-            Fault::Weather(weather) => self.network.weather = weather,
+            Fault::NetworkConditions(conditions) => self.network.conditions = conditions,
             Fault::Drift { node, ppm } => {
                 let at = self.at_us;
                 self.node(node).clock.drift(at, ppm);
             }
-            Fault::Wall { node, offset_ms } => self.node(node).clock.set_wall_offset(offset_ms),
+            Fault::WallClockOffset { node, offset_ms } => {
+                self.node(node).clock.set_wall_offset(offset_ms)
+            }
             Fault::Heal => self.heal(),
             other => self.inject_other(other),
         }
@@ -53,28 +55,28 @@ impl World {
     fn inject_other(&mut self, fault: Fault) {
         match fault {
             Fault::Cut { from, to } => self.network.cut(from, to),
-            Fault::Mend { from, to } => self.network.restore(from, to),
+            Fault::Restore { from, to } => self.network.restore(from, to),
             Fault::Isolate { node } => self.isolate(node, true),
-            Fault::Join { node } => self.isolate(node, false),
+            Fault::Reconnect { node } => self.isolate(node, false),
             Fault::SlowDisk { node } => self.node(node).disk.speed = super::disk::Speed::SLOW,
-            Fault::UsualDisk { node } => self.node(node).disk.speed = super::disk::Speed::NORMAL,
-            Fault::NearlyFull { node } => self.broadcast(node, || Input::RefuseWrites(true)),
+            Fault::NormalDisk { node } => self.node(node).disk.speed = super::disk::Speed::NORMAL,
+            Fault::LowSpace { node } => self.broadcast(node, || Input::RejectWrites(true)),
             Fault::Full { node } => {
                 self.counts.disks_full += 1;
                 self.node(node).disk.set_full(true);
-                self.broadcast(node, || Input::RefuseWrites(true));
+                self.broadcast(node, || Input::RejectWrites(true));
                 self.reject_entries(node, true);
             }
-            Fault::Roomy { node } => {
+            Fault::FreeSpace { node } => {
                 self.node(node).disk.set_full(false);
                 self.reject_entries(node, false);
-                self.broadcast(node, || Input::RefuseWrites(false));
+                self.broadcast(node, || Input::RejectWrites(false));
             }
             Fault::WantFlush { node } => self.broadcast(node, || Input::WantFlush),
-            Fault::HandOver { node } => {
+            Fault::TransferAllLeaders { node } => {
                 self.counts.graceful_stops += 1;
                 self.node(node).is_stopping = true;
-                self.broadcast(node, || Input::HandOver);
+                self.broadcast(node, || Input::TransferAllLeaders);
             }
             Fault::Gossip { node, suspects } => {
                 let suspects: BTreeSet<NodeId> = self
@@ -96,14 +98,20 @@ impl World {
                     );
                 }
             }
-            Fault::ForgetfulFollower {
+            Fault::RestartLeaseVoter {
                 pick,
-                deaf_us,
+                isolated_us,
                 for_us,
-            } => self.forgetful_follower(pick, deaf_us, for_us),
-            Fault::StuckSplit { pick, for_us } => self.stuck_split(pick, for_us),
-            Fault::MuteSplit { pick, for_us } => self.mute_split(pick, for_us),
-            Fault::AbsentSplit { pick, for_us } => self.absent_split(pick, for_us),
+            } => self.restart_lease_voter(pick, isolated_us, for_us),
+            Fault::SplitWithStalledDisk { pick, for_us } => {
+                self.split_with_stalled_disk(pick, for_us)
+            }
+            Fault::SplitWithLostResponses { pick, for_us } => {
+                self.split_with_lost_responses(pick, for_us)
+            }
+            Fault::SplitWithoutFollower { pick, for_us } => {
+                self.split_without_follower(pick, for_us)
+            }
             other => self.fail(format!("unknown fault: {other:?}")),
         }
     }
@@ -111,8 +119,8 @@ impl World {
     /// Sends an input to all reactors of a node, if the node is running.
     fn broadcast(&mut self, node: u64, input: impl Fn() -> Input) {
         if self.node(node).is_running() {
-            for shard in 0..REACTORS {
-                self.deliver(node, shard, input());
+            for reactor in 0..REACTORS {
+                self.deliver(node, reactor, input());
             }
         }
     }
@@ -121,7 +129,7 @@ impl World {
     /// recovery. They receive this in their next step.
     fn reject_entries(&mut self, node: u64, reject: bool) {
         for slot in &mut self.node(node).slots {
-            slot.inbox.push(Input::RefuseEntries(reject));
+            slot.inbox.push(Input::RejectEntries(reject));
         }
     }
 
@@ -168,9 +176,9 @@ impl World {
             }
             self.start(id);
             self.reject_entries(id, false);
-            self.broadcast(id, || Input::RefuseWrites(false));
+            self.broadcast(id, || Input::RejectWrites(false));
         }
-        self.network.weather = Weather::NORMAL;
+        self.network.conditions = NetworkConditions::NORMAL;
     }
 
     // ---- leaders ----
@@ -182,7 +190,7 @@ impl World {
             let groups = node
                 .slots
                 .iter()
-                .flat_map(|c| c.shard.inspect())
+                .flat_map(|c| c.reactor.inspect())
                 .filter(|(g, _)| g.is_leader());
             led.extend(groups.map(|(group, _)| (group.id, node.id)));
         }
@@ -196,7 +204,7 @@ impl World {
             .node(leader)
             .slots
             .iter()
-            .flat_map(|c| c.shard.inspect());
+            .flat_map(|c| c.reactor.inspect());
         let mut nodes: Vec<u64> = slots
             .filter(|(g, _)| g.id == group)
             .flat_map(|(g, _)| g.members().values().map(|n| n.0))
@@ -216,11 +224,11 @@ impl World {
     }
 
     fn transfer_to(&mut self, group: GroupId, leader: u64, to: u64) {
-        let shard = kv_core::wire::shard_of(group, REACTORS);
-        self.node(leader).slots[shard as usize]
-            .shard
+        let reactor = kv_core::wire::reactor_of(group, REACTORS);
+        self.node(leader).slots[reactor as usize]
+            .reactor
             .transfer(group, NodeId(to));
-        self.wake(leader, shard, 0);
+        self.wake(leader, reactor, 0);
     }
 
     /// Delays a leader transfer's message to campaign until the leader has aborted the transfer.
@@ -250,7 +258,7 @@ impl World {
             );
             self.push(
                 release + 1_500_000,
-                Event::Fault(Fault::Mend {
+                Event::Fault(Fault::Restore {
                     from: other,
                     to: leader,
                 }),
@@ -270,7 +278,7 @@ impl World {
             for (from, to, cut) in [(leader, other, outwards), (other, leader, inwards)] {
                 if cut {
                     self.network.cut(from, to);
-                    self.push(end, Event::Fault(Fault::Mend { from, to }));
+                    self.push(end, Event::Fault(Fault::Restore { from, to }));
                 }
             }
         }
@@ -278,7 +286,7 @@ impl World {
 
     /// Cuts one follower off from the leader for about an election timeout, and then restarts the
     /// other follower, which has kept the lease alive.
-    fn forgetful_follower(&mut self, pick: u64, deaf_us: u64, for_us: u64) {
+    fn restart_lease_voter(&mut self, pick: u64, isolated_us: u64, for_us: u64) {
         let Some((group, leader)) = self.leader(pick) else {
             return;
         };
@@ -287,13 +295,13 @@ impl World {
             return;
         };
         let (isolated, restarted) = if pick >> 33 & 1 == 0 { (a, b) } else { (b, a) };
-        self.counts.forgetful_followers += 1;
-        let (now, end) = (self.at_us, self.at_us + deaf_us + for_us);
+        self.counts.lease_voters_restarted += 1;
+        let (now, end) = (self.at_us, self.at_us + isolated_us + for_us);
         for (from, to) in [(leader, isolated), (isolated, leader)] {
             self.network.cut(from, to);
-            self.push(end, Event::Fault(Fault::Mend { from, to }));
+            self.push(end, Event::Fault(Fault::Restore { from, to }));
         }
-        let restart = now + deaf_us;
+        let restart = now + isolated_us;
         self.push(restart, Event::Fault(Fault::Crash { node: restarted }));
         self.push(
             restart + 1_000 + (pick >> 34) % 30_000,
@@ -301,7 +309,7 @@ impl World {
         );
         for (from, to) in [(leader, restarted), (restarted, leader)] {
             self.push(restart, Event::Fault(Fault::Cut { from, to }));
-            self.push(end, Event::Fault(Fault::Mend { from, to }));
+            self.push(end, Event::Fault(Fault::Restore { from, to }));
         }
     }
 }

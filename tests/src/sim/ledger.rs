@@ -2,17 +2,18 @@
 //! requests and in transactions.
 //!
 //! If the outcome is unknown, some clients retry on another node with the same client token. The
-//! transaction must still take effect only once. [`super::serial`] checks the history. The table
+//! transaction must still take effect only once. [`super::serializability`] checks the history. The table
 //! also has indexes, which must stay consistent with it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::api::{
-    Action, Answer, Consistency, Error, Expression, Get, Got, Operation, Returns, Write,
+    Action, Consistency, Error, Expression, Get, GetResponse, Operation, Response, ReturnValues,
+    Write,
 };
-use kv_core::shard::io::{Transact, TransactError, TransactRead, Transacted};
-use kv_core::shard::{Input, Request};
+use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
+use kv_core::reactor::{Input, Request};
 use kv_core::store::{KeyRange, Keyspace, Reader as _};
 use kv_core::{read, transactions};
 use kv_model::encoding::item;
@@ -22,7 +23,7 @@ use kv_model::{AttributeValue, Number};
 use super::RUN_US;
 use super::node::REACTORS;
 use super::random::Random;
-use super::serial::{self, End, Transaction};
+use super::serializability::{self, End, Transaction};
 use super::workload::{self, ACCOUNT, Key, caller};
 use super::world::{Event, World};
 
@@ -178,7 +179,7 @@ impl Ledger {
                 ..Default::default()
             }),
             action: Some(action),
-            returns: Returns::AllNew as i32,
+            returns: ReturnValues::AllNew as i32,
             ..Default::default()
         }
     }
@@ -225,7 +226,7 @@ impl Ledger {
                     condition: once.then(|| unless_appended(id)),
                     ..self.append(*key, table, id)
                 });
-                Input::Transact(Transact {
+                Input::TransactWrite(TransactWrite {
                     token,
                     caller: caller(),
                     client_token: open.token.clone(),
@@ -362,20 +363,25 @@ impl World {
         let timeout_us = 300 * MILLISECOND + self.ledger.random.below(6_000 * MILLISECOND);
         let at = self.at_us;
         let deadline_us = self.node(node).clock.mono_us(at) + timeout_us;
-        let shard = self.ledger.random.below(u64::from(REACTORS)) as u32;
+        let reactor = self.ledger.random.below(u64::from(REACTORS)) as u32;
         let input = self.ledger.input(token, &open, table, deadline_us);
-        self.deliver(node, shard, input);
+        self.deliver(node, reactor, input);
     }
 
     /// Reads locally through the read delegate, as a front end does.
-    fn read_ledger_locally(&self, node: u64, get: &Get) -> Option<Got> {
+    fn read_ledger_locally(&self, node: u64, get: &Get) -> Option<GetResponse> {
         let node = &self.nodes[node as usize - 1];
         let now = node.clock.now(self.at_us);
         let route = node.view.route(&get.row)?;
-        let pass = route.ticket.strong(route.group.range_version, now)?;
+        let pass = route
+            .read_delegate
+            .begin_strong_read(route.group.range_version, now)?;
         let got = read::get(&node.disk.store, get).ok()?;
-        route.ticket.meter.read(&get.row, 0);
-        route.ticket.still_strong(pass, now).then_some(got)
+        route.read_delegate.meter.record_read(&get.row, 0);
+        route
+            .read_delegate
+            .validate_strong_read(pass, now)
+            .then_some(got)
     }
 
     /// Abandons the pending transactions of a crashed node.
@@ -425,7 +431,7 @@ impl World {
     }
 
     /// Handles the response of a transaction coordinator.
-    pub(super) fn transacted(&mut self, token: u64, result: Result<Transacted, TransactError>) {
+    pub(super) fn transacted(&mut self, token: u64, result: Result<TransactResult, TransactError>) {
         let Some(open) = self.ledger.open.get(&token) else {
             return;
         };
@@ -435,8 +441,8 @@ impl World {
         });
         let mut is_known = open.token.is_none();
         let end = match result {
-            Ok(Transacted::Read(found)) => return self.on_read_response(token, found),
-            Ok(Transacted::Written(_) | Transacted::Before(_)) => {
+            Ok(TransactResult::Read(found)) => return self.on_read_response(token, found),
+            Ok(TransactResult::Written(_) | TransactResult::AlreadyCommitted(_)) => {
                 self.ledger.tally.committed += 1;
                 End::Committed
             }
@@ -473,13 +479,13 @@ impl World {
     }
 
     /// Handles a gateway's response to a non-transactional request.
-    pub(super) fn ledger_reply(&mut self, token: u64, result: Result<Answer, Error>) {
+    pub(super) fn ledger_reply(&mut self, token: u64, result: Result<Response, Error>) {
         let Some(open) = self.ledger.open.get_mut(&token) else {
             return;
         };
         let end = match result {
-            Ok(Answer::Got(got)) => return self.on_read_response(token, vec![got]),
-            Ok(Answer::Written(written)) => match list_of(written.attributes.as_deref()) {
+            Ok(Response::Get(got)) => return self.on_read_response(token, vec![got]),
+            Ok(Response::Write(written)) => match list_of(written.attributes.as_deref()) {
                 Ok(list) => {
                     open.transaction.reads = vec![(open.keys[0], list)];
                     End::Committed
@@ -492,7 +498,7 @@ impl World {
         self.end_transaction(token, end);
     }
 
-    fn on_read_response(&mut self, token: u64, found: Vec<Got>) {
+    fn on_read_response(&mut self, token: u64, found: Vec<GetResponse>) {
         let Some(open) = self.ledger.open.get_mut(&token) else {
             return;
         };
@@ -520,7 +526,7 @@ impl World {
         let mut lists: Vec<Option<Vec<u64>>> = vec![None; self.ledger.keys.len()];
         for node in &self.nodes {
             for slot in &node.slots {
-                for (group, state) in slot.shard.inspect() {
+                for (group, state) in slot.reactor.inspect() {
                     if !group.is_leader() || state.table != table {
                         continue;
                     }
@@ -553,6 +559,6 @@ impl World {
         }
         let lists: Option<Vec<Vec<u64>>> = lists.into_iter().collect();
         let lists = lists.ok_or("a partition of the ledger has no leader at the end of the run")?;
-        serial::check(&self.ledger.history, &lists)
+        serializability::check(&self.ledger.history, &lists)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! schedule ── faults ───┐
-//! workload ── requests ─┼─► event queue ─► Shard::step ─► outputs ─► disk, network, clients
+//! workload ── requests ─┼─► event queue ─► Reactor::step ─► outputs ─► disk, network, clients
 //! network, clock, disk ─┘        │              │                                      │
 //!                              trace        invariants                               checkers
 //! ```
@@ -14,15 +14,14 @@
 //! - Faults: [`schedule`] plans them, and `faults` injects them.
 //! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
 //!   metadata reads.
-//! - Administration: `operator`, `permits`, `splits` and `topology`.
-//! - Checks: [`invariants`] during a run, and [`checker`] (linearizability of a [`history`]) and
-//!   [`serial`] (serializability) at its end.
+//! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
+//! - Checks: [`invariants`] during a run, and [`linearizability`] (linearizability of a [`history`]) and
+//!   [`serializability`] (serializability) at its end.
 //! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
 
 mod backfill;
 mod barriers;
 mod bootstrap;
-pub mod checker;
 pub mod clock;
 mod contention;
 pub mod counts;
@@ -32,14 +31,15 @@ mod growth;
 pub mod history;
 pub mod invariants;
 pub mod ledger;
+pub mod linearizability;
 pub mod network;
 pub mod node;
 mod operator;
-mod permits;
 pub mod random;
+mod restart_locks;
 mod scale_out;
 pub mod schedule;
-pub mod serial;
+pub mod serializability;
 mod splits;
 mod topology;
 pub mod trace;

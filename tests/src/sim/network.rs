@@ -9,7 +9,7 @@ use super::random::Random;
 
 /// The current loss, duplication and latency of the network.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct NetworkConditions {
     pub loss_permille: u64,
     pub duplicates_permille: u64,
     /// The share of frames that take up to `late_us` instead of `delay_us`, per thousand.
@@ -18,8 +18,8 @@ pub struct Weather {
     pub late_us: u64,
 }
 
-impl Weather {
-    pub const NORMAL: Weather = Weather {
+impl NetworkConditions {
+    pub const NORMAL: NetworkConditions = NetworkConditions {
         loss_permille: 0,
         duplicates_permille: 0,
         late_permille: 2,
@@ -31,7 +31,7 @@ impl Weather {
 /// The links between all pairs of nodes.
 #[derive(Debug)]
 pub struct Network {
-    pub weather: Weather,
+    pub conditions: NetworkConditions,
     /// The links that are cut, as (from, to).
     cut: BTreeSet<(u64, u64)>,
     /// The links that hold their frames back, and the simulated time at which they release them.
@@ -43,7 +43,7 @@ pub struct Network {
 impl Default for Network {
     fn default() -> Self {
         Network {
-            weather: Weather::NORMAL,
+            conditions: NetworkConditions::NORMAL,
             cut: BTreeSet::new(),
             held: BTreeMap::new(),
             lost: 0,
@@ -69,7 +69,7 @@ impl Network {
     pub fn restore_all(&mut self) {
         self.cut.clear();
         self.held.clear();
-        self.weather = Weather::NORMAL;
+        self.conditions = NetworkConditions::NORMAL;
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
@@ -85,8 +85,8 @@ impl Network {
         at_us: u64,
         random: &mut Random,
     ) -> [Option<u64>; 2] {
-        let weather = self.weather;
-        if self.is_cut(from, to) || random.chance(weather.loss_permille) {
+        let conditions = self.conditions;
+        if self.is_cut(from, to) || random.chance(conditions.loss_permille) {
             self.lost += 1;
             return [None, None];
         }
@@ -95,17 +95,17 @@ impl Network {
             .get(&(from, to))
             .map_or(0, |until| until.saturating_sub(at_us));
         let mut delay = || {
-            let most = if random.chance(weather.late_permille) {
-                weather.late_us
+            let most = if random.chance(conditions.late_permille) {
+                conditions.late_us
             } else {
-                weather.delay_us
+                conditions.delay_us
             };
             held_us + 50 + random.below(most)
         };
         let first = delay();
-        if random.chance(weather.duplicates_permille) {
+        if random.chance(conditions.duplicates_permille) {
             self.duplicated += 1;
-            let most = weather.late_us;
+            let most = conditions.late_us;
             return [Some(first), Some(50 + random.below(most))];
         }
         [Some(first), None]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
-use kv_core::shard::{
-    Allowance, Config, IndexPhases, Input, Output, RecoverError, Shard, Territory,
+use kv_core::reactor::{
+    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError, SnapshotBandwidth,
 };
 use kv_core::store::{KeyRange, Keyspace, LogStore as _, RecoveredLog, Snapshot, Store as _};
 use kv_core::time::TICK_US;
@@ -28,22 +28,22 @@ const CHUNK_BYTES: usize = 3_000;
 /// The requests per second from which a partition counts as hot.
 const HOT_REQUESTS: u32 = 4;
 /// The steady period that rebalancing waits for. It is short enough to fit between two faults.
-const CALM_US: u64 = 1_500_000;
+const STEADY_US: u64 = 1_500_000;
 /// The time for which a node accepts no replicas after it was low on space. Even the longest
 /// backoff ends before the run does.
-const CROWDED_US: u64 = 600_000;
+const LOW_SPACE_US: u64 = 600_000;
 /// The lifetime of index tombstones. It is twice the maximum flight time of an index write, and
 /// short enough for tombstone GC to occur in a run.
 const TOMBSTONE_MS: u64 = 8_000;
 /// The retention of streams. It barely exceeds how far back a client reads, so that change logs are
 /// truncated in a run.
-const STREAM_MS: u64 = 5_000;
+const STREAM_VISIBLE_MS: u64 = 5_000;
 /// The interval between TTL scans.
 const EXPIRE_US: u64 = 100_000;
 /// The phases of a vector index build. Each is long enough for a fault to occur in it.
 const VECTOR_PHASES: IndexPhases = IndexPhases {
     allocation_us: 200_000,
-    filling_us: 400_000,
+    backfill_us: 400_000,
 };
 
 /// The state of a node's process.
@@ -61,7 +61,7 @@ pub enum Process {
 /// A reactor with its pending inputs and outputs.
 #[derive(Debug)]
 pub struct ReactorSlot {
-    pub shard: Shard,
+    pub reactor: Reactor,
     pub inbox: Vec<Input>,
     /// The outputs of the last step that have not been executed. The next step waits for them.
     pub outputs: VecDeque<Output>,
@@ -96,8 +96,8 @@ pub struct Node {
     /// Whether a bit of the log was flipped. If so, the next start must fail.
     pub flipped: bool,
     pub flush_log_bytes: usize,
-    pub requests_max: usize,
-    fill_bytes: u64,
+    pub dedup_entries_max: usize,
+    backfill_page_bytes: u64,
     /// How long a reactor waits for a CPU whenever it wakes up, in microseconds.
     pub cpu_wait_us: u64,
 }
@@ -125,8 +125,8 @@ impl Node {
             is_stopping: false,
             flipped: false,
             flush_log_bytes: plan.flush_log_bytes,
-            requests_max: plan.requests_max,
-            fill_bytes: plan.fill_bytes,
+            dedup_entries_max: plan.dedup_entries_max,
+            backfill_page_bytes: plan.backfill_page_bytes,
             cpu_wait_us: 0,
         }
     }
@@ -154,14 +154,15 @@ impl Node {
         self.process = Process::Running;
         self.view = Arc::default();
         let now = self.clock.now(at_us);
-        let territory = Territory::recovered(&self.disk.store, &logs).map_err(StartError::Core)?;
-        let territory = Arc::new(territory);
-        let allowance = Arc::new(Allowance::default());
-        for shard in 0..REACTORS {
+        let reservations =
+            RangeReservations::recovered(&self.disk.store, &logs).map_err(StartError::Core)?;
+        let reservations = Arc::new(reservations);
+        let snapshot_bandwidth = Arc::new(SnapshotBandwidth::default());
+        for reactor in 0..REACTORS {
             let config = Config {
                 node: NodeId(self.id),
-                shard,
-                shards: REACTORS,
+                reactor,
+                reactors: REACTORS,
                 seed: random.next_u64(),
                 incarnation: self.disk.incarnation,
                 nonce: self.disk.nonce,
@@ -171,22 +172,22 @@ impl Node {
                 seeds: seeds.clone().map(NodeId).collect(),
                 flush_log_bytes: self.flush_log_bytes,
                 buffer_scale: 1,
-                expire_us: EXPIRE_US,
+                ttl_interval_us: EXPIRE_US,
                 tombstone_ms: TOMBSTONE_MS,
-                stream_ms: STREAM_MS,
-                fill_bytes: self.fill_bytes,
+                stream_ms: STREAM_VISIBLE_MS,
+                backfill_page_bytes: self.backfill_page_bytes,
                 index_phases: VECTOR_PHASES,
                 hot_requests: HOT_REQUESTS,
-                requests_max: self.requests_max,
-                calm_us: CALM_US,
-                crowded_us: CROWDED_US,
-                territory: territory.clone(),
-                allowance: allowance.clone(),
+                dedup_entries_max: self.dedup_entries_max,
+                balance_delay_us: STEADY_US,
+                low_space_backoff_us: LOW_SPACE_US,
+                reservations: reservations.clone(),
+                snapshot_bandwidth: snapshot_bandwidth.clone(),
             };
-            let shard =
-                Shard::start(config, &self.disk.store, &logs, now).map_err(StartError::Core)?;
+            let reactor =
+                Reactor::start(config, &self.disk.store, &logs, now).map_err(StartError::Core)?;
             self.slots.push(ReactorSlot {
-                shard,
+                reactor,
                 inbox: Vec::new(),
                 outputs: VecDeque::new(),
                 wake_at: None,
@@ -209,9 +210,9 @@ impl Node {
 
     /// Takes the inputs for a reactor's next step, including a tick if one is due. Missed ticks are
     /// skipped.
-    pub fn take_inputs(&mut self, shard: u32, at_us: u64) -> Vec<Input> {
+    pub fn take_inputs(&mut self, reactor: u32, at_us: u64) -> Vec<Input> {
         let mono_us = self.clock.mono_us(at_us);
-        let slot = &mut self.slots[shard as usize];
+        let slot = &mut self.slots[reactor as usize];
         let mut inputs = std::mem::take(&mut slot.inbox);
         if mono_us >= slot.last_tick + TICK_US {
             slot.last_tick = mono_us;

@@ -21,7 +21,7 @@ use kv_core::meta::wire::{
 
 use super::bootstrap::{REPLICAS, ZONES};
 use super::clock::Clock;
-use super::invariants::permits::Permit;
+use super::invariants::restart_locks::RestartLock;
 use super::node::{self, Process};
 use super::random::Random;
 use super::schedule::{FAULTS_END_US, Fault, OperatorRequest, Plan};
@@ -104,7 +104,7 @@ impl Operator {
                 other.state() == NodeState::Up
                     && (node.tokens.is_empty() || !other.tokens.is_empty())
             });
-            is_settled && state.may_lose(node)
+            is_settled && state.can_mark_failed(node)
         };
         let eligible = staying.iter().filter(|node| is_removable(node));
         let order = |id: u64| Random::new(self.salt ^ id).next_u64();
@@ -126,7 +126,7 @@ impl World {
         let contact = 1 + self.operator.random.below(self.nodes.len() as u64);
         let view = self.node(contact).view.clone();
         if !self.node(contact).is_running()
-            || !view.state.is_known()
+            || !view.state.is_loaded()
             || view.revision() < self.operator.revision
         {
             return;
@@ -172,7 +172,7 @@ impl World {
         self.retire(node.id);
         let had_replicas =
             node.id <= self.plan.nodes || self.operator.held_replicas.contains(&node.id);
-        let count = match (node.lost, had_replicas) {
+        let count = match (node.failed, had_replicas) {
             (true, _) => &mut self.counts.replaced,
             (false, true) => &mut self.counts.removed,
             (false, false) => &mut self.counts.joins_undone,
@@ -189,8 +189,8 @@ impl World {
     /// Releases the restart lock of a removed node, which will never restart.
     fn release_restart_lock(&mut self, node: u64) {
         let incarnation = self.node(node).disk.incarnation;
-        let permit = Permit { node, incarnation };
-        self.invariants.permits.on_released(permit);
+        let restart_lock = RestartLock { node, incarnation };
+        self.invariants.restart_locks.on_released(restart_lock);
     }
 
     /// Counts the new nodes that hold replicas, and the changes of the replication factor that
@@ -224,9 +224,9 @@ impl World {
         let end = self.at_us + random.between(SECOND / 10, 3 * SECOND);
         let (fault, recovery) = match random.below(4) {
             0 => (Fault::Crash { node }, Fault::Start { node }),
-            1 => (Fault::Isolate { node }, Fault::Join { node }),
+            1 => (Fault::Isolate { node }, Fault::Reconnect { node }),
             2 => (Fault::Suspend { node }, Fault::Resume { node }),
-            _ => (Fault::SlowDisk { node }, Fault::UsualDisk { node }),
+            _ => (Fault::SlowDisk { node }, Fault::NormalDisk { node }),
         };
         self.push(self.at_us, Event::Fault(fault));
         self.push(end, Event::Fault(recovery));
@@ -252,7 +252,7 @@ impl World {
             members.partition(|n| n.state() != NodeState::Draining && !gone.contains(&n.id));
         let (nodes, replicas) = (self.operator.nodes, self.operator.replicas);
         if staying.len() < nodes {
-            let reusable = leaving.iter().find(|n| !n.lost && !gone.contains(&n.id));
+            let reusable = leaving.iter().find(|n| !n.failed && !gone.contains(&n.id));
             let Some(reusable) = reusable else {
                 return Some(self.add_node(state, &staying));
             };
@@ -316,9 +316,12 @@ impl World {
         leaving: &[&Node],
         gone: &BTreeSet<u64>,
     ) -> Option<Change> {
-        let is_lost = |n: &Node| gone.contains(&n.id) && !n.lost && n.down_since_ms > 0;
-        if let Some(lost) = leaving.iter().find(|n| is_lost(n) && state.may_lose(n)) {
-            return Some(self.event(lost.id, NodeEvent::Lose));
+        let is_lost = |n: &Node| gone.contains(&n.id) && !n.failed && n.down_since_ms > 0;
+        if let Some(lost) = leaving
+            .iter()
+            .find(|n| is_lost(n) && state.can_mark_failed(n))
+        {
+            return Some(self.event(lost.id, NodeEvent::MarkFailed));
         }
         let node = leaving.iter().find(|n| n.state() == NodeState::Draining)?;
         if !node.tokens.is_empty() {
@@ -326,7 +329,7 @@ impl World {
         }
         let groups = state.groups.values();
         let mut replicas = groups.flat_map(|g| g.members.iter().chain(&g.target));
-        if replicas.any(|replica| replica.node == node.id) || !self.is_informed() {
+        if replicas.any(|replica| replica.node == node.id) || !self.has_all_reports() {
             return None;
         }
         self.operator.removal_requested.insert(node.id);
@@ -336,10 +339,10 @@ impl World {
 
     /// Returns whether the metadata leader has received reports from all groups. Until then, its
     /// records may omit replicas.
-    fn is_informed(&self) -> bool {
+    fn has_all_reports(&self) -> bool {
         let slots = self.nodes.iter().flat_map(|node| &node.slots);
-        let mut governed = slots.filter_map(|slot| slot.shard.governed());
-        governed.any(|governed| governed.health.is_informed)
+        let mut scheduler_status = slots.filter_map(|slot| slot.reactor.scheduler_status());
+        scheduler_status.any(|scheduler_status| scheduler_status.health.has_all_reports)
     }
 
     fn event(&self, node: u64, event: NodeEvent) -> Change {
@@ -361,6 +364,6 @@ fn change_ring(state: &MetaState, nodes: impl IntoIterator<Item = (u64, Vec<Byte
     Change::ChangeRing(ChangeRing {
         expected_epoch: state.cluster.ring_epoch,
         nodes: nodes.collect(),
-        positions: Vec::new(),
+        placements: Vec::new(),
     })
 }

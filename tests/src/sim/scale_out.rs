@@ -3,7 +3,7 @@
 
 use kv_core::meta::MetaState;
 use kv_core::meta::records::NodeState;
-use kv_core::moves::plan;
+use kv_core::scheduler::plan;
 
 use super::invariants::Result;
 use super::schedule::{Fault, OperatorRequest, Plan, Scenario};
@@ -18,8 +18,8 @@ pub fn plan() -> Plan {
         nodes: NODES_BEFORE,
         scenario: Scenario::ScaleOut,
         flush_log_bytes: 20_000,
-        requests_max: 0,
-        fill_bytes: 0,
+        dedup_entries_max: 0,
+        backfill_page_bytes: 0,
         background_share_percent: 0,
         repair_after_ms: 0,
         ahead_ms: 0,
@@ -42,17 +42,23 @@ impl World {
             return;
         }
         let mut running = self.nodes.iter().filter(|node| node.is_running());
-        let Some((view, governed)) = running.find_map(|node| {
-            let governed = node.slots.iter().find_map(|slot| slot.shard.governed())?;
-            Some((node.view.clone(), governed))
+        let Some((view, scheduler_status)) = running.find_map(|node| {
+            let scheduler_status = node
+                .slots
+                .iter()
+                .find_map(|slot| slot.reactor.scheduler_status())?;
+            Some((node.view.clone(), scheduler_status))
         }) else {
             return;
         };
         let state = &view.state;
         let nodes = state.nodes.values();
         let ready = nodes.filter(|node| node.state() == NodeState::Up && !node.tokens.is_empty());
-        let misplaced = state.ring().map_or(1, |ring| plan::left(state, &ring));
-        if ready.count() as u64 == NODES_AFTER && governed.moves_left(state, misplaced) == 0 {
+        let misplaced = state
+            .ring()
+            .map_or(1, |ring| plan::pending_count(state, &ring));
+        if ready.count() as u64 == NODES_AFTER && scheduler_status.moves_left(state, misplaced) == 0
+        {
             self.was_balanced = true;
             self.check(zones_are_even(state));
         }

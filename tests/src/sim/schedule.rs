@@ -4,7 +4,7 @@
 //! must make progress again. At most one node is lost permanently, so that every group keeps a
 //! majority.
 
-use super::network::Weather;
+use super::network::NetworkConditions;
 use super::random::Random;
 
 /// The simulated time at which all faults are healed, in µs.
@@ -45,7 +45,7 @@ pub enum Fault {
     },
     /// A block of the engine becomes corrupt. The node runs until it reads the block, and then
     /// never returns.
-    SpoilBlock {
+    CorruptBlock {
         node: u64,
         choice: u64,
     },
@@ -59,33 +59,33 @@ pub enum Fault {
         from: u64,
         to: u64,
     },
-    Mend {
+    Restore {
         from: u64,
         to: u64,
     },
     Isolate {
         node: u64,
     },
-    Join {
+    Reconnect {
         node: u64,
     },
-    Weather(Weather),
+    NetworkConditions(NetworkConditions),
     Drift {
         node: u64,
         ppm: i64,
     },
-    Wall {
+    WallClockOffset {
         node: u64,
         offset_ms: i64,
     },
     SlowDisk {
         node: u64,
     },
-    UsualDisk {
+    NormalDisk {
         node: u64,
     },
     /// The disk is low on space, so the node rejects client writes.
-    NearlyFull {
+    LowSpace {
         node: u64,
     },
     /// The disk is full. The node also rejects entries from leaders, and all disk writes wait for
@@ -94,13 +94,13 @@ pub enum Fault {
         node: u64,
     },
     /// The disk has free space again.
-    Roomy {
+    FreeSpace {
         node: u64,
     },
     WantFlush {
         node: u64,
     },
-    HandOver {
+    TransferAllLeaders {
         node: u64,
     },
     /// Gossip tells a node that others are down, whether or not that is true. Bit n of `suspects`
@@ -130,23 +130,23 @@ pub enum Fault {
     /// A follower that keeps the leader's lease alive restarts, while another has not heard from
     /// the leader for a while. If the partition had no writes in that time, the second follower can
     /// be elected.
-    ForgetfulFollower {
+    RestartLeaseVoter {
         pick: u64,
-        deaf_us: u64,
+        isolated_us: u64,
         for_us: u64,
     },
     /// Splits a partition while its leader's disk is stalled.
-    StuckSplit {
+    SplitWithStalledDisk {
         pick: u64,
         for_us: u64,
     },
     /// Splits a partition while its leader's responses do not reach one node.
-    MuteSplit {
+    SplitWithLostResponses {
         pick: u64,
         for_us: u64,
     },
     /// Splits a partition while one of its followers is unavailable.
-    AbsentSplit {
+    SplitWithoutFollower {
         pick: u64,
         for_us: u64,
     },
@@ -187,9 +187,9 @@ pub struct Plan {
     pub scenario: Scenario,
     pub flush_log_bytes: usize,
     /// The capacity of a partition's dedup table. 0 selects a capacity that a run never reaches.
-    pub requests_max: usize,
+    pub dedup_entries_max: usize,
     /// The size of a backfill page, in bytes. 0 selects a size that holds all items.
-    pub fill_bytes: u64,
+    pub backfill_page_bytes: u64,
     /// The guaranteed share of background work. 0 selects the default.
     pub background_share_percent: u32,
     /// The downtime after which the metadata leader marks a node failed, in ms. 0 selects a time
@@ -241,13 +241,13 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
     }
     // A separate generator leaves the other draws unchanged.
     let mut more = Random::new(seed ^ 0x0063_6c6f_636b);
-    let requests_max = match more.chance(150) {
+    let dedup_entries_max = match more.chance(150) {
         true => *more.pick(&[10, 20, 30]).unwrap_or(&0),
         false => 0,
     };
     // Requests from a clock that is this far ahead stay in the dedup table for as long, and would
     // fill a small table.
-    let ahead_ms = match more.chance(150) && requests_max == 0 {
+    let ahead_ms = match more.chance(150) && dedup_entries_max == 0 {
         true => *more.pick(&[30_000, LARGE_SKEW_MS]).unwrap_or(&0),
         false => 0,
     };
@@ -258,7 +258,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         let node = 1 + more.below(nodes);
         let choice = more.next_u64();
         let at = more.between(BOOTSTRAPPED_US, FAULTS_END_US - SECOND);
-        faults.push((at, Fault::SpoilBlock { node, choice }));
+        faults.push((at, Fault::CorruptBlock { node, choice }));
     }
     if ahead_ms > 0 {
         faults.extend(correct_clocks(nodes, &mut more));
@@ -275,8 +275,8 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         nodes,
         scenario,
         flush_log_bytes,
-        requests_max,
-        fill_bytes: 0,
+        dedup_entries_max,
+        backfill_page_bytes: 0,
         background_share_percent: 0,
         repair_after_ms,
         ahead_ms,
@@ -336,7 +336,9 @@ fn operator_requests(
 fn repair_after_ms(seed: u64, nodes: u64, is_lost: bool, faults: &mut Vec<(u64, Fault)>) -> u64 {
     let mut random = Random::new(seed ^ 0x7265_7061_6972);
     // After a wall clock correction, a brief outage can appear to have lasted minutes.
-    let jumps = faults.iter().any(|(_, f)| matches!(f, Fault::Wall { .. }));
+    let jumps = faults
+        .iter()
+        .any(|(_, f)| matches!(f, Fault::WallClockOffset { .. }));
     if jumps || !random.chance(500) {
         return 0;
     }
@@ -353,7 +355,7 @@ fn correct_clocks(nodes: u64, random: &mut Random) -> Vec<(u64, Fault)> {
     let first = random.between(4 * SECOND, FAULTS_END_US - 4 * SECOND);
     let correct = |node| {
         let at = first + random.below(3 * SECOND);
-        (at, Fault::Wall { node, offset_ms: 0 })
+        (at, Fault::WallClockOffset { node, offset_ms: 0 })
     };
     (1..=nodes).map(correct).collect()
 }
@@ -465,23 +467,23 @@ impl ScheduleBuilder<'_> {
             self.push(restart_at, Fault::Start { node });
         } else {
             self.push(at, Fault::Isolate { node });
-            self.push(restart_at, Fault::Join { node });
+            self.push(restart_at, Fault::Reconnect { node });
         }
     }
 
     fn network(&mut self, at: u64) {
-        let weather = match self.random.below(3) {
-            0 => Weather {
+        let conditions = match self.random.below(3) {
+            0 => NetworkConditions {
                 loss_permille: 20 + self.random.below(200),
-                ..Weather::NORMAL
+                ..NetworkConditions::NORMAL
             },
-            1 => Weather {
+            1 => NetworkConditions {
                 duplicates_permille: 100 + self.random.below(300),
                 late_permille: 100,
                 late_us: 2 * SECOND,
-                ..Weather::NORMAL
+                ..NetworkConditions::NORMAL
             },
-            _ => Weather {
+            _ => NetworkConditions {
                 loss_permille: 10,
                 duplicates_permille: 50,
                 late_permille: 200,
@@ -489,9 +491,9 @@ impl ScheduleBuilder<'_> {
                 late_us: 600_000,
             },
         };
-        self.push(at, Fault::Weather(weather));
+        self.push(at, Fault::NetworkConditions(conditions));
         let end = at + self.random.between(SECOND, 5 * SECOND);
-        self.push(end, Fault::Weather(Weather::NORMAL));
+        self.push(end, Fault::NetworkConditions(NetworkConditions::NORMAL));
     }
 
     fn cut(&mut self, at: u64) {
@@ -499,13 +501,13 @@ impl ScheduleBuilder<'_> {
         let (from, to) = (self.node(), self.node());
         if self.random.chance(300) {
             self.push(at, Fault::Isolate { node: from });
-            self.push(end, Fault::Join { node: from });
+            self.push(end, Fault::Reconnect { node: from });
         } else if from != to {
             self.push(at, Fault::Cut { from, to });
-            self.push(end, Fault::Mend { from, to });
+            self.push(end, Fault::Restore { from, to });
             if self.random.chance(500) {
                 self.push(at, Fault::Cut { from: to, to: from });
-                self.push(end, Fault::Mend { from: to, to: from });
+                self.push(end, Fault::Restore { from: to, to: from });
             }
         }
     }
@@ -528,9 +530,9 @@ impl ScheduleBuilder<'_> {
                 pick,
                 late_us: self.random.between(1_050_000, 2_200_000),
             },
-            _ => Fault::ForgetfulFollower {
+            _ => Fault::RestartLeaseVoter {
                 pick,
-                deaf_us: self.random.between(400_000, 2_500_000),
+                isolated_us: self.random.between(400_000, 2_500_000),
                 for_us,
             },
         };
@@ -540,15 +542,15 @@ impl ScheduleBuilder<'_> {
     fn split(&mut self, at: u64) {
         let pick = self.random.next_u64();
         let fault = match self.random.below(3) {
-            0 => Fault::StuckSplit {
+            0 => Fault::SplitWithStalledDisk {
                 pick,
                 for_us: self.random.between(2 * SECOND, 5 * SECOND),
             },
-            1 => Fault::MuteSplit {
+            1 => Fault::SplitWithLostResponses {
                 pick,
                 for_us: self.random.between(SECOND, 2 * SECOND),
             },
-            _ => Fault::AbsentSplit {
+            _ => Fault::SplitWithoutFollower {
                 pick,
                 for_us: self.random.between(200_000, 6 * SECOND),
             },
@@ -562,15 +564,15 @@ impl ScheduleBuilder<'_> {
         match self.random.below(10) {
             0..5 => {
                 self.push(at, Fault::SlowDisk { node });
-                self.push(end, Fault::UsualDisk { node });
+                self.push(end, Fault::NormalDisk { node });
             }
             5..7 => {
-                self.push(at, Fault::NearlyFull { node });
-                self.push(end, Fault::Roomy { node });
+                self.push(at, Fault::LowSpace { node });
+                self.push(end, Fault::FreeSpace { node });
             }
             7..8 => {
                 self.push(at, Fault::Full { node });
-                self.push(end, Fault::Roomy { node });
+                self.push(end, Fault::FreeSpace { node });
                 self.push(end + 1_000, Fault::Start { node });
             }
             _ => self.push(at, Fault::WantFlush { node }),
@@ -588,15 +590,15 @@ impl ScheduleBuilder<'_> {
             .random
             .pick(&[-LARGE_SKEW_MS, -30_000, -5_000, -700, 300, 900, 3_000])
             .unwrap_or(&0);
-        self.push(at, Fault::Wall { node, offset_ms });
+        self.push(at, Fault::WallClockOffset { node, offset_ms });
         let end = at + self.random.between(SECOND, 6 * SECOND);
-        self.push(end, Fault::Wall { node, offset_ms: 0 });
+        self.push(end, Fault::WallClockOffset { node, offset_ms: 0 });
     }
 
     /// Schedules a graceful restart.
     fn graceful_restart(&mut self, at: u64) {
         let node = self.node();
-        self.push(at, Fault::HandOver { node });
+        self.push(at, Fault::TransferAllLeaders { node });
         let stop = at + self.random.between(100_000, SECOND);
         self.push(stop, Fault::Crash { node });
         let restart_at = stop + self.random.between(100_000, 2 * SECOND);

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
-use kv_core::meta::records::Group;
+use kv_core::meta::records::GroupRecord;
 use kv_core::meta::wire::{BeginSplit, Change};
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 
 use super::disk::Speed;
 use super::schedule::{FAULTS_END_US, Fault};
@@ -29,7 +29,8 @@ impl World {
             return;
         }
         let view = self.node(contact).view.clone();
-        let groups: Vec<&Group> = view.state.groups.values().filter(|g| g.table > 0).collect();
+        let groups: Vec<&GroupRecord> =
+            view.state.groups.values().filter(|g| g.table > 0).collect();
         let pick = self.random.below(groups.len().max(1) as u64) as usize;
         if let Some(group) = groups.get(pick) {
             self.request_split(contact, &view, group.group());
@@ -66,7 +67,7 @@ impl World {
 
     /// Picks a split key: an item's row key, the start of its token, the end of its token, or a
     /// random key.
-    fn split_row(&mut self, group: &Group) -> Bytes {
+    fn split_row(&mut self, group: &GroupRecord) -> Bytes {
         let inside = |row: &[u8]| &group.start[..] <= row && row < &group.end[..];
         let rows: Vec<Bytes> = self
             .workload
@@ -100,7 +101,7 @@ impl World {
         })?;
         let mut led = Vec::new();
         for node in self.nodes.iter().filter(|n| n.is_running()) {
-            let groups = node.slots.iter().flat_map(|c| c.shard.inspect());
+            let groups = node.slots.iter().flat_map(|c| c.reactor.inspect());
             let leaders = groups.filter(|(g, state)| g.is_leader() && state.table == table);
             led.extend(leaders.map(|(g, _)| (g.id, node.id)));
         }
@@ -109,35 +110,35 @@ impl World {
     }
 
     /// Stalls the leader's disk during a split, so that the followers apply the split first.
-    pub(super) fn stuck_split(&mut self, pick: u64, for_us: u64) {
+    pub(super) fn split_with_stalled_disk(&mut self, pick: u64, for_us: u64) {
         let Some((group, leader)) = self.checked_leader(pick) else {
             return;
         };
         self.counts.splits_of_stuck_leaders += 1;
         self.node(leader).disk.speed = Speed::STALLED;
         let end = self.at_us + for_us;
-        self.push(end, Event::Fault(Fault::UsualDisk { node: leader }));
+        self.push(end, Event::Fault(Fault::NormalDisk { node: leader }));
         self.request_split_via_any_node(group, leader);
     }
 
     /// Drops the leader's messages to one node during a split, so that this node retries writes
     /// that were already applied.
-    pub(super) fn mute_split(&mut self, pick: u64, for_us: u64) {
+    pub(super) fn split_with_lost_responses(&mut self, pick: u64, for_us: u64) {
         let Some((group, leader)) = self.checked_leader(pick) else {
             return;
         };
-        self.counts.splits_of_mute_leaders += 1;
+        self.counts.splits_with_lost_responses += 1;
         let others = self.plan.nodes - 1;
         let to = 1 + (leader - 1 + 1 + (pick >> 32) % others) % self.plan.nodes;
         self.network.cut(leader, to);
         let end = self.at_us + for_us;
-        self.push(end, Event::Fault(Fault::Mend { from: leader, to }));
+        self.push(end, Event::Fault(Fault::Restore { from: leader, to }));
         let after = self.random.between(20_000, 900_000);
         self.push(self.at_us + after, Event::SplitOf(group));
     }
 
     /// Crashes or isolates a follower's node while the other replicas split.
-    pub(super) fn absent_split(&mut self, pick: u64, for_us: u64) {
+    pub(super) fn split_without_follower(&mut self, pick: u64, for_us: u64) {
         let Some((group, leader)) = self.checked_leader(pick) else {
             return;
         };
@@ -152,7 +153,7 @@ impl World {
             self.push(end, Event::Fault(Fault::Start { node }));
         } else {
             self.push(self.at_us, Event::Fault(Fault::Isolate { node }));
-            self.push(end, Event::Fault(Fault::Join { node }));
+            self.push(end, Event::Fault(Fault::Reconnect { node }));
         }
         self.request_split_via_any_node(group, leader);
     }

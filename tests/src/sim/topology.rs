@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::NodeState;
 use kv_core::meta::wire::{Change, NodeChange, NodeEvent};
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 
 use super::schedule::FAULTS_END_US;
 use super::world::{Event, World};
@@ -30,7 +30,7 @@ impl World {
             return;
         }
         for node in state.nodes.values() {
-            let is_new = node.lost && self.down_nodes.marked_failed.insert(node.id);
+            let is_new = node.failed && self.down_nodes.marked_failed.insert(node.id);
             self.counts.marked_failed += u64::from(is_new);
             let is_new = node.overdue && self.down_nodes.overdue.insert(node.id);
             self.counts.overdue += u64::from(is_new);
@@ -67,7 +67,7 @@ impl World {
             .state
             .nodes
             .values()
-            .find(|n| n.state() == NodeState::Draining && !n.lost)
+            .find(|n| n.state() == NodeState::Draining && !n.failed)
             .map(|n| n.id);
         let ending = self.at_us > FAULTS_END_US;
         let (node, event) = match draining {

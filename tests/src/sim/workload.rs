@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::api::{
-    self, Action, Answer, Consistency, Error, Expression, Get, Operation, Returns, Write,
+    self, Action, Consistency, Error, Expression, Get, Operation, Response, ReturnValues, Write,
 };
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
@@ -260,11 +260,11 @@ impl Workload {
                     ..Default::default()
                 });
             }
-            Op::Put { tag } => (put(tag), None, Returns::AllOld),
+            Op::Put { tag } => (put(tag), None, ReturnValues::AllOld),
             Op::PutIfAbsent { tag } => (
                 put(tag),
                 Some(expression("attribute_not_exists(pk)", Bytes::new())),
-                Returns::AllOld,
+                ReturnValues::AllOld,
             ),
             Op::PutIfTag { tag, expected } => (
                 put(tag),
@@ -272,7 +272,7 @@ impl Workload {
                     "tag1 = :tag",
                     encode([(":tag", number(expected))]),
                 )),
-                Returns::AllOld,
+                ReturnValues::AllOld,
             ),
             Op::Add { delta } => (
                 Action::Update(expression(
@@ -280,9 +280,9 @@ impl Workload {
                     encode([(":delta", number(delta))]),
                 )),
                 None,
-                Returns::AllNew,
+                ReturnValues::AllNew,
             ),
-            Op::Delete => (Action::Delete(true), None, Returns::AllOld),
+            Op::Delete => (Action::Delete(true), None, ReturnValues::AllOld),
         };
         Operation::Write(Write {
             table,
@@ -311,7 +311,7 @@ impl Workload {
     pub fn on_reply(
         &mut self,
         token: u64,
-        result: Result<Answer, Error>,
+        result: Result<Response, Error>,
         view: &View,
         table: u64,
         now: u64,
@@ -321,16 +321,16 @@ impl Workload {
         };
         let seen = |item: &Option<Bytes>| decode(item.as_deref());
         let outcome = match (&result, open.op) {
-            (Ok(Answer::Got(got)), Op::Read) => {
+            (Ok(Response::Get(got)), Op::Read) => {
                 return match seen(&got.item) {
                     Ok(seen) => self.ended_read(&open, seen, now),
                     Err(error) => Ended::Wrong(error),
                 };
             }
-            (Ok(Answer::Written(written)), Op::Add { .. }) => {
+            (Ok(Response::Write(written)), Op::Add { .. }) => {
                 seen(&written.attributes).map(Outcome::After)
             }
-            (Ok(Answer::Written(written)), op) if op != Op::Read => {
+            (Ok(Response::Write(written)), op) if op != Op::Read => {
                 seen(&written.attributes).map(Outcome::Before)
             }
             (
@@ -338,7 +338,7 @@ impl Workload {
                 Op::PutIfAbsent { .. } | Op::PutIfTag { .. },
             ) => seen(item).map(Outcome::ConditionFailed),
             (Err(Error::OutcomeUnknown(_)), op) if op != Op::Read => Ok(Outcome::Unknown),
-            (Err(Error::Unavailable(_) | Error::Throttled(_) | Error::Pressed(_)), _) => {
+            (Err(Error::Unavailable(_) | Error::Throttled(_) | Error::ThrottledBy(_)), _) => {
                 self.tally.unavailable += 1;
                 return Ended::Nothing;
             }
@@ -353,7 +353,7 @@ impl Workload {
         };
         self.ended_write(&open, outcome, now);
         match result {
-            Ok(Answer::Written(written)) => {
+            Ok(Response::Write(written)) => {
                 let row = self.row(open.key, table);
                 if let Some(route) = view.route(&row) {
                     self.acknowledged

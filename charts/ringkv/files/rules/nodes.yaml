@@ -140,7 +140,7 @@ groups:
         disk or its limits are reached; take a faster class in `spec.storage`, or replace the node.
       runbook: operator/DESIGN.md#monitoring
   - alert: RingkvShardsBusy
-    expr: avg_over_time(ringkv_shard_queue_events[5m]) > 5000
+    expr: avg_over_time(ringkv_reactor_queue_events[5m]) > 5000
     for: 10m
     labels: {severity: warning}
     annotations:

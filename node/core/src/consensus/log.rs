@@ -68,7 +68,7 @@ impl GroupLog {
     }
 
     /// Returns the index before the longest suffix of the log that fits in `entries` and `bytes`.
-    pub fn before_last(&self, entries: usize, bytes: usize) -> u64 {
+    pub fn index_before_suffix(&self, entries: usize, bytes: usize) -> u64 {
         let mut taken = 0;
         let last = self.entries.iter().rev().take(entries);
         let last = last.take_while(|entry| {
@@ -236,13 +236,13 @@ mod tests {
     #[test]
     fn suffix_is_limited_by_count_and_bytes() {
         let mut log = GroupLog::default();
-        assert_eq!(log.before_last(9, 1000), 0);
+        assert_eq!(log.index_before_suffix(9, 1000), 0);
         log.append(&[entry(1, 1), entry(2, 1), entry(3, 1), entry(4, 1)]);
-        assert_eq!(log.before_last(9, 1000), 0);
-        assert_eq!(log.before_last(3, 1000), 1);
+        assert_eq!(log.index_before_suffix(9, 1000), 0);
+        assert_eq!(log.index_before_suffix(3, 1000), 1);
         let bytes = 2 * GroupLog::size(&entry(1, 1));
-        assert_eq!(log.before_last(3, bytes), 2);
-        assert_eq!(log.before_last(3, bytes - 1), 3);
+        assert_eq!(log.index_before_suffix(3, bytes), 2);
+        assert_eq!(log.index_before_suffix(3, bytes - 1), 3);
     }
 
     #[test]

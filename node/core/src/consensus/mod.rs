@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   message ─► step ──────┐                      ┌─► messages that may be sent immediately
-//!   tick ─► tick_or_rest ─┼─► raft-rs ─► ready ──┼─► committed entries ─► state machine
+//!   tick ─► tick_or_quiesce ─┼─► raft-rs ─► ready ──┼─► committed entries ─► state machine
 //!   command ─► propose ───┘                      └─► entries and hard state
 //!                                                      │ appended and synced
 //!                                                      ▼
@@ -16,11 +16,11 @@
 //! - A message that promises durability is sent only after the append that it depends on is synced.
 //! - A lease ends before another leader can be elected ([`lease`]).
 //! - No entry is committed while a follower that lacks it holds a follower lease
-//!   ([`group::loans`]).
+//!   ([`group::follower_leases`]).
 
 pub mod group;
 pub mod lease;
 pub mod log;
 
-pub use group::{Group, Tick, Work, is_hand_over, is_vote};
+pub use group::{RaftGroup, Ready, Tick, is_leader_transfer, is_vote};
 pub use log::GroupLog;

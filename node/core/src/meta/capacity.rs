@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::records::{Group, Node, NodeState};
+use super::records::{GroupRecord, Node, NodeState};
 use super::state::{MetaState, Result, reject};
-use super::wire::MetaRefusal;
+use super::wire::MetaRejection;
 
 /// The memory that a node must have for each replica, in bytes. An idle replica uses a small part
 /// of it. The rest of the node's memory is for caches, logs and requests.
@@ -52,7 +52,7 @@ impl ReplicaCounts {
 
     /// Whether a partition may split before it reaches the maximum size. The last fifth of a node's
     /// limit is kept for new tables and for splits that cannot wait.
-    pub fn allows_early_split(&self, state: &MetaState, group: &Group) -> bool {
+    pub fn allows_early_split(&self, state: &MetaState, group: &GroupRecord) -> bool {
         let nodes = group.members.iter();
         let mut nodes = nodes.filter_map(|member| state.nodes.get(&member.node));
         nodes.all(|node| limit(node).is_none_or(|limit| self.on(node) < limit - limit / 5))
@@ -62,7 +62,7 @@ impl ReplicaCounts {
     pub fn full_members<'a>(
         &'a self,
         state: &'a MetaState,
-        group: &'a Group,
+        group: &'a GroupRecord,
     ) -> impl Iterator<Item = &'a Node> {
         let nodes = group.members.iter();
         let nodes = nodes.filter_map(|member| state.nodes.get(&member.node));
@@ -72,12 +72,12 @@ impl ReplicaCounts {
 
 /// A node has no limit before its first start. A lost node is being replaced and blocks nothing.
 fn limit(node: &Node) -> Option<u64> {
-    (node.replicas_max > 0 && !node.lost).then_some(u64::from(node.replicas_max))
+    (node.replicas_max > 0 && !node.failed).then_some(u64::from(node.replicas_max))
 }
 
 fn limit_exceeded<T>(node: &Node, replicas: u64) -> Result<T> {
     reject(
-        MetaRefusal::Limit,
+        MetaRejection::Limit,
         format!(
             "Node {} would hold {replicas} partition replicas, but its limit is {}. Add nodes, \
              give the nodes more memory, or delete unused tables and indexes.",
@@ -105,7 +105,7 @@ impl MetaState {
     }
 
     /// Rejects a split if one of the partition's nodes cannot hold the new replica.
-    pub(super) fn check_split(&self, group: &Group) -> Result<()> {
+    pub(super) fn check_split(&self, group: &GroupRecord) -> Result<()> {
         let counts = ReplicaCounts::of(self);
         match counts.full_members(self, group).next() {
             Some(node) => limit_exceeded(node, counts.on(node) + 1),
@@ -137,11 +137,12 @@ impl MetaState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::example::{apply, attribute, named, single_node_cluster};
+    use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
     use crate::meta::records::Index;
     use crate::meta::state::token_row;
     use crate::meta::wire::{
-        Aim, Aims, BeginSplit, Change, CreateTable, IndexChange, Register, TableName, UpdateTable,
+        BeginSplit, Change, CreateTable, GroupTarget, IndexChange, Register, SetTargets, TableName,
+        UpdateTable,
     };
 
     fn cluster(replicas_max: u32) -> MetaState {
@@ -178,7 +179,12 @@ mod tests {
     /// Creates an active table and returns its id.
     fn create(state: &mut MetaState, table: CreateTable) -> u64 {
         let outcome = apply(state, Change::CreateTable(table));
-        assert_eq!(outcome.refusal(), MetaRefusal::None, "{}", outcome.message);
+        assert_eq!(
+            outcome.rejection(),
+            MetaRejection::None,
+            "{}",
+            outcome.message
+        );
         apply(state, Change::TableReady(outcome.value));
         outcome.value
     }
@@ -194,7 +200,7 @@ mod tests {
     fn assert_rejected(state: &mut MetaState, change: Change) {
         let before = state.clone();
         let outcome = apply(state, change);
-        assert_eq!(outcome.refusal(), MetaRefusal::Limit);
+        assert_eq!(outcome.rejection(), MetaRejection::Limit);
         assert!(outcome.message.contains("Add nodes"), "{}", outcome.message);
         assert_eq!(*state, before);
     }
@@ -230,7 +236,7 @@ mod tests {
 
         apply(&mut state, Change::DeleteTable(table("u").table));
         apply(&mut state, Change::DropTable(other));
-        assert_eq!(apply(&mut state, split).refusal(), MetaRefusal::None);
+        assert_eq!(apply(&mut state, split).rejection(), MetaRejection::None);
         // The split has not finished, but its replica counts already.
         assert_rejected(&mut state, Change::CreateTable(table("v")));
     }
@@ -241,18 +247,21 @@ mod tests {
         create(&mut state, table("t"));
         create(&mut state, crate::transactions::create_table("u".into(), 1));
 
-        let elsewhere = Group {
+        let elsewhere = GroupRecord {
             id: 99,
             table: 9,
             ..Default::default()
         };
         state.groups.insert(99, elsewhere);
-        let aim = Aim {
+        let aim = GroupTarget {
             group: 99,
             nodes: vec![1],
             member_version: 0,
         };
-        apply(&mut state, Change::Aim(Aims { aims: vec![aim] }));
+        apply(
+            &mut state,
+            Change::SetTargets(SetTargets { targets: vec![aim] }),
+        );
         assert_eq!(state.groups[&99].target.len(), 1);
     }
 

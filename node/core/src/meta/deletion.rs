@@ -7,13 +7,13 @@
 //!                                                      or too many deleted      and partitions)
 //! ```
 //! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
-//! ([`FeedsChange::empty`](crate::partition::feeds::FeedsChange::empty)) but keep their change
+//! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their change
 //! logs.
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
 use super::state::{Edit, MetaState, Result, reject};
-use super::wire::{EndTable, MetaRefusal, TableName};
+use super::wire::{EndTable, MetaRejection, TableName};
 
 /// The maximum number of deleted tables whose streams are kept. The oldest deletion is dropped
 /// first.
@@ -46,15 +46,15 @@ impl Edit<'_> {
     pub(super) fn delete_table(&mut self, name: &TableName) -> Result<u64> {
         let mut table = self.require_table(name)?;
         if table.state() != TableState::Active {
-            return reject(MetaRefusal::InUse, table.name);
+            return reject(MetaRejection::InUse, table.name);
         }
         // A table is active during a backfill, so check its indexes too.
         let is_active = |index: &Index| index.state() == TableState::Active;
         if !table.indexes.iter().all(is_active) {
-            return reject(MetaRefusal::InUse, INDEXES_IN_USE_MESSAGE);
+            return reject(MetaRejection::InUse, INDEXES_IN_USE_MESSAGE);
         }
         if table.deletion_protection {
-            return reject(MetaRefusal::Invalid, table.name);
+            return reject(MetaRejection::Invalid, table.name);
         }
         table.set_state(TableState::Deleting);
         let id = table.id;
@@ -78,7 +78,7 @@ impl Edit<'_> {
         for stream in table.streams.iter_mut().filter(|s| s.ended_ms == 0) {
             stream.ended_ms = end.at_ms.max(1);
         }
-        table.expiry = None;
+        table.ttl = None;
         table.set_state(TableState::Deleted);
         self.set(Record::Table(table));
         Ok(end.table)
@@ -104,7 +104,7 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::example::{apply, attribute, named, single_node_cluster};
+    use super::super::fixtures::{apply, attribute, named, single_node_cluster};
     use super::super::records::Stream;
     use super::super::wire::{Change, CreateTable};
     use super::*;
@@ -124,7 +124,12 @@ mod tests {
             ..Default::default()
         };
         let created = apply(state, Change::CreateTable(create));
-        assert_eq!(created.refusal(), MetaRefusal::None, "{}", created.message);
+        assert_eq!(
+            created.rejection(),
+            MetaRejection::None,
+            "{}",
+            created.message
+        );
         apply(state, Change::TableReady(created.value));
         created.value
     }

@@ -7,7 +7,7 @@
 //! ```
 //! An index that is added to an existing table has an allocation phase before its backfill. The
 //! table is `Updating` during allocation and `Active` during the backfill.
-//! [`IndexPhases`](crate::shard::IndexPhases) sets the minimum duration of each phase.
+//! [`IndexPhases`](crate::reactor::IndexPhases) sets the minimum duration of each phase.
 
 use kv_model::index::{GLOBAL_MAX, IndexSchema, LOCAL_MAX, Place, Projection};
 use kv_model::schema::{KeyAttribute, KeyKind, TableSchema};
@@ -15,7 +15,7 @@ use kv_model::vector::{Distance, SearchElement, VECTORS_MAX, VectorSchema};
 
 use super::records::{self, Cluster, Index, ProjectionKind, Record, Stream, Table, TableState};
 use super::state::{Edit, MetaState, Result, reject};
-use super::wire::{IndexChange, IndexId, MetaRefusal, StreamChange};
+use super::wire::{IndexChange, IndexId, MetaRejection, StreamChange};
 
 /// The maximum number of disabled streams that a table keeps. The oldest is dropped first.
 const ENDED_STREAMS_MAX: usize = 8;
@@ -44,7 +44,7 @@ impl Index {
 
     /// Whether the index is past allocation and is being backfilled. Its table can be used and
     /// changed in this phase.
-    pub fn fills_aside(&self) -> bool {
+    pub fn is_in_backfill_phase(&self) -> bool {
         self.backfilling && self.state() == TableState::Creating && !self.allocating
     }
 
@@ -88,11 +88,15 @@ impl Table {
 
     /// Returns the consumers of the table's change logs: the global indexes that are not being
     /// deleted, and the enabled stream.
-    pub fn readers(&self) -> impl Iterator<Item = (u64, Reader)> {
+    pub fn change_log_consumers(&self) -> impl Iterator<Item = (u64, ConsumerRole)> {
         let indexes = self.indexes.iter().filter(|index| !index.local);
         let indexes = indexes.filter(|index| index.state() != TableState::Deleting);
-        let stream = self.stream().map(|stream| (stream.id, Reader::Stream));
-        indexes.map(|index| (index.id, Reader::Index)).chain(stream)
+        let stream = self
+            .stream()
+            .map(|stream| (stream.id, ConsumerRole::Stream));
+        indexes
+            .map(|index| (index.id, ConsumerRole::Index))
+            .chain(stream)
     }
 
     /// Whether each item collection must stay in one partition.
@@ -103,7 +107,7 @@ impl Table {
 
 /// The kind of a change log consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reader {
+pub enum ConsumerRole {
     Index,
     Stream,
 }
@@ -121,7 +125,7 @@ fn key_of(record: &records::KeyAttribute) -> KeyAttribute {
 
 impl MetaState {
     /// Whether a partition of this keyspace may be split inside an item collection.
-    pub fn splits_collections(&self, keyspace: u64) -> bool {
+    pub fn may_split_collections(&self, keyspace: u64) -> bool {
         self.tables
             .get(&keyspace)
             .is_none_or(|table| !table.keeps_collections_whole())
@@ -144,7 +148,7 @@ impl Edit<'_> {
             || vectors > VECTORS_MAX
             || requested.len().saturating_sub(locals + vectors) > GLOBAL_MAX
         {
-            return reject(MetaRefusal::Limit, "too many indexes");
+            return reject(MetaRejection::Limit, "too many indexes");
         }
         let mut local = 0;
         let mut indexes = Vec::with_capacity(requested.len());
@@ -182,7 +186,7 @@ impl Edit<'_> {
             && table.indexes.iter().any(changes)
         {
             return reject(
-                MetaRefusal::Limit,
+                MetaRejection::Limit,
                 "another index is being created or deleted",
             );
         }
@@ -197,7 +201,7 @@ impl Edit<'_> {
                 .any(|index| index.name == requested.name)
             {
                 return reject(
-                    MetaRefusal::Invalid,
+                    MetaRejection::Invalid,
                     format!(
                         "Attempting to create an index which already exists: {}",
                         requested.name
@@ -205,7 +209,7 @@ impl Edit<'_> {
                 );
             }
             if count >= limit {
-                return reject(MetaRefusal::Limit, "too many indexes");
+                return reject(MetaRejection::Limit, "too many indexes");
             }
             let mut cluster = self.state.cluster.clone();
             let requested = Index {
@@ -227,7 +231,7 @@ impl Edit<'_> {
                 .find(|index| index.name == change.delete && !index.local);
             let Some(index) = found else {
                 return reject(
-                    MetaRefusal::NotFound,
+                    MetaRejection::NotFound,
                     format!(
                         "Requested resource not found: Index: {} not found",
                         change.delete
@@ -252,7 +256,10 @@ impl Edit<'_> {
     pub(super) fn change_stream(&mut self, table: &mut Table, change: &StreamChange) -> Result<()> {
         match &change.begin {
             Some(_) if table.stream().is_some() => {
-                return reject(MetaRefusal::Invalid, "Table already has an enabled stream");
+                return reject(
+                    MetaRejection::Invalid,
+                    "Table already has an enabled stream",
+                );
             }
             Some(requested) => {
                 let mut cluster = self.state.cluster.clone();
@@ -268,7 +275,7 @@ impl Edit<'_> {
             None => {
                 let enabled = table.streams.iter_mut().find(|stream| stream.ended_ms == 0);
                 let Some(stream) = enabled else {
-                    return reject(MetaRefusal::Invalid, "Table has no stream to disable");
+                    return reject(MetaRejection::Invalid, "Table has no stream to disable");
                 };
                 stream.ended_ms = change.end_ms.max(1);
             }
@@ -342,14 +349,14 @@ impl Edit<'_> {
 /// Drops the settings of indexes that no longer exist.
 pub(super) fn prune_index_settings(table: &mut Table) {
     let indexes = &table.indexes;
-    if let Some(extras) = &mut table.extras {
-        extras.keep_parts(|name| indexes.iter().any(|index| index.name == name));
+    if let Some(extras) = &mut table.settings {
+        extras.retain_index_settings(|name| indexes.iter().any(|index| index.name == name));
     }
 }
 
 /// Drops the policies of streams that no longer exist.
 fn prune_stream_policies(table: &mut Table) {
-    if let Some(extras) = &mut table.extras {
+    if let Some(extras) = &mut table.settings {
         let streams = &table.streams;
         extras.retain_policies(|id| streams.iter().any(|stream| stream.id == id));
     }
@@ -357,7 +364,7 @@ fn prune_stream_policies(table: &mut Table) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::example::{apply, attribute, named, single_node_cluster};
+    use super::super::fixtures::{apply, attribute, named, single_node_cluster};
     use super::super::records::{SearchElement, Vector};
     use super::super::wire::{Change, CreateTable, StreamChange, UpdateTable};
     use super::*;
@@ -399,18 +406,23 @@ mod tests {
                 ..Default::default()
             }),
         );
-        assert_eq!(created.refusal(), MetaRefusal::None, "{}", created.message);
+        assert_eq!(
+            created.rejection(),
+            MetaRejection::None,
+            "{}",
+            created.message
+        );
         apply(&mut state, Change::TableReady(created.value));
         state
     }
 
-    fn change(state: &mut MetaState, index: IndexChange) -> MetaRefusal {
+    fn change(state: &mut MetaState, index: IndexChange) -> MetaRejection {
         let update = UpdateTable {
             table: named(),
             index: Some(index),
             ..Default::default()
         };
-        apply(state, Change::UpdateTable(update)).refusal()
+        apply(state, Change::UpdateTable(update)).rejection()
     }
 
     fn create(index: Index) -> IndexChange {
@@ -431,8 +443,8 @@ mod tests {
         state.table_named("a", "t").expect("the table").clone()
     }
 
-    fn delete_table(state: &mut MetaState) -> MetaRefusal {
-        apply(state, Change::DeleteTable(named())).refusal()
+    fn delete_table(state: &mut MetaState) -> MetaRejection {
+        apply(state, Change::DeleteTable(named())).rejection()
     }
 
     fn index_id(state: &MetaState, index: &str) -> IndexId {
@@ -447,11 +459,14 @@ mod tests {
     #[test]
     fn vector_index_backfills_while_its_table_is_active() {
         let mut state = with_table(Vec::new());
-        assert_eq!(change(&mut state, create(vector("vix"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(vector("vix"))),
+            MetaRejection::None
+        );
         let created = table(&state);
         assert_eq!(created.state(), TableState::Updating);
         assert!(created.indexes[0].allocating && created.indexes[0].backfilling);
-        assert!(!created.indexes[0].fills_aside());
+        assert!(!created.indexes[0].is_in_backfill_phase());
         let id = index_id(&state, "vix");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
@@ -459,14 +474,15 @@ mod tests {
         assert_eq!(backfilling_table.state(), TableState::Active);
         assert_eq!(backfilling_table.indexes[0].state(), TableState::Creating);
         assert!(
-            backfilling_table.indexes[0].fills_aside() && backfilling_table.indexes[0].backfilling
+            backfilling_table.indexes[0].is_in_backfill_phase()
+                && backfilling_table.indexes[0].backfilling
         );
         // During the backfill, no other index can be created and the table cannot be deleted.
         assert_eq!(
             change(&mut state, create(vector("two"))),
-            MetaRefusal::Limit
+            MetaRejection::Limit
         );
-        assert_eq!(delete_table(&mut state), MetaRefusal::InUse);
+        assert_eq!(delete_table(&mut state), MetaRejection::InUse);
         // Other table updates are accepted, and complete without waiting for the index.
         let stream = UpdateTable {
             table: named(),
@@ -477,16 +493,16 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            apply(&mut state, Change::UpdateTable(stream)).refusal(),
-            MetaRefusal::None
+            apply(&mut state, Change::UpdateTable(stream)).rejection(),
+            MetaRejection::None
         );
         apply(&mut state, Change::TableReady(id.table));
-        assert!(table(&state).indexes[0].fills_aside());
+        assert!(table(&state).indexes[0].is_in_backfill_phase());
         apply(&mut state, Change::IndexReady(id));
         let ready = &table(&state).indexes[0];
         assert_eq!(ready.state(), TableState::Active);
         assert!(!ready.backfilling && !ready.allocating);
-        assert_eq!(delete_table(&mut state), MetaRefusal::None);
+        assert_eq!(delete_table(&mut state), MetaRejection::None);
     }
 
     #[test]
@@ -494,13 +510,16 @@ mod tests {
         let mut state = with_table(vec![vector("first")]);
         assert_eq!(table(&state).indexes[0].state(), TableState::Active);
         let before = state.groups.len();
-        assert_eq!(change(&mut state, create(vector("vix"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(vector("vix"))),
+            MetaRejection::None
+        );
         let id = index_id(&state, "vix");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
         assert!(state.groups_of(id.index).next().is_some());
-        assert_eq!(change(&mut state, delete("vix")), MetaRefusal::None);
-        assert_eq!(table(&state).readers().count(), 1);
+        assert_eq!(change(&mut state, delete("vix")), MetaRejection::None);
+        assert_eq!(table(&state).change_log_consumers().count(), 1);
         // A late `IndexReady` for an index that is being deleted.
         apply(&mut state, Change::IndexReady(id));
         apply(&mut state, Change::DropIndex(id));
@@ -512,17 +531,21 @@ mod tests {
     #[test]
     fn global_index_backfills_while_its_table_is_active() {
         let mut state = with_table(Vec::new());
-        assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(global("gsi"))),
+            MetaRejection::None
+        );
         let created = table(&state);
         assert_eq!(created.state(), TableState::Updating);
-        assert!(created.indexes[0].allocating && !created.indexes[0].fills_aside());
+        assert!(created.indexes[0].allocating && !created.indexes[0].is_in_backfill_phase());
         let id = index_id(&state, "gsi");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
         let backfilling_table = table(&state);
         assert_eq!(backfilling_table.state(), TableState::Active);
         assert!(
-            backfilling_table.indexes[0].fills_aside() && backfilling_table.indexes[0].backfilling
+            backfilling_table.indexes[0].is_in_backfill_phase()
+                && backfilling_table.indexes[0].backfilling
         );
         apply(&mut state, Change::IndexReady(id));
         let ready = table(&state);
@@ -535,30 +558,36 @@ mod tests {
     fn table_deletion_waits_for_a_cancelled_index() {
         let mut state = with_table(Vec::new());
         let before = state.groups.len();
-        assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(global("gsi"))),
+            MetaRejection::None
+        );
         let id = index_id(&state, "gsi");
         apply(&mut state, Change::IndexAllocated(id));
         apply(&mut state, Change::TableReady(id.table));
-        assert_eq!(delete_table(&mut state), MetaRefusal::InUse);
-        assert_eq!(change(&mut state, delete("gsi")), MetaRefusal::None);
-        assert_eq!(delete_table(&mut state), MetaRefusal::InUse);
+        assert_eq!(delete_table(&mut state), MetaRejection::InUse);
+        assert_eq!(change(&mut state, delete("gsi")), MetaRejection::None);
+        assert_eq!(delete_table(&mut state), MetaRejection::InUse);
         assert!(state.groups.len() > before);
         apply(&mut state, Change::DropIndex(id));
         apply(&mut state, Change::TableReady(id.table));
         assert!(table(&state).indexes.is_empty());
         assert_eq!(state.groups.len(), before);
-        assert_eq!(delete_table(&mut state), MetaRefusal::None);
+        assert_eq!(delete_table(&mut state), MetaRejection::None);
     }
 
     #[test]
     fn duplicate_table_ready_does_not_activate_an_index() {
         let mut state = with_table(Vec::new());
-        assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(global("gsi"))),
+            MetaRejection::None
+        );
         let id = index_id(&state, "gsi");
         // The first command is a late duplicate of the one in `with_table`.
         for _ in 0..2 {
             apply(&mut state, Change::TableReady(id.table));
-            assert!(table(&state).indexes[0].fills_aside());
+            assert!(table(&state).indexes[0].is_in_backfill_phase());
         }
         apply(&mut state, Change::IndexReady(id));
         assert_eq!(table(&state).indexes[0].state(), TableState::Active);
@@ -570,9 +599,12 @@ mod tests {
         let mut state = with_table(all.collect());
         assert_eq!(
             change(&mut state, create(vector("more"))),
-            MetaRefusal::Limit
+            MetaRejection::Limit
         );
-        assert_eq!(change(&mut state, create(global("gsi"))), MetaRefusal::None);
+        assert_eq!(
+            change(&mut state, create(global("gsi"))),
+            MetaRejection::None
+        );
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Creates and drops the partitions of a table or a global index.
 
 use bytes::Bytes;
-use kv_ring::{Token, partition_position};
+use kv_ring::{Token, initial_placement_token};
 
-use super::records::{Cluster, Group, Key, Member, Node, NodeState, Record, Role};
+use super::records::{Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Role};
 use super::state::{Edit, MetaState, Result, reject, table_end, table_start, token_row};
-use super::wire::MetaRefusal;
+use super::wire::MetaRejection;
 
 impl MetaState {
     /// Adds nodes to a new partition while the ring has too few. This happens when a node is
@@ -43,7 +43,7 @@ impl Edit<'_> {
             Ok(ring) => ring,
             Err(error) => {
                 return reject(
-                    MetaRefusal::Invalid,
+                    MetaRejection::Invalid,
                     format!("cannot place partitions on the ring: {error}"),
                 );
             }
@@ -51,12 +51,12 @@ impl Edit<'_> {
         let replicas = cluster.replication_factor as usize;
         let starts = Token::evenly_spaced(partitions);
         for (i, &start) in starts.iter().enumerate() {
-            let position = partition_position(start, id);
+            let position = initial_placement_token(start, id);
             let mut nodes: Vec<u64> = { ring.placement(position, replicas).into_iter() }
                 .map(|node| node.0)
                 .collect();
             if nodes.is_empty() {
-                return reject(MetaRefusal::Invalid, "no node can hold replicas");
+                return reject(MetaRejection::Invalid, "no node can hold replicas");
             }
             self.state.add_fallback_nodes(&mut nodes, replicas);
             let mut members = Vec::with_capacity(nodes.len());
@@ -71,7 +71,7 @@ impl Edit<'_> {
             let end = starts
                 .get(i + 1)
                 .map_or_else(|| table_end(id), |&next| token_row(id, next));
-            self.set(Record::Group(Group {
+            self.set(Record::Group(GroupRecord {
                 id: cluster.next_group,
                 table: id,
                 start: if i == 0 {
@@ -83,7 +83,7 @@ impl Edit<'_> {
                 range_version: 1,
                 member_version: 1,
                 members,
-                position: Bytes::copy_from_slice(&position.0.to_be_bytes()),
+                placement_token: Bytes::copy_from_slice(&position.0.to_be_bytes()),
                 ..Default::default()
             }));
             cluster.next_group += 1;

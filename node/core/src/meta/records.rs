@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-use super::extras::Extras;
+use super::table_settings::TableSettings;
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 
 /// The single record of cluster-wide state.
@@ -40,7 +40,7 @@ pub struct Cluster {
     pub settings: Option<Settings>,
     /// The restart lock, if it is held.
     #[prost(message, optional, tag = "13")]
-    pub permit: Option<Permit>,
+    pub restart_lock: Option<RestartLock>,
     /// The node that proposed the last change ([`Feature::ChangedBy`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint64, tag = "100")]
@@ -91,7 +91,7 @@ impl Cluster {
 
 /// The restart lock, which allows one node to be restarted.
 #[derive(Clone, PartialEq, Message)]
-pub struct Permit {
+pub struct RestartLock {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     /// The incarnation of the node that may be stopped.
@@ -152,7 +152,7 @@ pub struct Node {
     /// The node is draining because it was marked failed. If it returns, it is rejected unless a
     /// group has no quorum without it.
     #[prost(bool, tag = "12")]
-    pub lost: bool,
+    pub failed: bool,
     /// The newest cluster version that the node can write, as of its last start.
     #[prost(uint32, tag = "13")]
     pub version_max: u32,
@@ -226,9 +226,9 @@ pub struct Table {
     #[prost(message, repeated, tag = "31")]
     pub streams: Vec<Stream>,
     #[prost(message, optional, tag = "32")]
-    pub expiry: Option<Expiry>,
+    pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
-    pub extras: Option<Extras>,
+    pub settings: Option<TableSettings>,
 }
 
 /// The attributes that an index entry contains.
@@ -340,7 +340,7 @@ pub struct Stream {
 
 /// The time to live (TTL) settings of a table.
 #[derive(Clone, PartialEq, Message)]
-pub struct Expiry {
+pub struct TtlSettings {
     /// The attribute that holds an item's expiry time, in seconds since the Unix epoch.
     #[prost(string, tag = "1")]
     pub attribute: String,
@@ -380,7 +380,7 @@ pub struct Member {
 
 /// The record of a Raft group: the metadata group or a partition.
 #[derive(Clone, PartialEq, Message)]
-pub struct Group {
+pub struct GroupRecord {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The keyspace of the partition. 0 for the metadata group.
@@ -400,7 +400,7 @@ pub struct Group {
     pub members: Vec<Member>,
     /// The placement token, which selects the partition's nodes on the ring: 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "8")]
-    pub position: Bytes,
+    pub placement_token: Bytes,
     /// The target replicas of a move. Empty if no move is pending.
     #[prost(message, repeated, tag = "9")]
     pub target: Vec<Member>,
@@ -423,7 +423,7 @@ pub struct Split {
     pub members: Vec<Member>,
     /// The placement token of the child: 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "4")]
-    pub position: Bytes,
+    pub placement_token: Bytes,
     /// With `member_version`, the parent's epoch when the split was planned. The split is invalid
     /// at any other epoch.
     #[prost(uint64, tag = "5")]
@@ -434,12 +434,12 @@ pub struct Split {
 
 impl Node {
     /// Clears the node's downtime, because it is reachable again.
-    pub fn returned(&mut self) {
+    pub fn clear_downtime(&mut self) {
         (self.down_since_ms, self.overdue) = (0, false);
     }
 }
 
-impl Group {
+impl GroupRecord {
     pub fn group(&self) -> GroupId {
         GroupId(self.id)
     }
@@ -452,7 +452,7 @@ impl Group {
     }
 
     /// Returns the target replica on a node, if there is one.
-    pub fn newcomer_on(&self, node: NodeId) -> Option<ReplicaId> {
+    pub fn target_replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.target
             .iter()
             .find(|m| m.node == node.0)
@@ -483,7 +483,7 @@ pub enum Record {
     Cluster(Cluster),
     Node(Node),
     Table(Table),
-    Group(Group),
+    Group(GroupRecord),
     Reply(u64, Reply),
 }
 
@@ -560,7 +560,7 @@ impl Record {
             b'c' => Record::Cluster(Cluster::decode(value)?),
             b'n' => Record::Node(Node::decode(value)?),
             b't' => Record::Table(Table::decode(value)?),
-            b'g' => Record::Group(Group::decode(value)?),
+            b'g' => Record::Group(GroupRecord::decode(value)?),
             b'r' => Record::Reply(key.id, Reply::decode(value)?),
             _ => return Ok(None),
         }))

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_model::encoding::key::RowKey;
-use kv_ring::{Token, partition_position};
+use kv_ring::{Token, initial_placement_token};
 
-use super::records::{Group, Member, Record, Split, TableState};
+use super::records::{GroupRecord, Member, Record, Split, TableState};
 use super::state::{Edit, MetaState, Result, reject};
 use super::topology::is_ahead;
-use super::wire::{BeginSplit, GroupReport, MetaRefusal};
+use super::wire::{BeginSplit, GroupReport, MetaRejection};
 use crate::ids::{GroupId, ReplicaId};
 
 /// The maximum number of partitions of one table or index.
@@ -22,7 +22,7 @@ const PARTITIONS_MAX: usize = 100_000;
 /// The length of the table id and token that precede the partition key in a row key, in bytes.
 const TOKEN_END: usize = 24;
 
-impl Group {
+impl GroupRecord {
     /// Returns the pending split, unless the group's epoch has changed since it was planned.
     pub fn valid_split(&self) -> Option<&Split> {
         self.split.as_ref().filter(|split| {
@@ -35,10 +35,10 @@ impl BeginSplit {
     /// Assigns the child a placement token, unless the requester chose one. The token is derived
     /// from the whole split key. All rows of an item collection have the same token, so using that
     /// would keep the parts of a collection on the same nodes forever.
-    pub fn placed(mut self) -> BeginSplit {
-        if self.position.is_empty() {
+    pub fn with_default_placement(mut self) -> BeginSplit {
+        if self.placement_token.is_empty() {
             let position = Token::of(&self.at);
-            self.position = Bytes::copy_from_slice(&position.0.to_be_bytes());
+            self.placement_token = Bytes::copy_from_slice(&position.0.to_be_bytes());
         }
         self
     }
@@ -55,13 +55,14 @@ pub fn collection_start(row: &[u8]) -> &[u8] {
 
 impl MetaState {
     /// Returns the group whose pending split creates `child`.
-    fn parent_of(&self, child: u64) -> Option<&Group> {
-        let is_parent = |g: &&Group| g.split.as_ref().is_some_and(|split| split.child == child);
+    fn parent_of(&self, child: u64) -> Option<&GroupRecord> {
+        let is_parent =
+            |g: &&GroupRecord| g.split.as_ref().is_some_and(|split| split.child == child);
         self.groups.values().find(is_parent)
     }
 
     /// Returns the group that has this replica, or will have it after a pending move or split.
-    pub fn group_with(&self, replica: ReplicaId) -> Option<GroupId> {
+    pub fn group_of_replica(&self, replica: ReplicaId) -> Option<GroupId> {
         let contains_replica = |members: &[Member]| members.iter().any(|m| m.replica == replica.0);
         self.groups.values().find_map(|group| match &group.split {
             _ if contains_replica(&group.members) || contains_replica(&group.target) => {
@@ -73,7 +74,7 @@ impl MetaState {
     }
 
     /// Whether a group's report is newer than its record.
-    pub fn is_news(&self, report: &GroupReport) -> bool {
+    pub fn is_newer_report(&self, report: &GroupReport) -> bool {
         match self.groups.get(&report.group) {
             Some(known) => {
                 is_split(known, report.range_version)
@@ -86,8 +87,8 @@ impl MetaState {
     }
 
     /// Returns the split key to use for the proposed row, or `None` if one side would be empty.
-    pub fn split_point(&self, group: &Group, picked: &[u8]) -> Option<Bytes> {
-        let at = match self.splits_collections(group.table) {
+    pub fn split_point(&self, group: &GroupRecord, picked: &[u8]) -> Option<Bytes> {
+        let at = match self.may_split_collections(group.table) {
             true => picked,
             false => collection_start(picked),
         };
@@ -96,7 +97,7 @@ impl MetaState {
 }
 
 /// Whether a group at this range version has applied the pending split in its record.
-fn is_split(group: &Group, range_version: u64) -> bool {
+fn is_split(group: &GroupRecord, range_version: u64) -> bool {
     group
         .valid_split()
         .is_some_and(|split| range_version == split.range_version + 1)
@@ -111,7 +112,7 @@ impl Edit<'_> {
             .filter(|g| g.table > 0)
         else {
             return reject(
-                MetaRefusal::NotFound,
+                MetaRejection::NotFound,
                 format!("there is no partition {}", request.group),
             );
         };
@@ -120,7 +121,7 @@ impl Edit<'_> {
                 != (group.range_version, group.member_version)
         {
             return reject(
-                MetaRefusal::Stale,
+                MetaRejection::Stale,
                 format!(
                     "partition {} has changed since the split was planned",
                     group.id
@@ -132,13 +133,13 @@ impl Edit<'_> {
                 return Ok(split.child);
             }
             return reject(
-                MetaRefusal::InUse,
+                MetaRejection::InUse,
                 format!("partition {} is being split", group.id),
             );
         }
         let Some(at) = self.state.split_point(group, &request.at) else {
             return reject(
-                MetaRefusal::Invalid,
+                MetaRejection::Invalid,
                 format!(
                     "partition {} can't be split there: one side would have no rows (a table with local indexes is split only between partition keys)",
                     group.id
@@ -148,18 +149,21 @@ impl Edit<'_> {
         let table = self.state.table_of_keyspace(group.table);
         let is_live = |state| matches!(state, TableState::Active | TableState::Updating);
         if !table.is_some_and(|table| is_live(table.state())) {
-            return reject(MetaRefusal::InUse, "the table is being created or deleted");
+            return reject(
+                MetaRejection::InUse,
+                "the table is being created or deleted",
+            );
         }
         if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
             return reject(
-                MetaRefusal::Limit,
+                MetaRejection::Limit,
                 format!("a table has at most {PARTITIONS_MAX} partitions"),
             );
         }
         let nodes: BTreeSet<u64> = group.members.iter().map(|m| m.node).collect();
         if nodes.len() != group.members.len() {
             return reject(
-                MetaRefusal::InUse,
+                MetaRejection::InUse,
                 format!("members of partition {} are being changed", group.id),
             );
         }
@@ -176,8 +180,8 @@ impl Edit<'_> {
             }
         });
         let members = members.collect();
-        let position = match request.position.len() {
-            16 => request.position.clone(),
+        let position = match request.placement_token.len() {
+            16 => request.placement_token.clone(),
             // A leader on an older build sets no token. All builds derive the same one here.
             _ => default_placement_token(group.table, &at),
         };
@@ -185,7 +189,7 @@ impl Edit<'_> {
             at,
             child,
             members,
-            position,
+            placement_token: position,
             range_version: group.range_version,
             member_version: group.member_version,
         });
@@ -210,7 +214,7 @@ impl Edit<'_> {
         let Some(split) = parent.split.take() else {
             return;
         };
-        let child = Group {
+        let child = GroupRecord {
             id: split.child,
             table: parent.table,
             start: split.at.clone(),
@@ -218,7 +222,7 @@ impl Edit<'_> {
             range_version: split.range_version + 1,
             member_version: split.member_version,
             members: split.members,
-            position: split.position,
+            placement_token: split.placement_token,
             ..Default::default()
         };
         parent.range_version = child.range_version;
@@ -233,7 +237,7 @@ fn default_placement_token(table: u64, at: &[u8]) -> Bytes {
     for (digit, byte) in token.iter_mut().zip(at.iter().skip(8)) {
         *digit = *byte;
     }
-    let position = partition_position(Token(u128::from_be_bytes(token)), table);
+    let position = initial_placement_token(Token(u128::from_be_bytes(token)), table);
     Bytes::copy_from_slice(&position.0.to_be_bytes())
 }
 
@@ -243,7 +247,7 @@ mod tests {
 
     use super::*;
     use crate::meta::records::{Role, Table};
-    use crate::meta::wire::{Change, Follow, MetaRequest};
+    use crate::meta::wire::{ApplyReports, Change, MetaRequest};
     use crate::wire::RequestId;
 
     fn state() -> MetaState {
@@ -264,7 +268,7 @@ mod tests {
                 role: Role::Voter as i32,
             })
             .collect();
-        let group = Group {
+        let group = GroupRecord {
             id: 7,
             table: 1,
             start: super::super::state::table_start(1),
@@ -320,7 +324,7 @@ mod tests {
 
     fn apply_report(state: &mut MetaState, report: GroupReport) {
         let groups = vec![report];
-        apply(state, Change::Follow(Follow { groups }));
+        apply(state, Change::ApplyReports(ApplyReports { groups }));
     }
 
     #[test]
@@ -338,8 +342,8 @@ mod tests {
             "the command is idempotent"
         );
         assert_eq!(
-            apply(&mut state, begin(row("n"))).refusal(),
-            MetaRefusal::InUse
+            apply(&mut state, begin(row("n"))).rejection(),
+            MetaRejection::InUse
         );
         assert!(!state.groups.contains_key(&8), "the split is only pending");
     }
@@ -355,7 +359,8 @@ mod tests {
             role: Role::Voter as i32,
         }];
         let child_replica = group.split.as_ref().unwrap().members[0].replica;
-        let found = [13, 14, child_replica, 99].map(|replica| state.group_with(ReplicaId(replica)));
+        let found =
+            [13, 14, child_replica, 99].map(|replica| state.group_of_replica(ReplicaId(replica)));
         let child = Some(GroupId(outcome.value));
         assert_eq!(found, [Some(GroupId(7)), Some(GroupId(7)), child, None]);
     }
@@ -369,15 +374,18 @@ mod tests {
                 panic!("expected a split");
             };
             let mut state = state();
-            apply(&mut state, Change::BeginSplit(split.placed()));
-            state.groups[&7].split.clone().unwrap().position
+            apply(
+                &mut state,
+                Change::BeginSplit(split.with_default_placement()),
+            );
+            state.groups[&7].split.clone().unwrap().placement_token
         };
         assert_ne!(position(b"1"), position(b"2"));
         let chosen = BeginSplit {
-            position: Bytes::from_static(&[7; 16]),
+            placement_token: Bytes::from_static(&[7; 16]),
             ..Default::default()
         };
-        assert_eq!(chosen.clone().placed(), chosen);
+        assert_eq!(chosen.clone().with_default_placement(), chosen);
     }
 
     #[test]
@@ -385,7 +393,7 @@ mod tests {
         for reporter in [7, 8] {
             let mut state = state();
             apply(&mut state, begin(row("m")));
-            assert!(state.is_news(&report(reporter, 2, 4)));
+            assert!(state.is_newer_report(&report(reporter, 2, 4)));
             apply_report(&mut state, report(reporter, 2, 4));
             let (parent, child) = (&state.groups[&7], &state.groups[&8]);
             assert_eq!(
@@ -417,7 +425,7 @@ mod tests {
             member_version: 4,
             ..Default::default()
         });
-        assert_eq!(apply(&mut state, stale).refusal(), MetaRefusal::Stale);
+        assert_eq!(apply(&mut state, stale).rejection(), MetaRejection::Stale);
     }
 
     #[test]

@@ -12,14 +12,14 @@ use bytes::Bytes;
 use kv_ring::{Member as RingMember, MemberState, Ring, Token};
 use prost::Message;
 
-use super::extras::{Extras, ExtrasChange};
 use super::indexes::prune_index_settings;
 use super::records::{
-    Cluster, Group, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
+    Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
 use super::shared::SharedMap;
+use super::table_settings::{TableSettings, TableSettingsChange};
 use super::wire::{
-    Change, CreateTable, MetaRefusal, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
+    Change, CreateTable, MetaRejection, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
     UpdateTable,
 };
 use crate::ids::{GroupId, NodeId};
@@ -43,7 +43,7 @@ pub struct MetaState {
     pub cluster: Cluster,
     pub nodes: SharedMap<Node>,
     pub tables: SharedMap<Table>,
-    pub groups: SharedMap<Group>,
+    pub groups: SharedMap<GroupRecord>,
     replies: SharedMap<Reply>,
     /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
@@ -56,9 +56,9 @@ pub struct MetaState {
 
 pub(super) type Result<T> = std::result::Result<T, Outcome>;
 
-pub(super) fn reject<T>(refusal: MetaRefusal, message: impl Into<String>) -> Result<T> {
+pub(super) fn reject<T>(refusal: MetaRejection, message: impl Into<String>) -> Result<T> {
     Err(Outcome {
-        refusal: refusal as i32,
+        rejection: refusal as i32,
         message: message.into(),
         ..Default::default()
     })
@@ -74,7 +74,7 @@ impl MetaState {
         replication_factor: u32,
         partitions_per_table: u32,
     ) -> MetaState {
-        let voters = crate::moves::voters::voters(nodes.iter(), &[], |_| true);
+        let voters = crate::scheduler::voters::voters(nodes.iter(), &[], |_| true);
         let mut state = MetaState::default();
         let next_node = nodes.iter().map(|n| n.id).max().unwrap_or(0) + 1;
         let members: Vec<Member> = voters
@@ -104,7 +104,7 @@ impl MetaState {
             next_reply: 1,
             ..Default::default()
         };
-        let group = Group {
+        let group = GroupRecord {
             id: GroupId::META.0,
             range_version: 1,
             member_version: 1,
@@ -131,7 +131,7 @@ impl MetaState {
     }
 
     /// Whether any metadata has been loaded.
-    pub fn is_known(&self) -> bool {
+    pub fn is_loaded(&self) -> bool {
         self.revision() > 0
     }
 
@@ -167,7 +167,7 @@ impl MetaState {
         self.tables.get(table)
     }
 
-    pub fn groups_of(&self, table: u64) -> impl Iterator<Item = &Group> {
+    pub fn groups_of(&self, table: u64) -> impl Iterator<Item = &GroupRecord> {
         self.groups.values().filter(move |g| g.table == table)
     }
 
@@ -360,14 +360,14 @@ impl MetaState {
             Some(Change::ChangeRing(c)) => edit.change_ring(c),
             Some(Change::NodeChange(c)) => edit.change_node(c),
             Some(Change::Configure(c)) => edit.configure(c),
-            Some(Change::Aim(c)) => edit.set_targets(c),
-            Some(Change::Follow(c)) => edit.apply_reports(c),
-            Some(Change::TakePermit(c)) => edit.acquire_restart_lock(c),
-            Some(Change::ReturnPermit(c)) => edit.release_restart_lock(c),
+            Some(Change::SetTargets(c)) => edit.set_targets(c),
+            Some(Change::ApplyReports(c)) => edit.apply_reports(c),
+            Some(Change::AcquireRestartLock(c)) => edit.acquire_restart_lock(c),
+            Some(Change::ReleaseRestartLock(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
             None => reject(
-                MetaRefusal::Invalid,
+                MetaRejection::Invalid,
                 "this version does not support the command",
             ),
         };
@@ -468,7 +468,7 @@ impl Edit<'_> {
         }
         if self.state.nodes.len() >= kv_ring::ring::MAX_MEMBERS {
             return reject(
-                MetaRefusal::Limit,
+                MetaRejection::Limit,
                 "the cluster has reached the maximum number of nodes",
             );
         }
@@ -487,13 +487,11 @@ impl Edit<'_> {
     }
 
     fn register(&mut self, start: &Register) -> Result<u64> {
-        let Some(node) =
-            self.state.nodes.get(&start.node).filter(|n| {
-                n.state() != NodeState::Removed && (!n.lost || self.state.is_missed(n.id))
-            })
-        else {
+        let Some(node) = self.state.nodes.get(&start.node).filter(|n| {
+            n.state() != NodeState::Removed && (!n.failed || self.state.is_needed_for_quorum(n.id))
+        }) else {
             return reject(
-                MetaRefusal::UnknownNode,
+                MetaRejection::UnknownNode,
                 format!(
                     "node {} is not a member of this cluster any more: it was removed or marked failed, and its partitions are on other nodes; keep its disk until you are sure that no data is missing, then delete it",
                     start.node
@@ -504,7 +502,7 @@ impl Edit<'_> {
             || start.incarnation == node.incarnation && start.nonce != node.nonce
         {
             return reject(
-                MetaRefusal::RolledBack,
+                MetaRejection::RolledBack,
                 format!(
                     "node {} has started {} times, but its disk records only {} starts: it is an old copy",
                     node.id, node.incarnation, start.incarnation
@@ -517,8 +515,8 @@ impl Edit<'_> {
         let version_max = start.version_max.max(version::FIRST);
         if version_max < self.state.cluster.cluster_version {
             return reject(
-                MetaRefusal::OldBuild,
-                version::too_old(self.state.cluster.cluster_version, version_max),
+                MetaRejection::OldBuild,
+                version::build_too_old_message(self.state.cluster.cluster_version, version_max),
             );
         }
         let mut node = node.clone();
@@ -528,8 +526,8 @@ impl Edit<'_> {
         if matches!(node.state(), NodeState::Joining | NodeState::Down) {
             node.set_state(NodeState::Up);
         }
-        node.lost = false;
-        node.returned();
+        node.failed = false;
+        node.clear_downtime();
         let id = node.id;
         self.set(Record::Node(node));
         Ok(id)
@@ -538,13 +536,13 @@ impl Edit<'_> {
     fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
         if let Some(table) = self.state.table_named(&new.table.account, &new.table.name) {
             return reject(
-                MetaRefusal::InUse,
+                MetaRejection::InUse,
                 format!("Table already exists: {}", table.name),
             );
         }
         if self.state.table_count() >= TABLES_MAX {
             return reject(
-                MetaRefusal::Limit,
+                MetaRejection::Limit,
                 "Subscriber limit exceeded: the cluster has reached the maximum number of tables",
             );
         }
@@ -554,14 +552,14 @@ impl Edit<'_> {
         };
         if partitions > PARTITIONS_PER_TABLE_MAX {
             return reject(
-                MetaRefusal::Invalid,
+                MetaRejection::Invalid,
                 format!(
                     "a table can be created with at most {PARTITIONS_PER_TABLE_MAX} partitions"
                 ),
             );
         }
-        let extras = new.extras.as_ref().map(|change| {
-            let mut extras = Extras::default();
+        let extras = new.settings.as_ref().map(|change| {
+            let mut extras = TableSettings::default();
             apply_extras(&mut extras, change).map(|()| extras)
         });
         let extras = extras.transpose()?;
@@ -597,8 +595,8 @@ impl Edit<'_> {
             consumers: new.consumers.clone(),
             indexes,
             streams,
-            expiry: new.expiry.clone(),
-            extras,
+            ttl: new.ttl.clone(),
+            settings: extras,
         }));
         Ok(id)
     }
@@ -615,7 +613,7 @@ impl Edit<'_> {
     pub(super) fn require_table(&self, name: &TableName) -> Result<Table> {
         match self.state.table_named(&name.account, &name.name) {
             Some(table) => Ok(table.clone()),
-            None => reject(MetaRefusal::NotFound, name.name.clone()),
+            None => reject(MetaRejection::NotFound, name.name.clone()),
         }
     }
 
@@ -627,7 +625,7 @@ impl Edit<'_> {
         match table.state() {
             TableState::Active => {}
             TableState::Updating if is_settings_only => {}
-            _ => return reject(MetaRefusal::InUse, table.name),
+            _ => return reject(MetaRejection::InUse, table.name),
         }
         if let Some(NewBilling {
             read_units,
@@ -651,11 +649,11 @@ impl Edit<'_> {
         if let Some(protection) = change.deletion_protection {
             table.deletion_protection = protection;
         }
-        if let Some(expiry) = &change.expiry {
-            table.expiry = Some(expiry.clone());
+        if let Some(expiry) = &change.ttl {
+            table.ttl = Some(expiry.clone());
         }
-        if let Some(extras) = &change.extras {
-            apply_extras(table.extras.get_or_insert_default(), extras)?;
+        if let Some(extras) = &change.settings {
+            apply_extras(table.settings.get_or_insert_default(), extras)?;
         }
         if let Some(index) = &change.index {
             self.change_indexes(&mut table, index)?;
@@ -697,9 +695,9 @@ impl Edit<'_> {
 
 /// Applies a settings change. On a policy revision mismatch, the rejection carries the current
 /// revision.
-fn apply_extras(extras: &mut Extras, change: &ExtrasChange) -> Result<()> {
+fn apply_extras(extras: &mut TableSettings, change: &TableSettingsChange) -> Result<()> {
     extras.apply(change).map_err(|mismatch| Outcome {
-        refusal: MetaRefusal::Stale as i32,
+        rejection: MetaRejection::Stale as i32,
         message: mismatch.to_string(),
         value: mismatch.current,
         ..Default::default()

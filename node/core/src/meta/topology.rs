@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::records::{Group, Member, Node, NodeState, Permit, Record, Role};
+use super::records::{GroupRecord, Member, Node, NodeState, Record, RestartLock, Role};
 use super::state::{Edit, MetaState, Result, reject};
 use super::wire::{
-    Aims, ChangeRing, Configure, Follow, GroupReport, MetaRefusal, NodeChange, NodeEvent,
-    ReturnPermit, TakePermit,
+    AcquireRestartLock, ApplyReports, ChangeRing, Configure, GroupReport, MetaRejection,
+    NodeChange, NodeEvent, ReleaseRestartLock, SetTargets,
 };
 use crate::mutants::{Mutant, active};
 use crate::version;
@@ -29,7 +29,7 @@ impl MetaState {
         let left = self.nodes.values().filter(stays).count();
         if left < rf {
             return reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!(
                     "without node {} there would be {left} nodes for {rf} replicas: add a node first, or lower the replication factor",
                     node.id
@@ -41,7 +41,7 @@ impl MetaState {
         let after = zones(&mut self.nodes.values().filter(stays));
         if after < before && !leaves_zone && !node.tokens.is_empty() {
             return reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!(
                     "without node {} replicas would share a zone: add a node in zone {} first",
                     node.id, node.zone
@@ -52,13 +52,13 @@ impl MetaState {
     }
 
     /// Whether the other nodes could take over if this node were marked failed.
-    pub fn may_lose(&self, node: &Node) -> bool {
+    pub fn can_mark_failed(&self, node: &Node) -> bool {
         self.check_can_leave(node, false).is_ok()
     }
 
     /// Whether this node has a voter of a group that has no quorum of live nodes. If so, it may
     /// hold the only replica of some data.
-    pub fn is_missed(&self, node: u64) -> bool {
+    pub fn is_needed_for_quorum(&self, node: u64) -> bool {
         let is_live = |m: &&Member| {
             let node = self.nodes.get(&m.node);
             node.is_some_and(|n| n.state() != NodeState::Removed && n.down_since_ms == 0)
@@ -76,7 +76,7 @@ impl Edit<'_> {
         match self.state.nodes.get(&id) {
             Some(node) if node.state() != NodeState::Removed => Ok(node.clone()),
             _ => reject(
-                MetaRefusal::UnknownNode,
+                MetaRejection::UnknownNode,
                 format!("node {id} is unknown, or was removed"),
             ),
         }
@@ -101,7 +101,7 @@ impl Edit<'_> {
         let epoch = self.state.cluster.ring_epoch;
         if change.expected_epoch != epoch {
             return reject(
-                MetaRefusal::Stale,
+                MetaRejection::Stale,
                 format!(
                     "the change was planned at ring epoch {}, but the current epoch is {epoch}",
                     change.expected_epoch
@@ -112,7 +112,7 @@ impl Edit<'_> {
         for new in &change.nodes {
             let mut node = self.node(new.node)?;
             if new.tokens.iter().any(|t| t.len() != 16) {
-                return reject(MetaRefusal::Invalid, "a token must be 16 bytes long");
+                return reject(MetaRejection::Invalid, "a token must be 16 bytes long");
             }
             node.tokens.clone_from(&new.tokens);
             if new.weight > 0 {
@@ -121,16 +121,16 @@ impl Edit<'_> {
             after.nodes.insert(node.id, node);
         }
         if let Err(error) = after.ring() {
-            return reject(MetaRefusal::Invalid, error.to_string());
+            return reject(MetaRejection::Invalid, error.to_string());
         }
-        for new in &change.positions {
+        for new in &change.placements {
             match after.groups.get_mut(&new.group) {
-                Some(group) if group.table > 0 && new.position.len() == 16 => {
-                    group.position = new.position.clone();
+                Some(group) if group.table > 0 && new.placement_token.len() == 16 => {
+                    group.placement_token = new.placement_token.clone();
                 }
                 _ => {
                     return reject(
-                        MetaRefusal::Invalid,
+                        MetaRejection::Invalid,
                         format!(
                             "partition {} does not exist, or its placement token is not 16 bytes long",
                             new.group
@@ -143,7 +143,7 @@ impl Edit<'_> {
             let node = after.nodes[&new.node].clone();
             self.set(Record::Node(node));
         }
-        for new in &change.positions {
+        for new in &change.placements {
             let group = after.groups[&new.group].clone();
             self.set(Record::Group(group));
         }
@@ -156,39 +156,41 @@ impl Edit<'_> {
     pub(super) fn change_node(&mut self, change: &NodeChange) -> Result<u64> {
         let mut node = self.node(change.node)?;
         match (change.event(), node.state()) {
-            (NodeEvent::Silent, NodeState::Up) => {
+            (NodeEvent::Unreachable, NodeState::Up) => {
                 node.set_state(NodeState::Down);
                 node.down_since_ms = change.at_ms;
             }
-            (NodeEvent::Silent, NodeState::Draining) if node.down_since_ms == 0 => {
+            (NodeEvent::Unreachable, NodeState::Draining) if node.down_since_ms == 0 => {
                 node.down_since_ms = change.at_ms;
             }
-            (NodeEvent::Silent, _) if node.overdue => node.overdue = false,
-            (NodeEvent::Heard, NodeState::Down) => {
+            (NodeEvent::Unreachable, _) if node.overdue => node.overdue = false,
+            (NodeEvent::Reachable, NodeState::Down) => {
                 node.set_state(NodeState::Up);
-                node.returned();
+                node.clear_downtime();
             }
-            (NodeEvent::Heard, _) if node.down_since_ms > 0 && !node.lost => node.returned(),
+            (NodeEvent::Reachable, _) if node.down_since_ms > 0 && !node.failed => {
+                node.clear_downtime()
+            }
             (NodeEvent::Overdue, _) if node.down_since_ms > 0 => node.overdue = true,
             (NodeEvent::Drain, NodeState::Joining | NodeState::Up | NodeState::Down) => {
                 self.state.check_can_leave(&node, change.leaves_zone)?;
                 node.set_state(NodeState::Draining);
             }
-            (NodeEvent::Lose, state) if !node.lost => {
+            (NodeEvent::MarkFailed, state) if !node.failed => {
                 if state != NodeState::Draining {
                     self.state.check_can_leave(&node, change.leaves_zone)?;
                 }
                 node.set_state(NodeState::Draining);
-                node.lost = true;
+                node.failed = true;
                 node.down_since_ms = node.down_since_ms.max(1);
             }
-            (NodeEvent::UndoDrain, NodeState::Draining) if !node.lost => {
+            (NodeEvent::UndoDrain, NodeState::Draining) if !node.failed => {
                 let down = node.down_since_ms > 0;
                 node.set_state(if down { NodeState::Down } else { NodeState::Up });
             }
             (NodeEvent::UndoDrain, NodeState::Draining) => {
                 return reject(
-                    MetaRefusal::Refused,
+                    MetaRejection::FailedPrecondition,
                     format!(
                         "node {} was marked failed, so its drain cannot be undone",
                         node.id
@@ -213,15 +215,15 @@ impl Edit<'_> {
     fn check_removable(&self, node: &Node, state: NodeState) -> Result<()> {
         if !matches!(state, NodeState::Draining | NodeState::Joining) {
             return reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!("node {} is not draining: drain it first", node.id),
             );
         }
-        let holds = |g: &&Group| g.members.iter().chain(&g.target).any(|m| m.node == node.id);
+        let holds = |g: &&GroupRecord| g.members.iter().chain(&g.target).any(|m| m.node == node.id);
         let groups = self.state.groups.values().filter(holds).count();
         if groups > 0 {
             return reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!("node {} still holds {groups} replicas", node.id),
             );
         }
@@ -240,7 +242,7 @@ impl Edit<'_> {
                 || rf > node_count && rf > cluster.replication_factor as usize
             {
                 return reject(
-                    MetaRefusal::Refused,
+                    MetaRejection::FailedPrecondition,
                     format!("replication factor {rf} needs {rf} nodes, but there are {node_count}"),
                 );
             }
@@ -253,9 +255,9 @@ impl Edit<'_> {
         Ok(0)
     }
 
-    pub(super) fn set_targets(&mut self, aims: &Aims) -> Result<u64> {
+    pub(super) fn set_targets(&mut self, aims: &SetTargets) -> Result<u64> {
         let mut set = 0;
-        for aim in &aims.aims {
+        for aim in &aims.targets {
             let Some(group) = self.state.groups.get(&aim.group) else {
                 continue;
             };
@@ -281,7 +283,7 @@ impl Edit<'_> {
                         Some(member) => member.replica,
                         None => {
                             let id = cluster.next_replica;
-                            cluster.next_replica += u64::from(!active(Mutant::ReplicaIdUsedAgain));
+                            cluster.next_replica += u64::from(!active(Mutant::ReplicaIdReused));
                             id
                         }
                     };
@@ -304,7 +306,7 @@ impl Edit<'_> {
         Ok(set)
     }
 
-    pub(super) fn apply_reports(&mut self, follow: &Follow) -> Result<u64> {
+    pub(super) fn apply_reports(&mut self, follow: &ApplyReports) -> Result<u64> {
         for report in &follow.groups {
             self.complete_split(report);
             let Some(group) = self.state.groups.get(&report.group) else {
@@ -323,14 +325,14 @@ impl Edit<'_> {
         Ok(0)
     }
 
-    pub(super) fn acquire_restart_lock(&mut self, request: &TakePermit) -> Result<u64> {
-        let node = self.node(request.permit.node)?;
-        if let Some(holder) = &self.state.cluster.permit {
+    pub(super) fn acquire_restart_lock(&mut self, request: &AcquireRestartLock) -> Result<u64> {
+        let node = self.node(request.restart_lock.node)?;
+        if let Some(holder) = &self.state.cluster.restart_lock {
             let is_holder = (holder.node, holder.incarnation)
-                == (request.permit.node, request.permit.incarnation);
+                == (request.restart_lock.node, request.restart_lock.incarnation);
             if !is_holder && holder.expires_ms > request.now_ms {
                 return reject(
-                    MetaRefusal::Refused,
+                    MetaRejection::FailedPrecondition,
                     format!(
                         "node {} holds the restart lock: {}",
                         holder.node, holder.reason
@@ -338,31 +340,31 @@ impl Edit<'_> {
                 );
             }
         }
-        if node.incarnation != request.permit.incarnation {
+        if node.incarnation != request.restart_lock.incarnation {
             return reject(
-                MetaRefusal::Stale,
+                MetaRejection::Stale,
                 format!(
                     "node {} has restarted in the meantime: its incarnation is now {}",
                     node.id, node.incarnation
                 ),
             );
         }
-        self.set_restart_lock(Some(request.permit.clone()));
+        self.set_restart_lock(Some(request.restart_lock.clone()));
         Ok(node.id)
     }
 
-    pub(super) fn release_restart_lock(&mut self, request: &ReturnPermit) -> Result<u64> {
-        let holder = self.state.cluster.permit.as_ref();
+    pub(super) fn release_restart_lock(&mut self, request: &ReleaseRestartLock) -> Result<u64> {
+        let holder = self.state.cluster.restart_lock.as_ref();
         if holder.is_some_and(|p| (p.node, p.incarnation) == (request.node, request.incarnation)) {
             self.set_restart_lock(None);
         }
         Ok(request.node)
     }
 
-    fn set_restart_lock(&mut self, permit: Option<Permit>) {
+    fn set_restart_lock(&mut self, restart_lock: Option<RestartLock>) {
         let mut cluster = self.state.cluster.clone();
-        if cluster.permit != permit {
-            cluster.permit = permit;
+        if cluster.restart_lock != restart_lock {
+            cluster.restart_lock = restart_lock;
             self.set(Record::Cluster(cluster));
         }
     }
@@ -371,7 +373,7 @@ impl Edit<'_> {
         let mut cluster = self.state.cluster.clone();
         if version > cluster.cluster_version + 1 {
             return reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!(
                     "raise the cluster to version {} first",
                     cluster.cluster_version + 1
@@ -396,7 +398,7 @@ impl Edit<'_> {
         };
         match self.state.nodes.values().find(is_too_old) {
             Some(node) => reject(
-                MetaRefusal::Refused,
+                MetaRejection::FailedPrecondition,
                 format!(
                     "node {} can write version {} at most: upgrade or remove it first",
                     node.id,
@@ -410,7 +412,7 @@ impl Edit<'_> {
 
 /// Whether a report is newer than the group's record: it has a higher member version, or the change
 /// that produced the recorded version has completed.
-pub(super) fn is_ahead(group: &Group, report: &GroupReport) -> bool {
+pub(super) fn is_ahead(group: &GroupRecord, report: &GroupReport) -> bool {
     let has_completed = || {
         !report.joint && !group.target.is_empty() && matches_target(&report.members, &group.target)
     };
@@ -419,12 +421,12 @@ pub(super) fn is_ahead(group: &Group, report: &GroupReport) -> bool {
 }
 
 /// Updates a group's record from a newer report of its membership.
-fn update_members(group: &mut Group, report: &GroupReport) {
+fn update_members(group: &mut GroupRecord, report: &GroupReport) {
     // A target is unreachable if it includes a replica that has left.
     let has_left = |m: &Member| !report.members.iter().any(|now| now.replica == m.replica);
     let includes_removed = group.target.iter().any(|wanted| {
         let was_member = || group.members.iter().any(|m| m.replica == wanted.replica);
-        has_left(wanted) && (wanted.replica <= report.newest || was_member())
+        has_left(wanted) && (wanted.replica <= report.highest_replica || was_member())
     });
     // It is also unreachable if another replica already votes on one of its nodes, which the
     // metadata did not know at planning time. This holds even if the group has added the target
@@ -460,10 +462,11 @@ fn matches_target(members: &[Member], target: &[Member]) -> bool {
 mod tests {
     use super::super::records::NodeState;
     use super::super::wire::{
-        Aim, Change, Follow, MetaRefusal, NodeChange, NodeEvent, Outcome, Register, ReserveNode,
+        ApplyReports, Change, GroupTarget, MetaRejection, NodeChange, NodeEvent, Outcome, Register,
+        ReserveNode,
     };
     use super::*;
-    use crate::meta::example::apply;
+    use crate::meta::fixtures::apply;
 
     fn cluster(nodes: u64) -> MetaState {
         let nodes = (1..=nodes).map(|id| Node {
@@ -488,8 +491,8 @@ mod tests {
         apply(state, Change::Register(start))
     }
 
-    fn raise(state: &mut MetaState, version: u32) -> MetaRefusal {
-        apply(state, Change::RaiseVersion(version)).refusal()
+    fn raise(state: &mut MetaState, version: u32) -> MetaRejection {
+        apply(state, Change::RaiseVersion(version)).rejection()
     }
 
     #[test]
@@ -500,31 +503,31 @@ mod tests {
         }
         register(&mut state, 3, 2, 0);
         let rejected = apply(&mut state, Change::RaiseVersion(2));
-        assert_eq!(rejected.refusal(), MetaRefusal::Refused);
+        assert_eq!(rejected.rejection(), MetaRejection::FailedPrecondition);
         assert!(rejected.message.contains("node 3 can write version 1"));
         // A node that is down still counts, because it may return with its old build.
         let silent = NodeChange {
             node: 3,
-            event: NodeEvent::Silent as i32,
+            event: NodeEvent::Unreachable as i32,
             at_ms: 1,
             leaves_zone: false,
         };
         apply(&mut state, Change::NodeChange(silent));
-        assert_eq!(raise(&mut state, 2), MetaRefusal::Refused);
+        assert_eq!(raise(&mut state, 2), MetaRejection::FailedPrecondition);
         register(&mut state, 3, 3, 2);
         assert_eq!(
             raise(&mut state, 3),
-            MetaRefusal::Refused,
+            MetaRejection::FailedPrecondition,
             "version 2 is skipped"
         );
-        assert_eq!(raise(&mut state, 2), MetaRefusal::None);
+        assert_eq!(raise(&mut state, 2), MetaRejection::None);
         assert_eq!(state.cluster.cluster_version, 2);
         assert_eq!(
             raise(&mut state, 2),
-            MetaRefusal::None,
+            MetaRejection::None,
             "the command is idempotent"
         );
-        assert_eq!(raise(&mut state, 1), MetaRefusal::None);
+        assert_eq!(raise(&mut state, 1), MetaRejection::None);
         assert_eq!(
             state.cluster.cluster_version, 2,
             "the version never decreases"
@@ -537,7 +540,7 @@ mod tests {
         for node in 1..=3 {
             register(&mut state, node, 1, 1 + u32::from(node < 3));
         }
-        assert_eq!(raise(&mut state, 2), MetaRefusal::Refused);
+        assert_eq!(raise(&mut state, 2), MetaRejection::FailedPrecondition);
         let mut gone = state.nodes[&3].clone();
         gone.set_state(NodeState::Removed);
         let row = Record::Node(gone);
@@ -545,16 +548,19 @@ mod tests {
         assert!(taken.is_ok());
         let name = "c-4".to_owned();
         let reserved = apply(&mut state, Change::ReserveNode(ReserveNode { name })).value;
-        assert_eq!(raise(&mut state, 2), MetaRefusal::None);
+        assert_eq!(raise(&mut state, 2), MetaRejection::None);
         let rejected = register(&mut state, reserved, 1, 1);
-        assert_eq!(rejected.refusal(), MetaRefusal::OldBuild);
+        assert_eq!(rejected.rejection(), MetaRejection::OldBuild);
         assert!(rejected.message.contains("can write version 1 at most"));
         assert_eq!(state.nodes[&reserved].incarnation, 0);
         assert_eq!(
-            register(&mut state, 1, 2, 0).refusal(),
-            MetaRefusal::OldBuild
+            register(&mut state, 1, 2, 0).rejection(),
+            MetaRejection::OldBuild
         );
-        assert_eq!(register(&mut state, 1, 2, 2).refusal(), MetaRefusal::None);
+        assert_eq!(
+            register(&mut state, 1, 2, 2).rejection(),
+            MetaRejection::None
+        );
     }
 
     fn change(state: &mut MetaState, node: u64, event: NodeEvent, leaves_zone: bool) -> Outcome {
@@ -581,7 +587,7 @@ mod tests {
         };
         for (id, nodes) in [(10, [1, 2, 3]), (11, [1, 4, 5])] {
             let members = nodes.map(member).to_vec();
-            let group = Group {
+            let group = GroupRecord {
                 id,
                 members,
                 ..Default::default()
@@ -589,21 +595,27 @@ mod tests {
             state.groups.insert(id, group);
         }
         for node in [4, 5] {
-            change(&mut state, node, NodeEvent::Silent, false);
-            let lost = change(&mut state, node, NodeEvent::Lose, true);
-            assert_eq!(lost.refusal(), MetaRefusal::None, "{}", lost.message);
+            change(&mut state, node, NodeEvent::Unreachable, false);
+            let lost = change(&mut state, node, NodeEvent::MarkFailed, true);
+            assert_eq!(lost.rejection(), MetaRejection::None, "{}", lost.message);
         }
-        assert_eq!(register(&mut state, 4, 2, 1).refusal(), MetaRefusal::None);
         assert_eq!(
-            (state.nodes[&4].lost, state.nodes[&4].state()),
+            register(&mut state, 4, 2, 1).rejection(),
+            MetaRejection::None
+        );
+        assert_eq!(
+            (state.nodes[&4].failed, state.nodes[&4].state()),
             (false, NodeState::Draining),
             "the node keeps draining"
         );
         // Two of three replicas are back, so the third can be rebuilt.
         let rejected = register(&mut state, 5, 2, 1);
-        assert_eq!(rejected.refusal(), MetaRefusal::UnknownNode);
-        change(&mut state, 4, NodeEvent::Silent, false);
-        assert_eq!(register(&mut state, 5, 2, 1).refusal(), MetaRefusal::None);
+        assert_eq!(rejected.rejection(), MetaRejection::UnknownNode);
+        change(&mut state, 4, NodeEvent::Unreachable, false);
+        assert_eq!(
+            register(&mut state, 5, 2, 1).rejection(),
+            MetaRejection::None
+        );
     }
 
     #[test]
@@ -615,23 +627,23 @@ mod tests {
         }
         // Replicas need not share a zone while two zones remain.
         assert_eq!(
-            change(&mut state, 3, NodeEvent::Drain, false).refusal(),
-            MetaRefusal::None
+            change(&mut state, 3, NodeEvent::Drain, false).rejection(),
+            MetaRejection::None
         );
         change(&mut state, 3, NodeEvent::UndoDrain, false);
         state.nodes.get_mut(&2).unwrap().zone = "z1".into();
         let rejected = change(&mut state, 3, NodeEvent::Drain, false);
         assert!(rejected.message.contains("add a node in zone z3 first"));
         assert_eq!(
-            change(&mut state, 3, NodeEvent::Drain, true).refusal(),
-            MetaRefusal::None
+            change(&mut state, 3, NodeEvent::Drain, true).rejection(),
+            MetaRejection::None
         );
         change(&mut state, 3, NodeEvent::UndoDrain, false);
         // A node without tokens, such as one with a mistyped zone, holds no data yet.
         state.nodes.get_mut(&3).unwrap().tokens.clear();
         assert_eq!(
-            change(&mut state, 3, NodeEvent::Drain, false).refusal(),
-            MetaRefusal::None
+            change(&mut state, 3, NodeEvent::Drain, false).rejection(),
+            MetaRejection::None
         );
     }
 
@@ -642,7 +654,7 @@ mod tests {
             replica,
             role: Role::Voter as i32,
         };
-        let planned = |target: Vec<Member>| Group {
+        let planned = |target: Vec<Member>| GroupRecord {
             id: 5,
             members: vec![member(1, 11), member(2, 12), member(3, 13)],
             member_version: 1,
@@ -674,7 +686,7 @@ mod tests {
         // Replica 15 was added and removed between two reports.
         let gone = GroupReport {
             member_version: 6,
-            newest: 15,
+            highest_replica: 15,
             ..report
         };
         update_members(&mut good, &gone);
@@ -706,12 +718,12 @@ mod tests {
             ..first.clone()
         };
         for (report, left) in [(first, 2), (over.clone(), 0)] {
-            assert!(state.is_news(&report));
+            assert!(state.is_newer_report(&report));
             let groups = vec![report];
-            apply(&mut state, Change::Follow(Follow { groups }));
+            apply(&mut state, Change::ApplyReports(ApplyReports { groups }));
             assert_eq!(state.groups[&1].target.len(), left);
         }
-        assert!(!state.is_news(&over));
+        assert!(!state.is_newer_report(&over));
     }
 
     #[test]
@@ -732,15 +744,15 @@ mod tests {
                 role: Role::Learner as i32,
             },
         ];
-        let aims = Aims {
-            aims: vec![Aim {
+        let aims = SetTargets {
+            targets: vec![GroupTarget {
                 group: 1,
                 member_version: group.member_version,
                 nodes: vec![1, 4],
             }],
         };
         state.groups.insert(1, group);
-        apply(&mut state, Change::Aim(aims));
+        apply(&mut state, Change::SetTargets(aims));
         let wanted: Vec<u64> = state.groups[&1].target.iter().map(|m| m.replica).collect();
         assert_eq!(wanted, [1, cancelled + 1]);
     }
@@ -750,7 +762,7 @@ mod tests {
         let mut state = cluster(1);
         register(&mut state, 1, 1, 0);
         assert_eq!(state.nodes[&1].version_max, 1);
-        assert_eq!(raise(&mut state, 2), MetaRefusal::Refused);
+        assert_eq!(raise(&mut state, 2), MetaRejection::FailedPrecondition);
     }
 
     #[cfg(feature = "next")]
@@ -771,7 +783,7 @@ mod tests {
             state.cluster.changed_by
         };
         assert_eq!(signed(&mut state, 10), 0);
-        assert_eq!(raise(&mut state, 2), MetaRefusal::None);
+        assert_eq!(raise(&mut state, 2), MetaRejection::None);
         assert_eq!(signed(&mut state, 11), 7);
     }
 }

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::records::{Group, Index, Node, NodeState, TableState};
+use super::records::{GroupRecord, Index, Node, NodeState, TableState};
 use super::state::MetaState;
 use crate::ids::{GroupId, NodeId};
-use crate::ticket::Ticket;
+use crate::read_delegate::ReadDelegate;
 use crate::version::Feature;
 
 /// The routing information of a partition.
 #[derive(Clone, Debug)]
 pub struct Route {
-    pub group: Arc<Group>,
-    pub ticket: Arc<Ticket>,
+    pub group: Arc<GroupRecord>,
+    pub read_delegate: Arc<ReadDelegate>,
 }
 
 /// The metadata at one revision.
@@ -25,7 +25,7 @@ pub struct View {
     pub state: Arc<MetaState>,
     /// The routes, keyed by the first row of each partition.
     routes: Arc<BTreeMap<Bytes, Route>>,
-    tickets: Arc<BTreeMap<GroupId, Arc<Ticket>>>,
+    read_delegates: Arc<BTreeMap<GroupId, Arc<ReadDelegate>>>,
     /// The node of the last known metadata leader.
     pub meta_leader: Option<NodeId>,
     /// The groups with a pending move.
@@ -33,7 +33,7 @@ pub struct View {
     /// The partitions with a pending split.
     pub splitting: Vec<GroupId>,
     /// The tables that are being created or updated, or that have an index backfill in progress.
-    pub making: Vec<u64>,
+    pub pending_tables: Vec<u64>,
 }
 
 impl View {
@@ -42,11 +42,11 @@ impl View {
     pub fn next(&self, state: MetaState, meta_leader: Option<NodeId>) -> View {
         let making = state.tables.values().filter(|table| {
             matches!(table.state(), TableState::Creating | TableState::Updating)
-                || table.indexes.iter().any(Index::fills_aside)
+                || table.indexes.iter().any(Index::is_in_backfill_phase)
         });
         let making = making.map(|table| table.id).collect();
         let mut next = View {
-            making,
+            pending_tables: making,
             state: Arc::new(state),
             meta_leader,
             ..self.clone()
@@ -61,12 +61,16 @@ impl View {
         let groups = || self.state.groups.shared_values();
         let routes = groups().map(|group| Route {
             group: group.clone(),
-            ticket: self.ticket(group.group()).cloned().unwrap_or_default(),
+            read_delegate: self
+                .read_delegate(group.group())
+                .cloned()
+                .unwrap_or_default(),
         });
         let routes: Vec<Route> = routes.collect();
-        let tickets = routes.iter();
-        let tickets = tickets.map(|route| (route.group.group(), route.ticket.clone()));
-        self.tickets = Arc::new(tickets.collect());
+        let read_delegates = routes.iter();
+        let read_delegates =
+            read_delegates.map(|route| (route.group.group(), route.read_delegate.clone()));
+        self.read_delegates = Arc::new(read_delegates.collect());
         let partitions = routes.into_iter().filter(|route| route.group.table > 0);
         let partitions = partitions.map(|route| (route.group.start.clone(), route));
         self.routes = Arc::new(partitions.collect());
@@ -77,7 +81,7 @@ impl View {
     }
 
     /// Returns the same view with another metadata leader.
-    pub fn led_by(&self, meta_leader: Option<NodeId>) -> View {
+    pub fn with_meta_leader(&self, meta_leader: Option<NodeId>) -> View {
         View {
             meta_leader,
             ..self.clone()
@@ -115,11 +119,11 @@ impl View {
         self.routes.values()
     }
 
-    pub fn ticket(&self, group: GroupId) -> Option<&Arc<Ticket>> {
-        self.tickets.get(&group)
+    pub fn read_delegate(&self, group: GroupId) -> Option<&Arc<ReadDelegate>> {
+        self.read_delegates.get(&group)
     }
 
-    pub fn group(&self, group: GroupId) -> Option<&Group> {
+    pub fn group(&self, group: GroupId) -> Option<&GroupRecord> {
         self.state.groups.get(&group.0)
     }
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::extras::ExtrasChange;
-use super::records::{Expiry, Index, KeyAttribute, Stream};
+use super::records::{Index, KeyAttribute, Stream, TtlSettings};
+use super::table_settings::TableSettingsChange;
 use crate::wire::RequestId;
 
 /// A command for the metadata group.
@@ -55,14 +55,14 @@ pub enum Change {
     Configure(Configure),
     /// Sets the target replicas of groups.
     #[prost(message, tag = "54")]
-    Aim(Aims),
+    SetTargets(SetTargets),
     /// Records the membership and the splits that groups have reported.
     #[prost(message, tag = "55")]
-    Follow(Follow),
+    ApplyReports(ApplyReports),
     #[prost(message, tag = "56")]
-    TakePermit(TakePermit),
+    AcquireRestartLock(AcquireRestartLock),
     #[prost(message, tag = "57")]
-    ReturnPermit(ReturnPermit),
+    ReleaseRestartLock(ReleaseRestartLock),
     #[prost(uint32, tag = "58")]
     RaiseVersion(u32),
     /// Requests a partition split.
@@ -132,9 +132,9 @@ pub struct CreateTable {
     #[prost(message, optional, tag = "31")]
     pub stream: Option<Stream>,
     #[prost(message, optional, tag = "40")]
-    pub extras: Option<ExtrasChange>,
+    pub settings: Option<TableSettingsChange>,
     #[prost(message, optional, tag = "41")]
-    pub expiry: Option<Expiry>,
+    pub ttl: Option<TtlSettings>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -150,9 +150,9 @@ pub struct UpdateTable {
     #[prost(message, optional, tag = "31")]
     pub stream: Option<StreamChange>,
     #[prost(message, optional, tag = "32")]
-    pub expiry: Option<Expiry>,
+    pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
-    pub extras: Option<ExtrasChange>,
+    pub settings: Option<TableSettingsChange>,
 }
 
 /// A change to a table's global indexes.
@@ -209,7 +209,7 @@ pub struct EndTable {
 
 /// A partition leader's report on the consumers of its change log.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct FeedReport {
+pub struct ConsumerReport {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The ids of the indexes whose backfill is complete, and of the streams that have started.
@@ -237,7 +237,7 @@ pub struct MetaRequest {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint32, tag = "2")]
-    pub reply_shard: u32,
+    pub reply_reactor: u32,
     /// The term of the leader that proposed the command. 0 until it is proposed.
     #[prost(uint64, tag = "3")]
     pub term: u64,
@@ -264,7 +264,7 @@ pub struct BeginSplit {
     /// The placement token of the new partition: 16 bytes, big-endian. If empty, it is derived from
     /// the first row.
     #[prost(bytes = "bytes", tag = "3")]
-    pub position: Bytes,
+    pub placement_token: Bytes,
     /// With `member_version`, the epoch at which the split was planned. 0 accepts any epoch.
     #[prost(uint64, tag = "4")]
     pub range_version: u64,
@@ -284,7 +284,7 @@ pub struct ChangeRing {
     #[prost(message, repeated, tag = "2")]
     pub nodes: Vec<NodeTokens>,
     #[prost(message, repeated, tag = "3")]
-    pub positions: Vec<Reposition>,
+    pub placements: Vec<PlacementChange>,
 }
 
 /// The complete new set of a node's tokens.
@@ -302,12 +302,12 @@ pub struct NodeTokens {
 
 /// A new placement token for a partition.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Reposition {
+pub struct PlacementChange {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "2")]
-    pub position: Bytes,
+    pub placement_token: Bytes,
 }
 
 /// An event in the lifecycle of a node.
@@ -315,13 +315,13 @@ pub struct Reposition {
 #[repr(i32)]
 pub enum NodeEvent {
     /// The node has stopped reporting, and is expected to return.
-    Silent = 0,
+    Unreachable = 0,
     /// The node is reporting again.
-    Heard = 1,
+    Reachable = 1,
     Drain = 2,
     UndoDrain = 3,
     /// The node is marked failed, and is not expected to return.
-    Lose = 4,
+    MarkFailed = 4,
     /// The node holds no replicas and is removed.
     Remove = 5,
     /// The node has been down for so long that it is marked failed as soon as other nodes can take
@@ -353,14 +353,14 @@ pub struct Configure {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Aims {
+pub struct SetTargets {
     #[prost(message, repeated, tag = "1")]
-    pub aims: Vec<Aim>,
+    pub targets: Vec<GroupTarget>,
 }
 
 /// The target nodes of a group, and the member version at which they were planned.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Aim {
+pub struct GroupTarget {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     #[prost(uint64, repeated, tag = "2")]
@@ -370,15 +370,15 @@ pub struct Aim {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Follow {
+pub struct ApplyReports {
     #[prost(message, repeated, tag = "1")]
     pub groups: Vec<GroupReport>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct TakePermit {
+pub struct AcquireRestartLock {
     #[prost(message, required, tag = "1")]
-    pub permit: super::records::Permit,
+    pub restart_lock: super::records::RestartLock,
     /// Grants the restart lock even if a group loses its quorum during the restart.
     #[prost(bool, tag = "2")]
     pub allow_unavailable: bool,
@@ -389,7 +389,7 @@ pub struct TakePermit {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct ReturnPermit {
+pub struct ReleaseRestartLock {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(uint64, tag = "2")]
@@ -399,7 +399,7 @@ pub struct ReturnPermit {
 /// The reason that the metadata group rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub enum MetaRefusal {
+pub enum MetaRejection {
     None = 0,
     /// Retry at `leader`, or at another node.
     NotLeader = 1,
@@ -417,7 +417,7 @@ pub enum MetaRefusal {
     /// `value`.
     Stale = 8,
     /// The current state does not allow the request. The message explains why.
-    Refused = 9,
+    FailedPrecondition = 9,
     /// The node's build is older than the cluster version.
     OldBuild = 10,
 }
@@ -425,8 +425,8 @@ pub enum MetaRefusal {
 /// The result of a command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Outcome {
-    #[prost(enumeration = "MetaRefusal", tag = "1")]
-    pub refusal: i32,
+    #[prost(enumeration = "MetaRejection", tag = "1")]
+    pub rejection: i32,
     #[prost(string, tag = "2")]
     pub message: String,
     /// The id of the object that the command created or affected.
@@ -438,7 +438,7 @@ pub struct Outcome {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct MetaReply {
+pub struct MetaResponse {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(message, required, tag = "2")]
@@ -524,11 +524,11 @@ pub struct NodeReport {
     #[prost(message, repeated, tag = "4")]
     pub groups: Vec<GroupReport>,
     #[prost(bool, tag = "5")]
-    pub whole: bool,
+    pub is_complete: bool,
     #[prost(uint32, tag = "6")]
-    pub shard: u32,
+    pub reactor: u32,
     #[prost(uint32, tag = "7")]
-    pub shards: u32,
+    pub reactors: u32,
     /// With `disk_total`, the free and total space of the node's disk, in bytes.
     #[prost(uint64, tag = "8")]
     pub disk_free: u64,
@@ -536,14 +536,14 @@ pub struct NodeReport {
     pub disk_total: u64,
     /// The node is transferring its leaders away and accepts no new ones.
     #[prost(bool, tag = "10")]
-    pub shuns: bool,
+    pub evicts_leaders: bool,
     /// The node's CPU time, in µs per second.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,
     /// The node is low on space, or recently was. It accepts new replicas only for under-replicated
     /// partitions.
     #[prost(bool, tag = "13")]
-    pub crowded: bool,
+    pub low_space: bool,
     /// The disk is full except for the recovery reserve, or recently was. The node accepts no new
     /// replicas at all.
     #[prost(bool, tag = "14")]
@@ -551,7 +551,7 @@ pub struct NodeReport {
     /// The consumer reports of the partitions led here whose tables are being created, updated or
     /// backfilled.
     #[prost(message, repeated, tag = "30")]
-    pub feeds: Vec<FeedReport>,
+    pub consumers: Vec<ConsumerReport>,
     /// The version that the node writes ([`Feature::ReportedVersion`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint32, tag = "100")]
@@ -600,7 +600,7 @@ pub struct GroupReport {
     /// The highest replica id that the group has ever had. A non-member with an id up to this one
     /// has left.
     #[prost(uint64, tag = "15")]
-    pub newest: u64,
+    pub highest_replica: u64,
     /// The indexes that are being built from this partition.
     #[prost(message, repeated, tag = "65")]
     pub backfills: Vec<BackfillReport>,
@@ -631,7 +631,7 @@ pub struct Heat {
     /// The split key that halves the load. Empty if there is none, if the load moves across the
     /// rows, or if the load is too low to analyze.
     #[prost(bytes = "bytes", tag = "5")]
-    pub cut: Bytes,
+    pub split_key: Bytes,
     /// The busiest row, unless the load is too low to analyze. `top_share` is its share of all
     /// requests.
     #[prost(bytes = "bytes", tag = "6")]
@@ -646,5 +646,5 @@ pub struct Heat {
     pub hot_share: f64,
     /// Like `cut`, but leaves a third of the load in the right part.
     #[prost(bytes = "bytes", tag = "10")]
-    pub third: Bytes,
+    pub third_split_key: Bytes,
 }

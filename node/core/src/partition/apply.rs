@@ -5,19 +5,19 @@ use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::command::{
-    Change, Command, Do, Remembered, RowChange, RowWrite, change_key, replica_key,
+    ChangeRecord, Command, CommandKind, DedupEntry, RowChange, RowWrite, change_key, replica_key,
 };
-use super::feeds::FeedsChange;
-use super::replies::refusal;
+use super::consumers::ConsumerUpdate;
+use super::responses::rejection;
 use super::writes::expires;
 use super::{Effects, Partition, Stage, counts};
 use crate::api::Operation;
-use crate::consensus::Group;
+use crate::consensus::RaftGroup;
 use crate::ids::{GroupId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::store::Keyspace;
-use crate::time::{Hybrid, Now};
-use crate::wire::{Refusal, RequestId};
+use crate::time::{HlcTimestamp, Now};
+use crate::wire::{Rejection, RequestId};
 
 /// The approximate size of a change record in bytes, excluding its row key and item records.
 const CHANGE_BYTES: usize = 64;
@@ -33,10 +33,10 @@ enum Applied {
 impl Partition {
     /// Applies committed entries in order. Their writes and the resulting replica state go into one
     /// engine batch.
-    pub fn apply(&mut self, group: &mut Group, entries: &[Entry], fx: &mut Effects) {
+    pub fn apply(&mut self, group: &mut RaftGroup, entries: &[Entry], fx: &mut Effects) {
         let Some(last) = entries.last() else { return };
         for entry in entries {
-            if !crate::moves::members::apply(&mut self.state, group, entry) {
+            if !crate::scheduler::membership::apply(&mut self.state, group, entry) {
                 self.apply_entry(group, entry, fx);
             }
             self.state.applied_index = entry.index;
@@ -50,7 +50,7 @@ impl Partition {
         group.applied(last.index, last.term);
         if group.is_leader() && last.term == group.term() {
             if !self.serving {
-                self.deletes.begin(self.state.stamp);
+                self.deletes.begin(self.state.timestamp);
             }
             self.serving = true;
         }
@@ -60,34 +60,39 @@ impl Partition {
     /// Proposes a no-op command that advances the partition's time, if expired request IDs take
     /// more than `bytes` bytes. Applying it makes all replicas evict them, which otherwise only a
     /// write would do. Returns whether the command was proposed.
-    pub fn forget_requests(&mut self, group: &mut Group, bytes: usize, now: Now) -> bool {
-        let time = self.stamp(now);
+    pub fn propose_dedup_eviction(
+        &mut self,
+        group: &mut RaftGroup,
+        bytes: usize,
+        now: Now,
+    ) -> bool {
+        let time = self.next_timestamp(now);
         self.requests.is_stale(time, bytes)
-            && self.propose_feeds(group, FeedsChange::default(), now)
+            && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
     }
 
-    pub(super) fn apply_entry(&mut self, group: &Group, entry: &Entry, fx: &mut Effects) {
+    pub(super) fn apply_entry(&mut self, group: &RaftGroup, entry: &Entry, fx: &mut Effects) {
         if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
             return;
         }
         let command = Command::decode_entry(&entry.data);
         let outcome = match command {
             Some(Command {
-                what: Some(Do::Genesis(_)),
+                kind: Some(CommandKind::Bootstrap(_)),
                 ..
             }) => return,
-            Some(command) if matches!(command.what, Some(Do::Entries(_))) => {
+            Some(command) if matches!(command.kind, Some(CommandKind::WriteEntries(_))) => {
                 return self.apply_entries(command, entry, fx);
             }
-            Some(command) if matches!(command.what, Some(Do::Feeds(_))) => {
-                self.apply_feeds(command, entry, fx);
-                let (group, time) = (self.state.group(), Hybrid(self.state.stamp));
-                return self.requests.forget(group, time, &mut fx.batch);
+            Some(command) if matches!(command.kind, Some(CommandKind::UpdateConsumers(_))) => {
+                self.apply_consumer_update(command, entry, fx);
+                let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
+                return self.requests.evict_expired(group, time, &mut fx.batch);
             }
-            Some(command) if matches!(command.what, Some(Do::Finish(_))) => {
+            Some(command) if matches!(command.kind, Some(CommandKind::Finish(_))) => {
                 return self.apply_finish(command, entry, fx);
             }
-            Some(command) if matches!(command.what, Some(Do::Split(_))) => {
+            Some(command) if matches!(command.kind, Some(CommandKind::Split(_))) => {
                 return self.apply_split(group, command, entry, fx);
             }
             Some(command) => self.apply_command(command, entry, fx),
@@ -103,15 +108,15 @@ impl Partition {
             return;
         };
         let reply = match outcome {
-            _ if *term != entry.term => refusal(&writing.forward, Refusal::NotApplied, ""),
+            _ if *term != entry.term => rejection(&writing.forward, Rejection::NotApplied, ""),
             Applied::Done => {
                 if !expires(&writing.forward) {
                     fx.written.push(writing.since);
                 }
                 reply.clone()
             }
-            Applied::Duplicate(outcome) => self.remembered(&writing.forward, outcome),
-            Applied::Skipped => refusal(&writing.forward, Refusal::NotApplied, ""),
+            Applied::Duplicate(outcome) => self.original_response(&writing.forward, outcome),
+            Applied::Skipped => rejection(&writing.forward, Rejection::NotApplied, ""),
         };
         let operation = writing.forward.operation.as_ref();
         let row = operation.and_then(Operation::write);
@@ -126,7 +131,7 @@ impl Partition {
         };
         if stale
             || command.range_version != self.state.range_version
-            || command.stamp > command.deadline
+            || command.timestamp > command.deadline
             || self.is_emptied()
         {
             self.not_applied += 1;
@@ -137,12 +142,12 @@ impl Partition {
             return Applied::Duplicate(outcome.clone());
         }
         let group = self.state.group();
-        let (write, outcome) = match command.what {
-            Some(Do::Write(write)) if self.state.holds(&write.row) => {
+        let (write, outcome) = match command.kind {
+            Some(CommandKind::Write(write)) if self.state.holds(&write.row) => {
                 (Some(write.clone()), write.outcome)
             }
-            Some(Do::Reject(outcome)) => (None, outcome),
-            Some(Do::Prepare(prepared)) if self.state.holds(&prepared.row) => {
+            Some(CommandKind::Reject(outcome)) => (None, outcome),
+            Some(CommandKind::Prepare(prepared)) if self.state.holds(&prepared.row) => {
                 let outcome = prepared.outcome.clone();
                 self.apply_prepare(prepared, &mut fx.batch);
                 (None, outcome)
@@ -153,13 +158,13 @@ impl Partition {
             }
         };
         if let Some(write) = write {
-            self.apply_write(group, id, command.stamp, write, entry, fx);
+            self.apply_write(group, id, command.timestamp, write, entry, fx);
         }
-        self.state.stamp = self.state.stamp.max(command.stamp);
+        self.state.timestamp = self.state.timestamp.max(command.timestamp);
         self.requests.insert(
             group,
             entry.index,
-            Remembered {
+            DedupEntry {
                 id,
                 deadline: command.deadline,
                 outcome,
@@ -168,7 +173,7 @@ impl Partition {
             &mut fx.batch,
         );
         self.requests
-            .forget(group, Hybrid(self.state.stamp), &mut fx.batch);
+            .evict_expired(group, HlcTimestamp(self.state.timestamp), &mut fx.batch);
         Applied::Done
     }
 
@@ -184,17 +189,17 @@ impl Partition {
         if self.is_logged() && !write.unlogged {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
             let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
-            self.state.logged += bytes as u64;
-            let change = Change {
+            self.state.logged_bytes += bytes as u64;
+            let change = ChangeRecord {
                 format: 1,
                 id: Some(id),
-                stamp,
+                timestamp: stamp,
                 origin: 0,
                 cause: write.cause,
                 row: write.row.clone(),
                 new: write.record.clone(),
                 old: write.old,
-                logged: self.state.logged,
+                logged_bytes: self.state.logged_bytes,
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

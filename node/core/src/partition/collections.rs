@@ -20,7 +20,7 @@ use crate::meta::splits::collection_start;
 /// The size in bytes at which a collection may no longer grow.
 pub const BYTES_MAX: u64 = 10 << 30;
 /// The size in bytes below which a partition is not checked for large collections.
-pub const LOOKED_INTO: u64 = 1 << 30;
+pub const CHECKED_FROM_BYTES: u64 = 1 << 30;
 
 /// The large collections of a partition, according to the leader's latest estimate.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub struct Collections {
 impl Collections {
     /// Estimates the collections from `cuts`, the rows that divide a partition of `bytes` bytes
     /// into pieces of about equal size.
-    pub fn measured(bytes: u64, cuts: &[Bytes], bytes_max: u64) -> Self {
+    pub fn estimate(bytes: u64, cuts: &[Bytes], bytes_max: u64) -> Self {
         let piece = bytes / (cuts.len() as u64 + 1);
         let mut large = BTreeMap::new();
         for pair in cuts.windows(2) {
@@ -68,11 +68,11 @@ mod tests {
     use kv_model::value::AttributeValue;
 
     use super::super::command::ReplicaState;
-    use super::super::{Partition, record_of};
+    use super::super::{Partition, encode_record};
     use super::*;
     use crate::api::{Action, Operation, Write};
-    use crate::time::Hybrid;
-    use crate::wire::{Forward, Refusal, RequestId};
+    use crate::time::HlcTimestamp;
+    use crate::wire::{Forward, Rejection, RequestId};
 
     /// Returns a row of the collection `key`.
     fn row(key: &str, sort: u8) -> Bytes {
@@ -89,26 +89,26 @@ mod tests {
             row("b", 3),
             row("c", 1),
         ];
-        let found = Collections::measured(600, &cuts, 200);
+        let found = Collections::estimate(600, &cuts, 200);
         assert_eq!(found.bytes_of(&row("b", 9)), 200);
         assert!(found.is_full(&row("b", 9)));
         for small in ["a", "c", "d"] {
             assert_eq!(found.bytes_of(&row(small, 1)), 0);
             assert!(!found.is_full(&row(small, 1)));
         }
-        assert!(!Collections::measured(600, &cuts, 201).is_full(&row("b", 9)));
+        assert!(!Collections::estimate(600, &cuts, 201).is_full(&row("b", 9)));
         assert!(!Collections::default().is_full(&row("b", 9)));
     }
 
     #[test]
     fn full_collection_rejects_growth() {
         let mut partition = Partition::new(ReplicaState::default());
-        partition.collections = Collections::measured(300, &[row("full", 1), row("full", 2)], 100);
+        partition.collections = Collections::estimate(300, &[row("full", 1), row("full", 2)], 100);
         let encoded = |text: &str| {
             let value = AttributeValue::S(text.into());
             item::encode(&[("x".to_owned(), value)].into())
         };
-        let old = record_of(Hybrid::from_wall(1), &encoded("some"));
+        let old = encode_record(HlcTimestamp::from_wall(1), &encoded("some"));
         let rejection = |key: &str, action: Action| {
             let write = Write {
                 table: 1,
@@ -121,15 +121,16 @@ mod tests {
                     origin: 1,
                     number: 1,
                 },
-                deadline: Hybrid::from_wall(3).0,
+                deadline: HlcTimestamp::from_wall(3).0,
                 operation: Some(Operation::Write(write.clone())),
                 ..Default::default()
             };
             let old = Some(old.clone());
-            let decided = partition.evaluate_write(&forward, &write, old, 1, Hybrid::from_wall(2));
-            decided.err().and_then(|reply| reply.refusal)
+            let decided =
+                partition.evaluate_write(&forward, &write, old, 1, HlcTimestamp::from_wall(2));
+            decided.err().and_then(|reply| reply.rejection)
         };
-        let full = Some(Refusal::CollectionFull as i32);
+        let full = Some(Rejection::CollectionFull as i32);
         assert_eq!(rejection("full", Action::Put(encoded("more of it"))), full);
         assert_eq!(rejection("full", Action::Put(encoded("less"))), None);
         assert_eq!(rejection("full", Action::Delete(true)), None);

@@ -17,10 +17,10 @@ pub const COMMAND_FORMAT: u8 = 1;
 
 /// The operation that a command performs.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Do {
+pub enum CommandKind {
     /// The first entry of a group's log, which holds the initial state.
     #[prost(message, tag = "10")]
-    Genesis(ReplicaState),
+    Bootstrap(ReplicaState),
     /// Writes or deletes one item.
     #[prost(message, tag = "11")]
     Write(RowWrite),
@@ -33,10 +33,10 @@ pub enum Do {
     Reject(Bytes),
     /// Writes entries of a global index. Each is newer than the entry that it replaces.
     #[prost(message, tag = "30")]
-    Entries(RowChanges),
+    WriteEntries(RowChanges),
     /// Updates the consumers of the change log and their checkpoints.
     #[prost(message, tag = "31")]
-    Feeds(super::feeds::FeedsChange),
+    UpdateConsumers(super::consumers::ConsumerUpdate),
     /// Writes a transaction's intent on a row.
     #[prost(message, tag = "50")]
     Prepare(super::intents::PrepareRow),
@@ -72,9 +72,9 @@ pub struct RowChanges {
 #[derive(Clone, PartialEq, Message)]
 pub struct Outcome {
     #[prost(message, optional, tag = "1")]
-    pub written: Option<crate::api::Written>,
-    #[prost(enumeration = "crate::wire::Refusal", optional, tag = "2")]
-    pub refusal: Option<i32>,
+    pub written: Option<crate::api::WriteResponse>,
+    #[prost(enumeration = "crate::wire::Rejection", optional, tag = "2")]
+    pub rejection: Option<i32>,
     #[prost(string, tag = "3")]
     pub message: String,
     #[prost(bytes = "bytes", optional, tag = "4")]
@@ -121,15 +121,15 @@ pub struct Command {
     pub range_version: u64,
     /// The HLC timestamp of the evaluation.
     #[prost(uint64, tag = "3")]
-    pub stamp: u64,
+    pub timestamp: u64,
     #[prost(message, optional, tag = "4")]
     pub id: Option<RequestId>,
     /// The HLC time after which the command must not be applied, and until which its request ID
     /// stays in the dedup table. 0 means none.
     #[prost(uint64, tag = "5")]
     pub deadline: u64,
-    #[prost(oneof = "Do", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52")]
-    pub what: Option<Do>,
+    #[prost(oneof = "CommandKind", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52")]
+    pub kind: Option<CommandKind>,
 }
 
 impl Command {
@@ -151,16 +151,16 @@ impl Command {
 
 /// A replica and the node that hosts it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Place {
+pub struct ReplicaLocation {
     #[prost(uint64, tag = "1")]
     pub replica: u64,
     #[prost(uint64, tag = "2")]
     pub node: u64,
 }
 
-impl From<&Member> for Place {
-    fn from(member: &Member) -> Place {
-        Place {
+impl From<&Member> for ReplicaLocation {
+    fn from(member: &Member) -> ReplicaLocation {
+        ReplicaLocation {
             replica: member.replica,
             node: member.node,
         }
@@ -186,7 +186,7 @@ pub struct ReplicaState {
     #[prost(uint64, tag = "7")]
     pub member_version: u64,
     #[prost(message, repeated, tag = "8")]
-    pub places: Vec<Place>,
+    pub locations: Vec<ReplicaLocation>,
     #[prost(uint64, repeated, tag = "9")]
     pub voters: Vec<u64>,
     #[prost(uint64, repeated, tag = "10")]
@@ -203,34 +203,34 @@ pub struct ReplicaState {
     pub applied_term: u64,
     /// The greatest applied HLC timestamp.
     #[prost(uint64, tag = "16")]
-    pub stamp: u64,
+    pub timestamp: u64,
     /// Named consumers of the change log, which have no checkpoint and prevent trimming. The log is
     /// not written if both this list and `feeds` are empty.
     #[prost(string, repeated, tag = "17")]
-    pub consumers: Vec<String>,
+    pub named_consumers: Vec<String>,
     /// The consumers of the change log that have checkpoints.
     #[prost(message, repeated, tag = "30")]
-    pub feeds: Vec<super::feeds::Feed>,
+    pub consumers: Vec<super::consumers::Consumer>,
     /// The approximate number of bytes ever written to the change log.
     #[prost(uint64, tag = "31")]
-    pub logged: u64,
+    pub logged_bytes: u64,
     /// The position up to which the change log is trimmed.
     #[prost(bytes = "bytes", tag = "32")]
-    pub cut: Bytes,
+    pub trimmed_to: Bytes,
     /// Whether the table was deleted. The partition then holds no items, rejects writes, and
     /// remains only for its change log.
     #[prost(bool, tag = "33")]
     pub emptied: bool,
     /// The greatest replica ID that the group ever had, in case that replica is no longer a member.
     #[prost(uint64, tag = "40")]
-    pub newest_replica: u64,
+    pub highest_replica: u64,
     /// The counts of items and index entries, one per index.
     #[prost(message, repeated, tag = "41")]
     pub counts: Vec<super::counts::Count>,
     /// The index of the parent's log entry that created this partition, or 0 if no split created
     /// it.
     #[prost(uint64, tag = "50")]
-    pub born: u64,
+    pub split_index: u64,
     /// The group that this partition was split from, or 0.
     #[prost(uint64, tag = "51")]
     pub parent: u64,
@@ -319,7 +319,7 @@ fn prefix(tag: Option<u8>, group: GroupId) -> (Bytes, Bytes) {
 /// Returns the key ranges that a snapshot contains and that are deleted with a replica. They
 /// exclude the replica's state row. Within a column family, the ranges are in key order, which a
 /// store requires for staging them.
-pub fn content(state: &ReplicaState) -> Vec<KeyRange> {
+pub fn replica_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     let group = state.group();
     if group == GroupId::META {
         return vec![KeyRange {
@@ -356,13 +356,13 @@ pub fn content(state: &ReplicaState) -> Vec<KeyRange> {
 
 /// A change to a row, as the consumers of the change log read it.
 #[derive(Clone, PartialEq, Message)]
-pub struct Change {
+pub struct ChangeRecord {
     #[prost(uint32, tag = "1")]
     pub format: u32,
     #[prost(message, optional, tag = "2")]
     pub id: Option<RequestId>,
     #[prost(uint64, tag = "3")]
-    pub stamp: u64,
+    pub timestamp: u64,
     /// The region where the change originated: 0 for this region, otherwise the region's number
     /// within the table.
     #[prost(uint32, tag = "4")]
@@ -380,12 +380,12 @@ pub struct Change {
     pub old: Option<Bytes>,
     /// The value of [`ReplicaState::logged`] after this change.
     #[prost(uint64, tag = "9")]
-    pub logged: u64,
+    pub logged_bytes: u64,
 }
 
 /// An entry of the dedup table: an applied request and its outcome.
 #[derive(Clone, PartialEq, Message)]
-pub struct Remembered {
+pub struct DedupEntry {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
     #[prost(uint64, tag = "2")]
@@ -394,7 +394,7 @@ pub struct Remembered {
     pub outcome: Bytes,
     /// Later entries that share this engine row. Only requests inherited in a split share rows.
     #[prost(message, repeated, tag = "4")]
-    pub more: Vec<Remembered>,
+    pub more: Vec<DedupEntry>,
 }
 
 /// The rows of the metadata group's initial state.
@@ -416,7 +416,7 @@ mod tests {
             end: Bytes::from_static(b"b"),
             ..Default::default()
         };
-        let ranges = content(&state);
+        let ranges = replica_ranges(&state);
         for keyspace in Keyspace::ALL {
             let mut keys = Vec::new();
             for range in ranges.iter().filter(|range| range.keyspace == keyspace) {

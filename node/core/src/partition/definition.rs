@@ -18,10 +18,10 @@ use kv_model::vector::{DIMENSION_BYTES, VectorSchema};
 
 use super::command::RowChange;
 use super::counts::{self, Count};
-use super::record_of;
-use crate::api::{Action, Error, IndexUse};
+use super::encode_record;
+use crate::api::{Action, Error, IndexCapacity};
 use crate::meta::records::{Table, TableState};
-use crate::time::Hybrid;
+use crate::time::HlcTimestamp;
 
 /// The number of bytes that one write capacity unit covers.
 const WRITE_UNIT_BYTES: u64 = 1024;
@@ -31,7 +31,7 @@ const VECTOR_WRITE_BYTES_MIN: u64 = 1024;
 
 /// A table's metadata record with its parsed key and index schemas.
 #[derive(Clone, Debug)]
-pub struct Definition {
+pub struct TableDefinition {
     /// Shared with the metadata, because tags and policies can make a record large.
     pub record: Arc<Table>,
     pub schema: TableSchema,
@@ -40,8 +40,8 @@ pub struct Definition {
     pub global: Vec<IndexSchema>,
 }
 
-impl Definition {
-    pub fn of(record: impl Into<Arc<Table>>) -> Definition {
+impl TableDefinition {
+    pub fn of(record: impl Into<Arc<Table>>) -> TableDefinition {
         let record: Arc<Table> = record.into();
         let kept = record
             .indexes
@@ -50,7 +50,7 @@ impl Definition {
         let (local, global) = kept
             .map(|index| index.schema())
             .partition(IndexSchema::is_local);
-        Definition {
+        TableDefinition {
             schema: record.schema(),
             local,
             global,
@@ -59,8 +59,8 @@ impl Definition {
     }
 
     /// Returns whether the table has consumers of its change log.
-    pub fn is_read(&self) -> bool {
-        self.record.readers().next().is_some()
+    pub fn has_consumers(&self) -> bool {
+        self.record.change_log_consumers().next().is_some()
     }
 
     /// Returns the global index that is stored in `keyspace`.
@@ -94,7 +94,7 @@ impl Definition {
         row: &[u8],
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-        stamp: Hybrid,
+        stamp: HlcTimestamp,
         counts: &mut Vec<Count>,
     ) -> Result<Vec<RowChange>, EncodingError> {
         let mut changes = Vec::new();
@@ -117,7 +117,7 @@ impl Definition {
                 && before.as_ref() != Some(&after)
             {
                 changes.push(RowChange {
-                    record: Some(record_of(stamp, &after.item)),
+                    record: Some(encode_record(stamp, &after.item)),
                     row: after.row.into(),
                 });
             }
@@ -181,12 +181,12 @@ impl Definition {
     ///
     /// # Errors
     /// Fails if the row key or an item cannot be decoded.
-    pub fn count(
+    pub fn index_capacity(
         &self,
         row: &[u8],
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-    ) -> Result<Vec<IndexUse>, EncodingError> {
+    ) -> Result<Vec<IndexCapacity>, EncodingError> {
         let mut uses = BTreeMap::new();
         for index in self.local.iter().chain(&self.global) {
             let (before, after) = self.entries(index, row, old, new)?;
@@ -212,7 +212,7 @@ impl Definition {
             };
             uses.insert(
                 index.name.clone(),
-                IndexUse {
+                IndexCapacity {
                     index: index.name.clone(),
                     local: index.is_local(),
                     units,
@@ -239,7 +239,7 @@ mod tests {
 
     /// Returns a table with two vector indexes on `embedding`: one projects all attributes, the
     /// other only the keys.
-    fn definition() -> Definition {
+    fn definition() -> TableDefinition {
         let hash = KeyAttribute {
             name: "pk".into(),
             kind: "S".into(),
@@ -257,7 +257,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        Definition::of(Table {
+        TableDefinition::of(Table {
             id: 1,
             hash: hash.clone(),
             indexes: vec![
@@ -284,7 +284,9 @@ mod tests {
     }
 
     fn bytes(old: Option<&Bytes>, new: Option<&Bytes>) -> Vec<(String, u64)> {
-        let uses = definition().count(&row(), old, new).expect("valid items");
+        let uses = definition()
+            .index_capacity(&row(), old, new)
+            .expect("valid items");
         assert!(uses.iter().all(|one| one.units == 0 && !one.local));
         uses.into_iter()
             .map(|one| (one.index, one.vector_bytes))

@@ -3,16 +3,16 @@
 use bytes::Bytes;
 
 use super::split;
-use crate::api::{Answer, Attempt, Operation};
+use crate::api::{Attempt, Operation, Response};
 use crate::ids::NodeId;
 use crate::store::Batch;
-use crate::wire::ForwardReply;
+use crate::wire::ForwardResponse;
 
 /// The destination of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     pub node: NodeId,
-    pub shard: u32,
+    pub reactor: u32,
     /// The attempt of the request that the response belongs to.
     pub attempt: u32,
 }
@@ -26,10 +26,10 @@ pub enum Effect {
         id: u64,
         operation: Operation,
     },
-    Reply(ReplyTo, ForwardReply),
+    Reply(ReplyTo, ForwardResponse),
     /// Query the transaction record for the status of an attempt, and pass the result to
-    /// [`Partition::on_verdict`](super::Partition::on_verdict).
-    Ask {
+    /// [`Partition::on_transaction_status`](super::Partition::on_transaction_status).
+    QueryStatus {
         row: Bytes,
         number: u64,
         attempt: Attempt,
@@ -45,7 +45,7 @@ pub struct Effects {
     pub batch: Batch,
     pub next_read: u64,
     /// The replicas that splits have created.
-    pub born: Vec<split::Birth>,
+    pub split_children: Vec<split::SplitInit>,
     /// The arrival times of the client writes that were applied, in monotonic microseconds.
     pub written: Vec<u64>,
 }
@@ -60,7 +60,7 @@ impl Effects {
         self.next_read
     }
 
-    pub(super) fn reply(&mut self, to: ReplyTo, reply: ForwardReply) {
+    pub(super) fn reply(&mut self, to: ReplyTo, reply: ForwardResponse) {
         self.list.push(Effect::Reply(to, reply));
     }
 }
@@ -72,7 +72,7 @@ pub enum ReadResult {
     Record(Option<Bytes>),
     /// The raw records of several rows.
     Records(Vec<Option<Bytes>>),
-    Answer(Answer),
+    Response(Response),
     /// The request is invalid. Holds the error message for the client.
     Invalid(String),
     /// The engine failed to read. Holds the error message.

@@ -7,7 +7,7 @@
 //! late, twice or out of order. Entries therefore need no request ID. A tombstone is purged only
 //! when no older entry can arrive any more.
 //!
-//! The same requests close and delete transaction records ([`Entry::only_version`]). Those rows
+//! The same requests close and delete transaction records ([`Entry::expected_version`]). Those rows
 //! also receive ordinary writes, so a request holds their latches from its read until it completes.
 //! It never waits for a latch: it skips a latched row, and a later scan of the partition finds the
 //! row again.
@@ -18,15 +18,15 @@ use bytes::Bytes;
 use kv_model::encoding::record::Record;
 use raft::eraftpb::Entry as LogEntry;
 
-use super::command::{Command, Do, RowChange, RowChanges};
+use super::command::{Command, CommandKind, RowChange, RowChanges};
 use super::counts::{self, Count};
-use super::{Effects, Mood, Partition, ReplyTo, misdated, refusal};
-use crate::api::{Answer, Entry, Operation, RequestClass, Written};
-use crate::consensus::Group;
+use super::{AdmissionState, Effects, Partition, ReplyTo, clock_skew_rejections, rejection};
+use crate::api::{Entry, Operation, RequestClass, Response, WriteResponse};
+use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
 use crate::store::Keyspace;
 use crate::time::Now;
-use crate::wire::{Forward, ForwardReply, Refusal};
+use crate::wire::{Forward, ForwardResponse, Rejection};
 
 /// The maximum number of requests that may wait for rows.
 const WAITING_MAX: usize = 512;
@@ -149,8 +149,8 @@ fn newer(entries: &[Entry], found: &[Option<Bytes>], latched: &BTreeSet<Bytes>) 
         let stored = found.as_deref().map(clock).and_then(Result::ok);
         let row = entry.row.clone();
         let is_newer = match clock(&entry.record) {
-            _ if entry.only_version > 0 => {
-                stored == Some((entry.only_version, false)) && latched.contains(&row)
+            _ if entry.expected_version > 0 => {
+                stored == Some((entry.expected_version, false)) && latched.contains(&row)
             }
             Ok((version, _)) if entry.purge => {
                 if stored == Some((version, true)) {
@@ -183,7 +183,7 @@ impl Partition {
         &mut self,
         forward: Forward,
         to: ReplyTo,
-        mood: Mood,
+        admission_state: AdmissionState,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -192,27 +192,29 @@ impl Partition {
             .all(|entry| self.state.holds(&entry.row))
         {
             let message = "some entries now belong to another partition";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
-        if let Some(reply) = misdated(&forward, self.stamp(now)) {
+        if let Some(reply) = clock_skew_rejections(&forward, self.next_timestamp(now)) {
             return fx.reply(to, reply);
         }
         // Only backfills are throttled. Index updates are accepted, because the client writes that
         // cause them are already being rejected.
         let caller = forward.caller.as_ref();
-        if mood.refuse_writes && caller.is_some_and(|c| c.class() == RequestClass::Fill) {
+        if admission_state.reject_writes
+            && caller.is_some_and(|c| c.class() == RequestClass::Backfill)
+        {
             let message =
                 "the disk is nearly full: index backfills are paused until space is freed";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
-        let is_record = |entry: &Entry| entry.only_version > 0;
-        if mood.refuse_entries && entries_of(&forward).iter().any(is_record) {
+        let is_record = |entry: &Entry| entry.expected_version > 0;
+        if admission_state.reject_entries && entries_of(&forward).iter().any(is_record) {
             let message = "the disk is full: transaction records cannot be updated";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
         if self.entries.waiting >= WAITING_MAX {
             let message = "too many index writes are queued in this partition";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
         if let Some(number) = self.entries.insert(forward, to) {
             self.start_entries(number, fx);
@@ -227,7 +229,7 @@ impl Partition {
             return;
         };
         for entry in entries_of(&pending.forward) {
-            if entry.only_version > 0 && self.latches.try_acquire(&entry.row) {
+            if entry.expected_version > 0 && self.latches.try_acquire(&entry.row) {
                 pending.latched.insert(entry.row.clone());
             }
         }
@@ -238,7 +240,7 @@ impl Partition {
     /// Continues a request after its rows have been read.
     pub(super) fn on_entries_read(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         read: u64,
         found: Result<Vec<Option<Bytes>>, String>,
         now: Now,
@@ -247,7 +249,7 @@ impl Partition {
         let Some(number) = self.entries.reads.remove(&read) else {
             return;
         };
-        let stamp = self.stamp(now);
+        let stamp = self.next_timestamp(now);
         let Some(pending) = self.entries.requests.get(&number) else {
             return;
         };
@@ -255,29 +257,31 @@ impl Partition {
         let found = match found {
             Ok(found) => found,
             Err(message) => {
-                let reply = refusal(forward, Refusal::Storage, message);
+                let reply = rejection(forward, Rejection::Storage, message);
                 return self.finish_entries(number, reply, fx);
             }
         };
         let changes = newer(entries_of(forward), &found, &pending.latched);
         if changes.rows.is_empty() {
-            let reply = self.answer(forward, Answer::Written(Written::default()));
+            let reply = self.response(forward, Response::Write(WriteResponse::default()));
             return self.finish_entries(number, reply, fx);
         }
-        if let Some(reply) = misdated(forward, stamp) {
+        if let Some(reply) = clock_skew_rejections(forward, stamp) {
             return self.finish_entries(number, reply, fx);
         }
         // As with writes, wait for the split or leader transfer, which finishes shortly.
-        if self.is_splitting() || group.hands_over() && self.splits.leader_wait_until > 0 {
+        if self.is_splitting()
+            || group.is_transferring_leader() && self.splits.leader_wait_until > 0
+        {
             let request = self.release_entries(number, fx);
             return self.waiting.extend(request);
         }
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            stamp: stamp.0,
+            timestamp: stamp.0,
             deadline: forward.deadline,
-            what: Some(Do::Entries(changes)),
+            kind: Some(CommandKind::WriteEntries(changes)),
             ..Default::default()
         };
         match group.propose(command.encode_entry()) {
@@ -286,14 +290,14 @@ impl Partition {
             }
             None if group.may_propose() => {
                 let message = "the replication backlog is too large";
-                let reply = refusal(forward, Refusal::Throttled, message);
+                let reply = rejection(forward, Rejection::Throttled, message);
                 self.finish_entries(number, reply, fx);
             }
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
-                let reply = ForwardReply {
+                let reply = ForwardResponse {
                     leader: leader.map_or(0, |(_, node)| node.0),
-                    ..refusal(forward, Refusal::NotLeader, "")
+                    ..rejection(forward, Rejection::NotLeader, "")
                 };
                 self.finish_entries(number, reply, fx);
             }
@@ -301,14 +305,14 @@ impl Partition {
     }
 
     pub(super) fn apply_entries(&mut self, command: Command, entry: &LogEntry, fx: &mut Effects) {
-        let Some(Do::Entries(changes)) = command.what else {
+        let Some(CommandKind::WriteEntries(changes)) = command.kind else {
             return;
         };
         let applies = command.term == entry.term
             && command.range_version == self.state.range_version
-            && command.stamp <= command.deadline;
+            && command.timestamp <= command.deadline;
         if applies {
-            self.state.stamp = self.state.stamp.max(command.stamp);
+            self.state.timestamp = self.state.timestamp.max(command.timestamp);
             counts::add(&mut self.state.counts, &changes.counts);
             for RowChange { row, record } in changes.rows {
                 match record {
@@ -326,14 +330,14 @@ impl Partition {
             return;
         };
         let reply = if applies {
-            self.answer(&pending.forward, Answer::Written(Written::default()))
+            self.response(&pending.forward, Response::Write(WriteResponse::default()))
         } else {
-            refusal(&pending.forward, Refusal::NotApplied, "")
+            rejection(&pending.forward, Rejection::NotApplied, "")
         };
         self.finish_entries(number, reply, fx);
     }
 
-    fn finish_entries(&mut self, number: u64, reply: ForwardReply, fx: &mut Effects) {
+    fn finish_entries(&mut self, number: u64, reply: ForwardResponse, fx: &mut Effects) {
         if let Some((_, to)) = self.release_entries(number, fx) {
             fx.reply(to, reply);
         }
@@ -358,9 +362,9 @@ impl Partition {
     pub(super) fn fail_entries(&mut self, leader: u64, fx: &mut Effects) {
         let requests = std::mem::take(&mut self.entries).requests;
         for EntryRequest { forward, to, .. } in requests.into_values() {
-            let reply = ForwardReply {
+            let reply = ForwardResponse {
                 leader,
-                ..refusal(&forward, Refusal::NotLeader, "")
+                ..rejection(&forward, Rejection::NotLeader, "")
             };
             fx.reply(to, reply);
         }
@@ -377,7 +381,7 @@ mod tests {
     use crate::ids::{GroupId, NodeId, ReplicaId};
     use crate::partition::Effect;
     use crate::partition::command::ReplicaState;
-    use crate::time::Hybrid;
+    use crate::time::HlcTimestamp;
     use crate::wire::RequestId;
 
     fn record(clock: u64, tombstone: bool) -> Bytes {
@@ -400,7 +404,7 @@ mod tests {
             row: Bytes::from_static(b"row"),
             record: record(clock, purge),
             purge,
-            only_version: 0,
+            expected_version: 0,
         }
     }
 
@@ -432,7 +436,7 @@ mod tests {
         for new in [Some(record(6, false)), None] {
             let entries = [Entry {
                 record: new.clone().unwrap_or_default(),
-                only_version: 5,
+                expected_version: 5,
                 ..entry(0, false)
             }];
             let changed = |stored: Option<u64>, latched| {
@@ -450,7 +454,7 @@ mod tests {
 
     const TO: ReplyTo = ReplyTo {
         node: NodeId(1),
-        shard: 0,
+        reactor: 0,
         attempt: 0,
     };
 
@@ -469,7 +473,7 @@ mod tests {
                 table: 1,
                 entries: entries.collect(),
             })),
-            deadline: Hybrid::from_wall(1_000).0,
+            deadline: HlcTimestamp::from_wall(1_000).0,
             ..Default::default()
         }
     }
@@ -501,9 +505,9 @@ mod tests {
     }
 
     /// Returns the error of the first response.
-    fn first_error(fx: &Effects) -> Option<Refusal> {
+    fn first_error(fx: &Effects) -> Option<Rejection> {
         let mut answers = fx.list.iter().filter_map(|effect| match effect {
-            Effect::Reply(_, reply) => Some(reply.refusal()),
+            Effect::Reply(_, reply) => Some(reply.rejection()),
             _ => None,
         });
         answers.next()
@@ -511,17 +515,17 @@ mod tests {
 
     #[test]
     fn throttles_backfill_on_low_space() {
-        let mood = Mood {
-            refuse_writes: true,
+        let admission_state = AdmissionState {
+            reject_writes: true,
             ..Default::default()
         };
         for (class, refusal) in [
-            (RequestClass::Fill, Some(Refusal::Throttled)),
+            (RequestClass::Backfill, Some(Rejection::Throttled)),
             (RequestClass::Index, None),
         ] {
             let mut fx = Effects::default();
             let forward = request(&["a"], class);
-            partition().on_entries(forward, TO, mood, Now::default(), &mut fx);
+            partition().on_entries(forward, TO, admission_state, Now::default(), &mut fx);
             assert_eq!(first_error(&fx), refusal, "{class:?}");
         }
     }
@@ -530,21 +534,29 @@ mod tests {
     fn records(rows: &[&'static str]) -> Forward {
         let mut forward = request(rows, RequestClass::Foreground);
         if let Some(Operation::Entries(Entries { entries, .. })) = &mut forward.operation {
-            entries.iter_mut().for_each(|entry| entry.only_version = 4);
+            entries
+                .iter_mut()
+                .for_each(|entry| entry.expected_version = 4);
         }
         forward
     }
 
     #[test]
     fn throttles_record_updates_on_full_disk() {
-        for (refuse_entries, refusal) in [(false, None), (true, Some(Refusal::Throttled))] {
-            let mood = Mood {
-                refuse_writes: true,
-                refuse_entries,
+        for (reject_entries, refusal) in [(false, None), (true, Some(Rejection::Throttled))] {
+            let admission_state = AdmissionState {
+                reject_writes: true,
+                reject_entries,
                 ..Default::default()
             };
             let mut fx = Effects::default();
-            partition().on_entries(records(&["a"]), TO, mood, Now::default(), &mut fx);
+            partition().on_entries(
+                records(&["a"]),
+                TO,
+                admission_state,
+                Now::default(),
+                &mut fx,
+            );
             assert_eq!(first_error(&fx), refusal);
         }
     }
@@ -552,7 +564,7 @@ mod tests {
     #[test]
     fn latches_record_during_version_check() {
         let (mut partition, mut fx) = (partition(), Effects::default());
-        partition.define(Some(&Default::default()), 1);
+        partition.update_definition(Some(&Default::default()), 1);
         let write = |partition: &mut Partition, number, row: &'static str, fx: &mut Effects| {
             let forward = Forward {
                 id: RequestId { origin: 1, number },
@@ -562,11 +574,17 @@ mod tests {
                 })),
                 ..request(&[], RequestClass::Foreground)
             };
-            partition.on_write(forward, TO, Mood::default(), Now::default(), fx);
+            partition.on_write(forward, TO, AdmissionState::default(), Now::default(), fx);
         };
         write(&mut partition, 1, "a", &mut fx);
         let forward = records(&["a", "b"]);
-        partition.on_entries(forward, TO, Mood::default(), Now::default(), &mut fx);
+        partition.on_entries(
+            forward,
+            TO,
+            AdmissionState::default(),
+            Now::default(),
+            &mut fx,
+        );
         let latched = &partition.entries.requests[&1].latched;
         assert_eq!(Vec::from_iter(latched), ["b"], "row a is already latched");
         let read = fx.next_read;
@@ -575,7 +593,7 @@ mod tests {
         let found = Ok(vec![Some(record(4, false)), None]);
         partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
         let is_done =
-            |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.refusal.is_none());
+            |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.rejection.is_none());
         assert!(
             fx.list.iter().any(is_done),
             "the request succeeds without a proposal"
@@ -583,7 +601,7 @@ mod tests {
         assert_eq!(fx.next_read, read + 1, "the write resumes");
     }
 
-    fn follower() -> Group {
+    fn follower() -> RaftGroup {
         let hard_state = HardState {
             term: 1,
             commit: 1,
@@ -595,7 +613,7 @@ mod tests {
         };
         let log = GroupLog::new((1, 1), Vec::new(), hard_state, conf, (1, 1));
         let (id, replica, now) = (GroupId(3), ReplicaId(1), Now::default());
-        let group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now);
+        let group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, now);
         group.expect("valid follower")
     }
 
@@ -604,8 +622,8 @@ mod tests {
         let (mut group, now) = (follower(), Now::default());
         let (mut partition, mut fx) = (partition(), Effects::default());
         let forward = request(&["a"], RequestClass::Index);
-        partition.on_entries(forward, TO, Mood::default(), now, &mut fx);
+        partition.on_entries(forward, TO, AdmissionState::default(), now, &mut fx);
         partition.on_entries_read(&mut group, fx.next_read, Ok(vec![None]), now, &mut fx);
-        assert_eq!(first_error(&fx), Some(Refusal::NotLeader));
+        assert_eq!(first_error(&fx), Some(Rejection::NotLeader));
     }
 }

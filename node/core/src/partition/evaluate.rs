@@ -14,7 +14,7 @@ use kv_model::expression::{
 };
 use kv_model::value::{self, AttributeValue, ITEM_SIZE_MAX, Item};
 
-use crate::api::{Action, Error, Expression, Returns, Write};
+use crate::api::{Action, Error, Expression, ReturnValues, Write};
 
 /// DynamoDB's error message for an update whose statement or result is too large.
 const UPDATE_TOO_LARGE: &str = "Item size to update has exceeded the maximum allowed size";
@@ -90,7 +90,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
         Some(bytes) if needs_old => Some(decode(bytes)?),
         _ => None,
     };
-    if write.sized_by_statement {
+    if write.check_statement_size {
         check_statement(parsed.update.as_ref(), old_item.as_ref())?;
     }
     let work = Work::for_item(old.map_or(0, <[u8]>::len));
@@ -106,7 +106,7 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
     match &write.action {
         Some(Action::Put(new)) => {
             let new_size = size(new)?;
-            if new_size > ITEM_SIZE_MAX as u64 && !write.of_any_size {
+            if new_size > ITEM_SIZE_MAX as u64 && !write.skip_size_limit {
                 return Err(Error::Validation(value::Error::ItemTooLarge.to_string()));
             }
             let attributes = old_if_requested(old, write.returns());
@@ -173,7 +173,9 @@ fn apply(
     };
     let new_size = match value::check_item(&new_item) {
         Ok(size) => size as u64,
-        Err(value::Error::ItemTooLarge) if write.of_any_size => value::item_size(&new_item) as u64,
+        Err(value::Error::ItemTooLarge) if write.skip_size_limit => {
+            value::item_size(&new_item) as u64
+        }
         Err(value::Error::ItemTooLarge) => return Err(Error::Validation(UPDATE_TOO_LARGE.into())),
         Err(other) => return Err(Error::Validation(other.to_string())),
     };
@@ -183,11 +185,11 @@ fn apply(
         (!part.is_empty()).then(|| item::encode(&part))
     };
     let attributes = match write.returns() {
-        Returns::None => None,
-        Returns::AllOld => old.map(Bytes::copy_from_slice),
-        Returns::AllNew => Some(new.clone()),
-        Returns::UpdatedOld => part(old_item),
-        Returns::UpdatedNew => part(Some(&new_item)),
+        ReturnValues::None => None,
+        ReturnValues::AllOld => old.map(Bytes::copy_from_slice),
+        ReturnValues::AllNew => Some(new.clone()),
+        ReturnValues::UpdatedOld => part(old_item),
+        ReturnValues::UpdatedNew => part(Some(&new_item)),
     };
     Ok(Mutation {
         new: Some(new),
@@ -197,8 +199,8 @@ fn apply(
     })
 }
 
-fn old_if_requested(old: Option<&[u8]>, returns: Returns) -> Option<Bytes> {
-    old.filter(|_| returns == Returns::AllOld)
+fn old_if_requested(old: Option<&[u8]>, returns: ReturnValues) -> Option<Bytes> {
+    old.filter(|_| returns == ReturnValues::AllOld)
         .map(Bytes::copy_from_slice)
 }
 
@@ -246,7 +248,7 @@ mod tests {
         }
     }
 
-    fn write(action: Action, condition: Option<&str>, returns: Returns) -> Write {
+    fn write(action: Action, condition: Option<&str>, returns: ReturnValues) -> Write {
         Write {
             table: 1,
             row: Bytes::new(),
@@ -268,11 +270,11 @@ mod tests {
         let old = encoded(&[("a", "k"), ("x", "1"), ("y", "2")]);
         let new = encoded(&[("a", "k"), ("x", "3"), ("y", "2")]);
         for (returns, attributes) in [
-            (Returns::None, None),
-            (Returns::AllOld, Some(old.clone())),
-            (Returns::UpdatedOld, Some(encoded(&[("x", "1")]))),
-            (Returns::AllNew, Some(new.clone())),
-            (Returns::UpdatedNew, Some(encoded(&[("x", "3")]))),
+            (ReturnValues::None, None),
+            (ReturnValues::AllOld, Some(old.clone())),
+            (ReturnValues::UpdatedOld, Some(encoded(&[("x", "1")]))),
+            (ReturnValues::AllNew, Some(new.clone())),
+            (ReturnValues::UpdatedNew, Some(encoded(&[("x", "3")]))),
         ] {
             let update = Action::Update(expression("SET x = :v", "3"));
             let mutation = run(Some(&old), &write(update, None, returns)).unwrap();
@@ -290,7 +292,7 @@ mod tests {
     fn failed_condition_returns_old_item() {
         let old = encoded(&[("a", "k"), ("x", "2")]);
         for action in [Action::Put(encoded(&[("a", "k")])), Action::Delete(true)] {
-            let conditional = write(action, Some("x = :v"), Returns::None);
+            let conditional = write(action, Some("x = :v"), ReturnValues::None);
             let failed = Error::ConditionFailed {
                 item: Some(old.clone()),
             };
@@ -306,7 +308,11 @@ mod tests {
 
     #[test]
     fn empty_update_creates_item_from_key() {
-        let bare = write(Action::Update(Expression::default()), None, Returns::AllNew);
+        let bare = write(
+            Action::Update(Expression::default()),
+            None,
+            ReturnValues::AllNew,
+        );
         let mutation = run(None, &bare).unwrap();
         assert_eq!(mutation.new, Some(encoded(&[("a", "k")])));
         assert_eq!(mutation.attributes, mutation.new);
@@ -319,13 +325,13 @@ mod tests {
         let update = Action::Update(expression("SET x = :v", &big));
         let message = "Item size to update has exceeded the maximum allowed size";
         assert_eq!(
-            run(None, &write(update, None, Returns::None)),
+            run(None, &write(update, None, ReturnValues::None)),
             Err(Error::Validation(message.into()))
         );
         let put = Action::Put(encoded(&[("a", "k"), ("x", &big)]));
         let message = "Item size has exceeded the maximum allowed size";
         assert_eq!(
-            run(None, &write(put, None, Returns::None)),
+            run(None, &write(put, None, ReturnValues::None)),
             Err(Error::Validation(message.into()))
         );
     }
@@ -336,11 +342,11 @@ mod tests {
         let largest = ITEM_SIZE_MAX - 3 - 19 - 1;
         let message = "Item size to update has exceeded the maximum allowed size";
         let rejected = Err(Error::Validation(message.into()));
-        let update = |bytes: usize, condition: Option<&str>, sized_by_statement| {
+        let update = |bytes: usize, condition: Option<&str>, check_statement_size| {
             let set = Action::Update(expression("SET x = :v", &"x".repeat(bytes)));
             Write {
-                sized_by_statement,
-                ..write(set, condition, Returns::None)
+                check_statement_size,
+                ..write(set, condition, ReturnValues::None)
             }
         };
         let old = encoded(&[("a", "k")]);

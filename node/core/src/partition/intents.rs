@@ -28,15 +28,15 @@ use kv_model::encoding::record::Record;
 use prost::Message;
 use raft::eraftpb::Entry;
 
-use super::command::{Command, Do, RowChange, RowWrite, intent_key};
-use super::{Effect, Effects, Gated, Partition, ReplyTo, refusal};
-use crate::api::{Answer, Attempt, Consistency, Finish, Operation, Written};
-use crate::consensus::Group;
+use super::command::{Command, CommandKind, RowChange, RowWrite, intent_key};
+use super::{Effect, Effects, Gated, Partition, ReplyTo, rejection};
+use crate::api::{Attempt, Consistency, Finish, Operation, Response, WriteResponse};
+use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
 use crate::store::{Batch, Keyspace};
-use crate::time::{Hybrid, Now};
-use crate::transactions::record::Verdict;
-use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
+use crate::time::{HlcTimestamp, Now};
+use crate::transactions::record::AttemptStatus;
+use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// The number of intents at which a leader throttles new prepares.
 const INTENTS_MAX: usize = 20_000;
@@ -69,12 +69,12 @@ pub struct Intent {
 }
 
 impl Intent {
-    fn is_expired(&self, time: Hybrid) -> bool {
+    fn is_expired(&self, time: HlcTimestamp) -> bool {
         let from = match self.expires_at {
             0 => self.attempt.expires,
             set => set,
         };
-        Hybrid(from) < time
+        HlcTimestamp(from) < time
     }
 }
 
@@ -230,7 +230,7 @@ impl Partition {
     /// Returns whether a consumer that is registered now would receive every change in full.
     pub(super) fn can_add_consumers(&self) -> bool {
         !self.intents.by_row.values().any(|intent| intent.lacks_old)
-            || active(Mutant::NamesReadersBesideIntents)
+            || active(Mutant::AddsConsumerDespiteIntents)
     }
 
     // ---- requests that meet an intent ----
@@ -278,7 +278,7 @@ impl Partition {
         self.resolutions.next += 1;
         let number = self.resolutions.next;
         if let Some(intent) = self.intents.get(row) {
-            fx.list.push(Effect::Ask {
+            fx.list.push(Effect::QueryStatus {
                 row: row.clone(),
                 number,
                 attempt: intent.attempt.clone(),
@@ -292,11 +292,11 @@ impl Partition {
     }
 
     /// Sends aborting status queries for expired intents.
-    pub fn ask_expired(&mut self, now: Now, fx: &mut Effects) {
+    pub fn abort_expired_intents(&mut self, now: Now, fx: &mut Effects) {
         if !self.serving || self.intents.is_empty() {
             return;
         }
-        let time = self.stamp(now);
+        let time = self.next_timestamp(now);
         let in_flight = self
             .resolutions
             .queries
@@ -316,12 +316,12 @@ impl Partition {
     }
 
     /// Handles the result of status query `number` for the intent on `row`.
-    pub fn on_verdict(
+    pub fn on_transaction_status(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         row: &Bytes,
         number: u64,
-        verdict: Verdict,
+        verdict: AttemptStatus,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -330,23 +330,23 @@ impl Partition {
         let Some(abort_requested) = query.map(|query| query.abort) else {
             return;
         };
-        let time = self.stamp(now);
+        let time = self.next_timestamp(now);
         let Some(intent) = self.intents.get(row) else {
             return self.retry_waiters(row, fx);
         };
         let (attempt, is_expired) = (intent.attempt.clone(), intent.is_expired(time));
         let commit = match verdict {
-            Verdict::Committed => true,
-            Verdict::Aborted => false,
-            // Abort the expired attempt here, because `ask_expired` skips rows with a query in
+            AttemptStatus::Committed => true,
+            AttemptStatus::Aborted => false,
+            // Abort the expired attempt here, because `abort_expired_intents` skips rows with a query in
             // flight, and a contended row always has one. Reads do not wait for the abort, because
             // the record's partition may serve reads but reject writes.
-            Verdict::Open if is_expired && !abort_requested => {
+            AttemptStatus::Pending if is_expired && !abort_requested => {
                 self.serve_waiting_reads(row, verdict, fx);
                 self.query_status(row, true, fx);
                 return;
             }
-            Verdict::Open | Verdict::Unknown => {
+            AttemptStatus::Pending | AttemptStatus::Unknown => {
                 return self.reject_waiters(group, row, &attempt, verdict, now, fx);
             }
         };
@@ -363,17 +363,17 @@ impl Partition {
                     query.resolving = true;
                 }
             }
-            None => self.reject_waiters(group, row, &attempt, Verdict::Unknown, now, fx),
+            None => self.reject_waiters(group, row, &attempt, AttemptStatus::Unknown, now, fx),
         }
     }
 
     /// Responds to the requests that wait for an intent whose attempt may still commit.
     fn reject_waiters(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         row: &Bytes,
         attempt: &Attempt,
-        verdict: Verdict,
+        verdict: AttemptStatus,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -389,10 +389,10 @@ impl Partition {
                 _ => false,
             };
             let why = match same_token {
-                true => Refusal::InProgress,
-                false => Refusal::Conflict,
+                true => Rejection::InProgress,
+                false => Rejection::Conflict,
             };
-            let reply = refusal(&writing.forward, why, "");
+            let reply = rejection(&writing.forward, why, "");
             self.reject_write(group, id, row.clone(), reply, now, fx);
         }
         self.serve_waiting_reads(row, verdict, fx);
@@ -405,18 +405,18 @@ impl Partition {
     }
 
     /// Responds to the reads that arrived before a query that found no decision.
-    fn serve_waiting_reads(&mut self, row: &Bytes, verdict: Verdict, fx: &mut Effects) {
+    fn serve_waiting_reads(&mut self, row: &Bytes, verdict: AttemptStatus, fx: &mut Effects) {
         let Some(query) = self.resolutions.queries.get_mut(row) else {
             return;
         };
         for (forward, to, leased) in std::mem::take(&mut query.reads) {
             let transactional =
                 matches!(&forward.operation, Some(Operation::Get(get)) if get.transactional);
-            if verdict == Verdict::Unknown {
+            if verdict == AttemptStatus::Unknown {
                 // The attempt may have committed. This error makes the gateway retry.
-                fx.reply(to, refusal(&forward, Refusal::Storage, ""));
+                fx.reply(to, rejection(&forward, Rejection::Storage, ""));
             } else if transactional {
-                fx.reply(to, refusal(&forward, Refusal::Conflict, ""));
+                fx.reply(to, rejection(&forward, Rejection::Conflict, ""));
             } else {
                 self.read_ignoring_intent(forward, to, leased, fx);
             }
@@ -440,7 +440,7 @@ impl Partition {
 
     pub(super) fn on_finish(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         forward: Forward,
         to: ReplyTo,
         now: Now,
@@ -452,7 +452,7 @@ impl Partition {
         let intent = self.intents.get(&finish.row);
         if intent.is_none_or(|intent| intent.attempt.id != finish.attempt) {
             // The intent is already resolved, provided that this replica still leads.
-            let reply = self.answer(&forward, Answer::Written(Written::default()));
+            let reply = self.response(&forward, Response::Write(WriteResponse::default()));
             return match self.lease_until(group) > now.mono_us {
                 true => fx.reply(to, reply),
                 false => self.read_index_queue.push(Gated::Reply(reply, to)),
@@ -467,18 +467,18 @@ impl Partition {
             }
             None => {
                 let message = "the replication backlog is too large";
-                fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+                fx.reply(to, rejection(&forward, Rejection::Throttled, message));
             }
         }
     }
 
-    fn propose_finish(&mut self, group: &mut Group, finish: Finish, now: Now) -> Option<u64> {
-        let stamp = self.stamp(now);
+    fn propose_finish(&mut self, group: &mut RaftGroup, finish: Finish, now: Now) -> Option<u64> {
+        let stamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            stamp: stamp.0,
-            what: Some(Do::Finish(finish)),
+            timestamp: stamp.0,
+            kind: Some(CommandKind::Finish(finish)),
             ..Default::default()
         };
         let proposed = group.propose(command.encode_entry());
@@ -490,7 +490,7 @@ impl Partition {
     }
 
     pub(super) fn apply_finish(&mut self, command: Command, entry: &Entry, fx: &mut Effects) {
-        let Some(Do::Finish(finish)) = command.what else {
+        let Some(CommandKind::Finish(finish)) = command.kind else {
             return;
         };
         let row = finish.row;
@@ -498,7 +498,7 @@ impl Partition {
             && command.range_version == self.state.range_version
             && self.state.holds(&row);
         if applies {
-            self.state.stamp = self.state.stamp.max(command.stamp);
+            self.state.timestamp = self.state.timestamp.max(command.timestamp);
             let is_same_attempt = self.intents.get(&row);
             let is_same_attempt =
                 is_same_attempt.is_some_and(|intent| intent.attempt.id == finish.attempt);
@@ -506,9 +506,9 @@ impl Partition {
                 && let Some(intent) = self.intents.take(&row, &mut fx.batch)
                 && let Some(write) = intent.write.filter(|_| finish.commit)
             {
-                let write = with_timestamp(write, command.stamp);
+                let write = with_timestamp(write, command.timestamp);
                 let id = intent.id.unwrap_or_default();
-                self.apply_write(self.state.group(), id, command.stamp, write, entry, fx);
+                self.apply_write(self.state.group(), id, command.timestamp, write, entry, fx);
             }
         } else {
             self.not_applied += 1;
@@ -516,8 +516,8 @@ impl Partition {
         let queried = match self.resolutions.proposed.remove(&entry.index) {
             Some((_, Some((forward, to)))) => {
                 let reply = match applies {
-                    true => self.answer(&forward, Answer::Written(Written::default())),
-                    false => refusal(&forward, Refusal::NotApplied, ""),
+                    true => self.response(&forward, Response::Write(WriteResponse::default())),
+                    false => rejection(&forward, Rejection::NotApplied, ""),
                 };
                 fx.reply(to, reply);
                 false
@@ -552,9 +552,9 @@ impl Partition {
         let reads = reads.flat_map(|query| query.reads.into_iter().chain(query.late_reads));
         let finishes = proposed.into_values().filter_map(|(_, request)| request);
         for (forward, to) in reads.map(|(forward, to, _)| (forward, to)).chain(finishes) {
-            let reply = ForwardReply {
+            let reply = ForwardResponse {
                 leader,
-                ..refusal(&forward, Refusal::NotLeader, "")
+                ..rejection(&forward, Rejection::NotLeader, "")
             };
             fx.reply(to, reply);
         }
@@ -573,7 +573,7 @@ mod tests {
     use crate::ids::{GroupId, NodeId, ReplicaId};
     use crate::meta::records::Table;
     use crate::partition::command::ReplicaState;
-    use crate::partition::{Definition, Mood};
+    use crate::partition::{AdmissionState, TableDefinition};
 
     const ROW: Bytes = Bytes::from_static(b"row");
     const NOW: Now = Now {
@@ -583,20 +583,20 @@ mod tests {
 
     /// Returns a single-replica leader with an intent that expires at the given time in
     /// milliseconds.
-    fn leader(expires_ms: u64) -> (Partition, Group) {
+    fn leader(expires_ms: u64) -> (Partition, RaftGroup) {
         let conf = ConfState {
             voters: vec![1],
             ..Default::default()
         };
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
         let (id, replica) = (GroupId(5), ReplicaId(1));
-        let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, NOW).unwrap();
+        let mut group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, NOW).unwrap();
         group.campaign(NOW);
         let mut partition = Partition::new(ReplicaState::default());
         partition.serving = true;
-        partition.definition = Some(Arc::new(Definition::of(Table::default())));
+        partition.definition = Some(Arc::new(TableDefinition::of(Table::default())));
         let intent = Intent {
-            expires_at: Hybrid::from_wall(expires_ms).0,
+            expires_at: HlcTimestamp::from_wall(expires_ms).0,
             ..Default::default()
         };
         partition.intents.load(ROW, intent);
@@ -606,13 +606,13 @@ mod tests {
     fn forward(number: u64, operation: Operation) -> (Forward, ReplyTo) {
         let forward = Forward {
             id: RequestId { origin: 1, number },
-            deadline: Hybrid::from_wall(NOW.wall_ms + 1_000).0,
+            deadline: HlcTimestamp::from_wall(NOW.wall_ms + 1_000).0,
             operation: Some(operation),
             ..Default::default()
         };
         let to = ReplyTo {
             node: NodeId(1),
-            shard: 0,
+            reactor: 0,
             attempt: 0,
         };
         (forward, to)
@@ -624,7 +624,7 @@ mod tests {
             ..Default::default()
         };
         let (forward, to) = forward(number, Operation::Write(write));
-        partition.on_write(forward, to, Mood::default(), NOW, fx);
+        partition.on_write(forward, to, AdmissionState::default(), NOW, fx);
     }
 
     fn read(partition: &mut Partition, number: u64, fx: &mut Effects) {
@@ -643,9 +643,9 @@ mod tests {
         let (mut queried, mut conflicts, mut reads) = (Vec::new(), 0, 0);
         for effect in fx.list.drain(..) {
             match effect {
-                Effect::Ask { number, abort, .. } => queried.push((number, abort)),
+                Effect::QueryStatus { number, abort, .. } => queried.push((number, abort)),
                 Effect::Reply(_, reply) => {
-                    assert_eq!(reply.refusal, Some(Refusal::Conflict as i32));
+                    assert_eq!(reply.rejection, Some(Rejection::Conflict as i32));
                     conflicts += 1;
                 }
                 Effect::Read { .. } => reads += 1,
@@ -662,20 +662,27 @@ mod tests {
         write(&mut partition, 2, &mut fx);
         read(&mut partition, 3, &mut fx);
         assert_eq!(drain_effects(&mut fx), (vec![(1, false)], 0, 0));
-        partition.on_verdict(&mut group, &ROW, 1, Verdict::Open, NOW, &mut fx);
+        partition.on_transaction_status(&mut group, &ROW, 1, AttemptStatus::Pending, NOW, &mut fx);
         assert_eq!(
             drain_effects(&mut fx),
             (vec![(2, true)], 0, 0),
             "all requests wait for the abort"
         );
-        partition.on_verdict(&mut group, &ROW, 2, Verdict::Aborted, NOW, &mut fx);
+        partition.on_transaction_status(&mut group, &ROW, 2, AttemptStatus::Aborted, NOW, &mut fx);
         assert!(partition.resolutions.queries[&ROW].resolving);
         // If another attempt has committed the record, the abort has no effect, and the write stops
         // waiting.
         let (mut partition, mut group) = leader(NOW.wall_ms - 1);
         write(&mut partition, 1, &mut fx);
         for number in [1, 2] {
-            partition.on_verdict(&mut group, &ROW, number, Verdict::Open, NOW, &mut fx);
+            partition.on_transaction_status(
+                &mut group,
+                &ROW,
+                number,
+                AttemptStatus::Pending,
+                NOW,
+                &mut fx,
+            );
         }
         assert_eq!(drain_effects(&mut fx), (vec![(1, false), (2, true)], 1, 0));
     }
@@ -687,10 +694,24 @@ mod tests {
         read(&mut partition, 1, &mut fx);
         for number in [1, 3] {
             assert_eq!(drain_effects(&mut fx), (vec![(number, false)], 0, 0));
-            partition.on_verdict(&mut group, &ROW, number, Verdict::Open, NOW, &mut fx);
+            partition.on_transaction_status(
+                &mut group,
+                &ROW,
+                number,
+                AttemptStatus::Pending,
+                NOW,
+                &mut fx,
+            );
             assert_eq!(drain_effects(&mut fx), (vec![(number + 1, true)], 0, 1));
             read(&mut partition, number + 1, &mut fx);
-            partition.on_verdict(&mut group, &ROW, number + 1, Verdict::Unknown, NOW, &mut fx);
+            partition.on_transaction_status(
+                &mut group,
+                &ROW,
+                number + 1,
+                AttemptStatus::Unknown,
+                NOW,
+                &mut fx,
+            );
         }
     }
 
@@ -705,13 +726,13 @@ mod tests {
             read(&mut partition, number, &mut fx);
         }
         assert_eq!(drain_effects(&mut fx), (vec![(1, false)], 0, 0));
-        partition.on_verdict(&mut group, &ROW, 1, Verdict::Open, NOW, &mut fx);
+        partition.on_transaction_status(&mut group, &ROW, 1, AttemptStatus::Pending, NOW, &mut fx);
         assert_eq!(
             drain_effects(&mut fx),
             (vec![(2, false)], 3, 0),
             "the reads arrived after the query"
         );
-        partition.on_verdict(&mut group, &ROW, 2, Verdict::Open, NOW, &mut fx);
+        partition.on_transaction_status(&mut group, &ROW, 2, AttemptStatus::Pending, NOW, &mut fx);
         assert_eq!(drain_effects(&mut fx), (Vec::new(), 0, 2));
         assert_eq!(partition.resolutions.len(), 0);
         assert!(partition.resolutions.queries.is_empty());

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::Partition;
-use super::feeds::{Feed, FeedKind};
+use super::consumers::{Consumer, ConsumerKind};
 use crate::mutants::{Mutant, active};
 
 /// The parts of a write that the consumers of the change log need.
@@ -26,8 +26,8 @@ pub(super) enum Needed {
 impl Partition {
     /// Returns whether the change log is being written.
     pub(super) fn is_logged(&self) -> bool {
-        let mut feeds = self.state.feeds.iter();
-        !self.state.consumers.is_empty() || feeds.any(|feed| feed.ended.is_empty())
+        let mut feeds = self.state.consumers.iter();
+        !self.state.named_consumers.is_empty() || feeds.any(|feed| feed.end_position.is_empty())
     }
 
     /// Returns what the consumers need of this write. Every consumer that exists when the write is
@@ -43,18 +43,18 @@ impl Partition {
         let Some(definition) = &self.definition else {
             return Needed::OldAndNew;
         };
-        let is_known = |feed: &Feed| match feed.kind() {
-            FeedKind::Index => definition.index(feed.id).is_some(),
-            FeedKind::Sweep => true,
-            FeedKind::Stream => false,
+        let is_known = |feed: &Consumer| match feed.kind() {
+            ConsumerKind::Index => definition.index(feed.id).is_some(),
+            ConsumerKind::TombstoneGc => true,
+            ConsumerKind::Stream => false,
         };
-        let only_indexes = self.state.consumers.is_empty()
+        let only_indexes = self.state.named_consumers.is_empty()
             && definition.record.streams.is_empty()
-            && self.state.feeds.iter().all(is_known);
+            && self.state.consumers.iter().all(is_known);
         if !only_indexes {
             return Needed::OldAndNew;
         }
-        if active(Mutant::LogsNothingWhileFilling)
+        if active(Mutant::LogsNothingDuringBackfill)
             && definition.record.indexes.iter().any(|i| i.backfilling)
         {
             return Needed::Nothing;
@@ -88,13 +88,16 @@ mod tests {
     use super::*;
     use crate::api::{Action, Write};
     use crate::meta::records::{Index, KeyAttribute, ProjectionKind, Stream, Table};
-    use crate::partition::command::{Do, ReplicaState};
-    use crate::partition::feeds::SWEEP;
-    use crate::partition::record_of;
-    use crate::time::Hybrid;
+    use crate::partition::command::{CommandKind, ReplicaState};
+    use crate::partition::consumers::TOMBSTONE_GC_ID;
+    use crate::partition::encode_record;
+    use crate::time::HlcTimestamp;
     use crate::wire::Forward;
 
-    const OWN: [(u64, FeedKind); 2] = [(9, FeedKind::Index), (SWEEP, FeedKind::Sweep)];
+    const OWN: [(u64, ConsumerKind); 2] = [
+        (9, ConsumerKind::Index),
+        (TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
+    ];
 
     /// Returns a table with one global index per pair of key attribute and projection.
     fn table(indexes: &[(&str, ProjectionKind)]) -> Table {
@@ -127,30 +130,31 @@ mod tests {
     }
 
     /// Returns what a leader with these consumers logs for a write to an existing item.
-    fn logged(table: &Table, feeds: &[(u64, FeedKind)], action: Action) -> Needed {
-        let feed = |(id, kind): &(u64, FeedKind)| Feed {
+    fn logged(table: &Table, feeds: &[(u64, ConsumerKind)], action: Action) -> Needed {
+        let feed = |(id, kind): &(u64, ConsumerKind)| Consumer {
             id: *id,
             kind: *kind as i32,
             ..Default::default()
         };
         let mut partition = Partition::new(ReplicaState {
             table: 1,
-            feeds: feeds.iter().map(feed).collect(),
+            consumers: feeds.iter().map(feed).collect(),
             ..Default::default()
         });
-        partition.define(Some(&table.clone().into()), 1);
+        partition.update_definition(Some(&table.clone().into()), 1);
         let write = Write {
             row: row_key(1, 7, &partition_key(&[Part::S("a")]), ITEM_INDEX, &[]).into(),
             action: Some(action),
             ..Default::default()
         };
         let forward = Forward {
-            deadline: Hybrid::from_wall(3).0,
+            deadline: HlcTimestamp::from_wall(3).0,
             ..Default::default()
         };
-        let old = Some(record_of(Hybrid::from_wall(1), &item("")));
-        let decided = partition.evaluate_write(&forward, &write, old, 1, Hybrid::from_wall(2));
-        let Some(Do::Write(write)) = decided.expect("the write is accepted").0.what else {
+        let old = Some(encode_record(HlcTimestamp::from_wall(1), &item("")));
+        let decided =
+            partition.evaluate_write(&forward, &write, old, 1, HlcTimestamp::from_wall(2));
+        let Some(CommandKind::Write(write)) = decided.expect("the write is accepted").0.kind else {
             panic!("expected a write command");
         };
         match (write.unlogged, write.old) {
@@ -169,7 +173,7 @@ mod tests {
         // The command that registers the consumer may not have been applied yet.
         assert_eq!(logged(&keys, &[], put("indexed")), Needed::OldAndNew);
         // An earlier leader had newer metadata.
-        for kind in [FeedKind::Index, FeedKind::Stream] {
+        for kind in [ConsumerKind::Index, ConsumerKind::Stream] {
             let feeds = [OWN[0], (10, kind)];
             assert_eq!(logged(&keys, &feeds, put("other")), Needed::OldAndNew);
         }

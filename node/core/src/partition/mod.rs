@@ -12,13 +12,13 @@
 //! | `effects` | Defines the I/O that a partition requests. |
 //! | `entries` | Writes the entries of global indexes. |
 //! | [`evaluate`] | Evaluates conditions and updates. |
-//! | [`feeds`] | Tracks the consumers of the change log and their checkpoints. |
+//! | [`consumers`] | Tracks the consumers of the change log and their checkpoints. |
 //! | [`intents`] | Stores and resolves the write intents of transactions. |
 //! | [`latch`] | Serializes writes to one row. |
 //! | `logging` | Decides how much of a write goes into the change log. |
 //! | `reads` | Serves eventual reads, lease reads and ReadIndex reads. |
-//! | `replies` | Builds error responses. |
-//! | [`requests`] | Deduplicates retried requests. |
+//! | `responses` | Builds error responses. |
+//! | [`dedup`] | Deduplicates retried requests. |
 //! | [`split`] | Proposes and applies splits. |
 //! | `writes` | Admits, evaluates and proposes writes. |
 //!
@@ -47,39 +47,39 @@ use kv_model::encoding::record;
 
 use self::collections::Collections;
 use self::command::ReplicaState;
+use self::dedup::DedupTable;
 use self::deletes::DeleteVersions;
 use self::entries::EntryQueue;
 use self::intents::{Intents, Resolutions};
 use self::latch::Latches;
-use self::replies::{misdated, refusal};
-use self::requests::RequestTable;
+use self::responses::{clock_skew_rejections, rejection};
 use crate::api::{Consistency, Operation};
-use crate::consensus::Group;
+use crate::consensus::RaftGroup;
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
-use crate::time::{EVENTUAL_US, Hybrid, HybridClock, Now};
-use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
+use crate::time::{Hlc, HlcTimestamp, Now, STALENESS_MAX_US};
+use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 mod apply;
 pub mod collections;
 pub mod command;
+pub mod consumers;
 pub mod counts;
+pub mod dedup;
 mod definition;
 mod deletes;
 mod effects;
 mod entries;
 pub mod evaluate;
-pub mod feeds;
 pub mod intents;
 pub mod latch;
 mod logging;
 mod reads;
-mod replies;
-pub mod requests;
+mod responses;
 pub mod split;
 mod writes;
 
-pub use self::definition::Definition;
+pub use self::definition::TableDefinition;
 pub use self::effects::{Effect, Effects, ReadResult, ReplyTo};
 
 /// The maximum number of in-flight requests at a partition's leader.
@@ -87,16 +87,16 @@ const REQUESTS_MAX: usize = 16_384;
 
 /// The node-wide conditions that determine which requests a leader admits.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Mood {
+pub struct AdmissionState {
     /// The disk is low on space, so client writes are rejected.
-    pub refuse_writes: bool,
+    pub reject_writes: bool,
     /// The disk is so full that replicas also drop the log entries that their leaders send. To
     /// Raft, this looks like message loss.
-    pub refuse_entries: bool,
+    pub reject_entries: bool,
     /// This node's wall clock is far ahead of its peers' clocks.
     pub clock_ahead: bool,
     /// The maximum number of request IDs in a partition's dedup table. 0 selects the default.
-    pub requests_max: usize,
+    pub dedup_entries_max: usize,
 }
 
 /// The progress of a write at the leader.
@@ -104,7 +104,7 @@ pub struct Mood {
 enum Stage {
     Queued,
     Evaluating,
-    Proposed { term: u64, reply: ForwardReply },
+    Proposed { term: u64, reply: ForwardResponse },
 }
 
 /// A write that the leader has admitted and not yet responded to.
@@ -121,7 +121,7 @@ struct PendingWrite {
 #[derive(Debug)]
 enum Gated {
     Read(Forward, ReplyTo),
-    Reply(ForwardReply, ReplyTo),
+    Reply(ForwardResponse, ReplyTo),
 }
 
 /// An engine read in flight, by what the leader does with its result.
@@ -154,12 +154,12 @@ struct PendingReadIndex {
 #[derive(Debug)]
 pub struct Partition {
     pub state: ReplicaState,
-    pub requests: RequestTable,
+    pub requests: DedupTable,
     /// Whether this replica leads and has applied an entry of its own term.
     serving: bool,
     /// Increases with each change of role or range, which invalidates the reads in flight.
     generation: u64,
-    clock: HybridClock,
+    clock: Hlc,
     latches: Latches,
     writes: BTreeMap<RequestId, PendingWrite>,
     proposed: BTreeMap<u64, RequestId>,
@@ -175,7 +175,7 @@ pub struct Partition {
     deletes: DeleteVersions,
     /// The table's definition at metadata revision `defined_at`. `None` in a partition of a global
     /// index.
-    definition: Option<Arc<Definition>>,
+    definition: Option<Arc<TableDefinition>>,
     defined_at: u64,
     splits: split::Splits,
     /// The large item collections, if the table has local indexes.
@@ -186,13 +186,13 @@ pub struct Partition {
     /// The number of retries that the dedup table detected.
     pub duplicates: u64,
     /// The number of writes rejected because their deadline was in the past or too far ahead.
-    pub misdated: u64,
+    pub clock_skew_rejections: u64,
     /// The number of writes throttled because the dedup table was full.
-    pub ids_full: u64,
+    pub dedup_table_full: u64,
 }
 
 /// Encodes a row's record: a header with the HLC timestamp, followed by the item.
-pub(crate) fn record_of(stamp: Hybrid, item: &[u8]) -> Bytes {
+pub(crate) fn encode_record(stamp: HlcTimestamp, item: &[u8]) -> Bytes {
     let record = record::Record {
         clock: stamp.0,
         origin: 0,
@@ -208,7 +208,7 @@ pub(crate) fn record_of(stamp: Hybrid, item: &[u8]) -> Bytes {
 }
 
 /// Encodes a tombstone, the record of a deleted row.
-pub(crate) fn tombstone_of(stamp: Hybrid) -> Bytes {
+pub(crate) fn encode_tombstone(stamp: HlcTimestamp) -> Bytes {
     let record = record::Record {
         clock: stamp.0,
         origin: 0,
@@ -227,10 +227,10 @@ impl Partition {
     pub fn new(state: ReplicaState) -> Partition {
         Partition {
             state,
-            requests: RequestTable::default(),
+            requests: DedupTable::default(),
             serving: false,
             generation: 0,
-            clock: HybridClock::default(),
+            clock: Hlc::default(),
             latches: Latches::default(),
             writes: BTreeMap::new(),
             proposed: BTreeMap::new(),
@@ -249,8 +249,8 @@ impl Partition {
             collections: Collections::default(),
             not_applied: 0,
             duplicates: 0,
-            misdated: 0,
-            ids_full: 0,
+            clock_skew_rejections: 0,
+            dedup_table_full: 0,
         }
     }
 
@@ -260,7 +260,7 @@ impl Partition {
     }
 
     /// Returns the number of in-flight requests.
-    pub fn load(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.writes.len()
             + self.waiting.len()
             + self.reading.len()
@@ -271,14 +271,18 @@ impl Partition {
 
     /// Returns whether no request is in flight and no timer is running.
     pub fn is_idle(&self) -> bool {
-        self.load() == 0
+        self.in_flight() == 0
             && self.read_index_sent.is_empty()
             && self.confirmed.is_empty()
             && self.splits.leader_wait_until == 0
     }
 
     /// Updates the table definition to that of metadata revision `revision`.
-    pub fn define(&mut self, table: Option<&Arc<crate::meta::records::Table>>, revision: u64) {
+    pub fn update_definition(
+        &mut self,
+        table: Option<&Arc<crate::meta::records::Table>>,
+        revision: u64,
+    ) {
         // An uninitialized replica does not know its table yet.
         if self.defined_at == revision || self.state.table == 0 {
             return;
@@ -289,11 +293,11 @@ impl Partition {
             .as_ref()
             .map(|definition| &definition.record);
         if known.map(Arc::as_ptr) != table.map(Arc::as_ptr) {
-            self.definition = table.map(|table| Arc::new(Definition::of(table.clone())));
+            self.definition = table.map(|table| Arc::new(TableDefinition::of(table.clone())));
         }
     }
 
-    pub fn definition(&self) -> Option<&Arc<Definition>> {
+    pub fn definition(&self) -> Option<&Arc<TableDefinition>> {
         self.definition.as_ref()
     }
 
@@ -302,10 +306,10 @@ impl Partition {
     /// Handles a request that a gateway routed to this replica.
     pub fn on_request(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         forward: Forward,
         to: ReplyTo,
-        mood: Mood,
+        admission_state: AdmissionState,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -322,34 +326,39 @@ impl Partition {
             None => {
                 return fx.reply(
                     to,
-                    refusal(
+                    rejection(
                         &forward,
-                        Refusal::Validation,
+                        Rejection::Validation,
                         "this version does not support the operation",
                     ),
                 );
             }
         };
         if !self.holds(&forward) {
-            return self.reject_misrouted(group, &forward, to, Refusal::StaleRoute, fx);
+            return self.reject_misrouted(group, &forward, to, Rejection::StaleRoute, fx);
         }
-        let fresh_at = group.fresh_at(now);
-        if !strong && fresh_at > 0 && now.mono_us < fresh_at.saturating_add(EVENTUAL_US) {
+        let caught_up_at = group.caught_up_at(now);
+        if !strong
+            && caught_up_at > 0
+            && now.mono_us < caught_up_at.saturating_add(STALENESS_MAX_US)
+        {
             return self.read(forward, to, false, fx);
         }
-        if self.waits_to_lead(group, mood, now) || self.waits_for_successor(group, mood, now) {
+        if self.waits_to_lead(group, admission_state, now)
+            || self.waits_for_successor(group, admission_state, now)
+        {
             self.waiting.push((forward, to));
             return;
         }
-        if !group.may_propose() || mood.clock_ahead {
-            return self.reject_misrouted(group, &forward, to, Refusal::NotLeader, fx);
+        if !group.may_propose() || admission_state.clock_ahead {
+            return self.reject_misrouted(group, &forward, to, Rejection::NotLeader, fx);
         }
-        if self.load() >= REQUESTS_MAX {
+        if self.in_flight() >= REQUESTS_MAX {
             return fx.reply(
                 to,
-                refusal(
+                rejection(
                     &forward,
-                    Refusal::Throttled,
+                    Rejection::Throttled,
                     "too many requests are in flight in this partition",
                 ),
             );
@@ -368,10 +377,10 @@ impl Partition {
                 self.waiting.push((forward, to));
             }
             Some(Operation::Write(_) | Operation::Prepare(_)) => {
-                self.on_write(forward, to, mood, now, fx)
+                self.on_write(forward, to, admission_state, now, fx)
             }
             Some(Operation::Finish(_)) => self.on_finish(group, forward, to, now, fx),
-            Some(Operation::Entries(_)) => self.on_entries(forward, to, mood, now, fx),
+            Some(Operation::Entries(_)) => self.on_entries(forward, to, admission_state, now, fx),
             _ if self.lease_until(group) > now.mono_us => self.read(forward, to, true, fx),
             _ => self.read_index_queue.push(Gated::Read(forward, to)),
         }
@@ -397,20 +406,20 @@ impl Partition {
 
     fn reject_misrouted(
         &self,
-        group: &Group,
+        group: &RaftGroup,
         forward: &Forward,
         to: ReplyTo,
-        why: Refusal,
+        why: Rejection,
         fx: &mut Effects,
     ) {
         let leader = group.leader().map_or(0, |(_, node)| node.0);
         fx.reply(
             to,
-            ForwardReply {
+            ForwardResponse {
                 leader,
                 range_version: self.state.range_version,
                 records: self.records(why),
-                ..refusal(forward, why, "")
+                ..rejection(forward, why, "")
             },
         );
     }
@@ -425,7 +434,7 @@ impl Partition {
     /// Continues the request that issued the engine read `read`.
     pub fn on_read(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         read: u64,
         result: ReadResult,
         now: Now,
@@ -435,7 +444,7 @@ impl Partition {
             let found = match result {
                 ReadResult::Records(records) => Ok(records),
                 ReadResult::Failed(words) | ReadResult::Invalid(words) => Err(words),
-                ReadResult::Record(_) | ReadResult::Answer(_) => {
+                ReadResult::Record(_) | ReadResult::Response(_) => {
                     Err("unexpected read result: expected raw records".into())
                 }
             };
@@ -482,29 +491,29 @@ impl Partition {
 
     /// Advances the HLC to the latest applied timestamp, so that time continues from there if this
     /// replica becomes the leader.
-    pub fn hear_time(&mut self, now: Now) {
-        self.clock.hear(Hybrid(self.state.stamp), now);
+    pub fn observe_applied_time(&mut self, now: Now) {
+        self.clock.observe(HlcTimestamp(self.state.timestamp), now);
     }
 
     /// Returns a new HLC timestamp, greater than all earlier ones of this partition.
-    fn stamp(&mut self, now: Now) -> Hybrid {
-        self.clock.tick(Hybrid(self.state.stamp), now)
+    fn next_timestamp(&mut self, now: Now) -> HlcTimestamp {
+        self.clock.tick(HlcTimestamp(self.state.timestamp), now)
     }
 
     // ---- role ----
 
     /// Handles a change of the group's role or leader. Unless this replica leads, fails the
     /// in-flight requests.
-    pub fn on_turn(&mut self, group: &Group, fx: &mut Effects) {
+    pub fn on_role_change(&mut self, group: &RaftGroup, fx: &mut Effects) {
         if group.is_leader() {
             return;
         }
         self.generation += 1;
         self.serving = false;
         let leader = group.leader().map_or(0, |(_, node)| node.0);
-        let error_reply = |forward: &Forward, why| ForwardReply {
+        let error_reply = |forward: &Forward, why| ForwardResponse {
             leader,
-            ..refusal(forward, why, "")
+            ..rejection(forward, why, "")
         };
         for (_, writing) in std::mem::take(&mut self.writes) {
             let uncertain = matches!(writing.stage, Stage::Proposed { .. });
@@ -513,9 +522,9 @@ impl Partition {
                 continue;
             }
             let why = if uncertain {
-                Refusal::Uncertain
+                Rejection::Uncertain
             } else {
-                Refusal::NotLeader
+                Rejection::NotLeader
             };
             fx.reply(writing.to, error_reply(&writing.forward, why));
         }
@@ -532,7 +541,7 @@ impl Partition {
             _ => Vec::new(),
         };
         for (forward, to) in waiting {
-            fx.reply(to, error_reply(&forward, Refusal::NotLeader));
+            fx.reply(to, error_reply(&forward, Rejection::NotLeader));
         }
         let gated = std::mem::take(&mut self.read_index_queue)
             .into_iter()
@@ -548,10 +557,12 @@ impl Partition {
             );
         for gated in gated {
             match gated {
-                Gated::Read(forward, to) => fx.reply(to, error_reply(&forward, Refusal::NotLeader)),
+                Gated::Read(forward, to) => {
+                    fx.reply(to, error_reply(&forward, Rejection::NotLeader))
+                }
                 Gated::Reply(reply, to) => {
-                    let reply = ForwardReply {
-                        refusal: Some(Refusal::NotLeader as i32),
+                    let reply = ForwardResponse {
+                        rejection: Some(Rejection::NotLeader as i32),
                         leader,
                         item: None,
                         ..reply
@@ -564,8 +575,8 @@ impl Partition {
 
     /// Takes the waiting requests once the leader can serve them. During a leader transfer, they
     /// keep waiting for the next leader.
-    pub fn take_waiting(&mut self, group: &Group) -> Vec<(Forward, ReplyTo)> {
-        if self.serving && !self.is_splitting() && !group.hands_over() {
+    pub fn take_waiting(&mut self, group: &RaftGroup) -> Vec<(Forward, ReplyTo)> {
+        if self.serving && !self.is_splitting() && !group.is_transferring_leader() {
             std::mem::take(&mut self.waiting)
         } else {
             Vec::new()
@@ -573,7 +584,7 @@ impl Partition {
     }
 
     /// Replaces the state after a snapshot was installed.
-    pub fn restored(&mut self, state: ReplicaState, requests: RequestTable, intents: Intents) {
+    pub fn restore(&mut self, state: ReplicaState, requests: DedupTable, intents: Intents) {
         self.generation += 1;
         self.state = state;
         self.requests = requests;

@@ -1,11 +1,13 @@
 //! Serves reads at a replica: eventual reads, lease reads and ReadIndex reads.
 
-use super::replies::refusal;
-use super::{Effects, Gated, Partition, PendingRead, PendingReadIndex, ReadResult, ReplyTo, feeds};
-use crate::api::{Answer, Get, Got, LogState, Operation, RowsRead};
-use crate::consensus::Group;
+use super::responses::rejection;
+use super::{
+    Effects, Gated, Partition, PendingRead, PendingReadIndex, ReadResult, ReplyTo, consumers,
+};
+use crate::api::{ChangeLogState, Get, GetResponse, Operation, Response, RowsResponse};
+use crate::consensus::RaftGroup;
 use crate::time::Now;
-use crate::wire::{Forward, ForwardReply, Refusal};
+use crate::wire::{Forward, ForwardResponse, Rejection};
 
 /// The time after which a ReadIndex request without a response is retried, in microseconds.
 const READ_INDEX_RETRY_US: u64 = 300_000;
@@ -48,65 +50,65 @@ impl Partition {
         self.reading.insert(id, reading);
     }
 
-    pub(super) fn read_reply(&self, forward: &Forward, result: ReadResult) -> ForwardReply {
+    pub(super) fn read_reply(&self, forward: &Forward, result: ReadResult) -> ForwardResponse {
         match result {
-            ReadResult::Answer(Answer::Rows(rows)) => {
-                let log = Some(LogState {
+            ReadResult::Response(Response::Rows(rows)) => {
+                let log = Some(ChangeLogState {
                     range_version: self.state.range_version,
-                    feeds: self.state.feeds.clone(),
-                    applied: feeds::position(
+                    consumers: self.state.consumers.clone(),
+                    applied: consumers::log_position(
                         self.state.range_version,
                         self.state.applied_index,
                         u32::MAX,
                     ),
                     counts: self.state.counts.clone(),
                 });
-                self.answer(forward, Answer::Rows(RowsRead { log, ..rows }))
+                self.response(forward, Response::Rows(RowsResponse { log, ..rows }))
             }
-            ReadResult::Answer(Answer::Got(got)) => {
+            ReadResult::Response(Response::Get(got)) => {
                 let got = match &forward.operation {
                     Some(Operation::Get(get)) if get.transactional => self.versioned(get, got),
                     _ => got,
                 };
-                self.answer(forward, Answer::Got(got))
+                self.response(forward, Response::Get(got))
             }
-            ReadResult::Answer(answer) => self.answer(forward, answer),
-            ReadResult::Invalid(message) => refusal(forward, Refusal::Validation, message),
-            ReadResult::Failed(message) => refusal(forward, Refusal::Storage, message),
-            ReadResult::Record(_) | ReadResult::Records(_) => refusal(
+            ReadResult::Response(answer) => self.response(forward, answer),
+            ReadResult::Invalid(message) => rejection(forward, Rejection::Validation, message),
+            ReadResult::Failed(message) => rejection(forward, Rejection::Storage, message),
+            ReadResult::Record(_) | ReadResult::Records(_) => rejection(
                 forward,
-                Refusal::Storage,
+                Rejection::Storage,
                 "unexpected read result: got a raw record",
             ),
         }
     }
 
     /// Prepares the result of a transactional read, which always includes a version.
-    fn versioned(&self, get: &Get, got: Got) -> Got {
+    fn versioned(&self, get: &Get, got: GetResponse) -> GetResponse {
         let version = match got.version {
             // An absent item has no version of its own.
             0 => self.deletes.version_of(&get.row),
             own => own,
         };
-        Got {
+        GetResponse {
             item: got.item.filter(|_| !get.version_only),
             version,
         }
     }
 
-    pub(super) fn answer(&self, forward: &Forward, answer: Answer) -> ForwardReply {
-        ForwardReply {
+    pub(super) fn response(&self, forward: &Forward, answer: Response) -> ForwardResponse {
+        ForwardResponse {
             id: forward.id,
             group: forward.group,
             range_version: self.state.range_version,
-            answer: Some(answer),
+            response: Some(answer),
             ..Default::default()
         }
     }
 
     /// Sends one ReadIndex request for all reads and responses that need one, including those whose
     /// request timed out. Called once per reactor step.
-    pub fn confirm(&mut self, group: &mut Group, now: Now, fx: &mut Effects) {
+    pub fn send_read_index(&mut self, group: &mut RaftGroup, now: Now, fx: &mut Effects) {
         if !self.serving || !group.is_leader() {
             return;
         }
@@ -138,7 +140,7 @@ impl Partition {
 
     /// Handles the completion of ReadIndex request `context`. Its reads can be served once `index`
     /// is applied.
-    pub fn on_confirmed(&mut self, context: u64, index: u64, fx: &mut Effects) {
+    pub fn on_read_index(&mut self, context: u64, index: u64, fx: &mut Effects) {
         if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
             self.confirmed.push((index, read_index_sent.gated));
             self.serve_read_index(fx);
@@ -158,9 +160,9 @@ impl Partition {
                     self.read(forward, to, false, fx)
                 }
                 Gated::Read(forward, to) => {
-                    let reply = ForwardReply {
-                        records: self.records(Refusal::StaleRoute),
-                        ..refusal(&forward, Refusal::StaleRoute, "")
+                    let reply = ForwardResponse {
+                        records: self.records(Rejection::StaleRoute),
+                        ..rejection(&forward, Rejection::StaleRoute, "")
                     };
                     fx.reply(to, reply);
                 }
@@ -189,13 +191,13 @@ mod tests {
                 operation: Some(Operation::Get(get)),
                 ..Default::default()
             };
-            let stored = Got {
+            let stored = GetResponse {
                 item: Some(Bytes::from_static(b"item")),
                 version: 7,
             };
-            let reply = partition.read_reply(&forward, ReadResult::Answer(Answer::Got(stored)));
-            match reply.answer {
-                Some(Answer::Got(got)) => (got.item.is_some(), got.version),
+            let reply = partition.read_reply(&forward, ReadResult::Response(Response::Get(stored)));
+            match reply.response {
+                Some(Response::Get(got)) => (got.item.is_some(), got.version),
                 other => panic!("{other:?}"),
             }
         };

@@ -18,19 +18,22 @@ use prost::Message;
 use raft::eraftpb::Entry;
 
 use super::command::{
-    Command, Do, Place, Remembered, ReplicaState, intent_key, replica_key, request_key,
+    Command, CommandKind, DedupEntry, ReplicaLocation, ReplicaState, intent_key, replica_key,
+    request_key,
 };
 use super::intents::Intents;
-use super::{Effects, Gated, Mood, Partition, REQUESTS_MAX, ReplyTo, Stage, feeds, refusal};
+use super::{
+    AdmissionState, Effects, Gated, Partition, REQUESTS_MAX, ReplyTo, Stage, consumers, rejection,
+};
 use crate::api::Operation;
-use crate::consensus::Group;
+use crate::consensus::RaftGroup;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records;
-use crate::moves::members::{members, newest};
 use crate::mutants::{Mutant, active};
+use crate::scheduler::membership::{highest_replica, members};
 use crate::store::{KeyRange, Keyspace};
-use crate::time::{Hybrid, Now};
-use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
+use crate::time::{HlcTimestamp, Now};
+use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// How long requests wait for an expected leader, in microseconds. The parent's leader is expected
 /// to lead the child of a split, and the target of a leader transfer to lead its partition.
@@ -38,10 +41,10 @@ const LEADER_WAIT_US: u64 = 400_000;
 
 /// The initial state of a replica that a split created.
 #[derive(Clone, Debug)]
-pub struct Birth {
+pub struct SplitInit {
     pub state: ReplicaState,
     /// The rows of the inherited dedup table.
-    pub requests: Vec<(u64, Remembered)>,
+    pub requests: Vec<(u64, DedupEntry)>,
     /// The intents in the child's range. Their engine rows stay in place.
     pub intents: Intents,
     /// Whether the replica campaigns immediately, because this node leads its parent.
@@ -54,15 +57,15 @@ pub(super) struct Splits {
     /// The log index of the split that this leader has proposed and not yet applied.
     pub proposed: Option<u64>,
     /// The child of the latest split since the process started.
-    last: Option<records::Group>,
+    last: Option<records::GroupRecord>,
     /// The monotonic time in microseconds until which requests wait for this replica, or for the
     /// target of its leader transfer, to become the leader. 0 if they do not wait.
     pub leader_wait_until: u64,
 }
 
 /// Converts a replica's state to the partition's metadata record.
-fn record_of(state: &ReplicaState) -> records::Group {
-    records::Group {
+fn group_record(state: &ReplicaState) -> records::GroupRecord {
+    records::GroupRecord {
         id: state.group,
         table: state.table,
         start: state.start.clone(),
@@ -82,7 +85,7 @@ impl Partition {
 
     /// Returns the monotonic time in microseconds until which this replica may serve strong reads
     /// without ReadIndex, or 0 if it has no lease.
-    pub fn lease_until(&self, group: &Group) -> u64 {
+    pub fn lease_until(&self, group: &RaftGroup) -> u64 {
         if self.is_splitting() && !active(Mutant::LeaseKeptOverSplit) {
             0
         } else {
@@ -92,21 +95,26 @@ impl Partition {
 
     /// Proposes a split that was planned for the current range and members. Returns `false` if the
     /// split is obsolete or cannot be proposed now.
-    pub fn propose_split(&mut self, group: &mut Group, split: &records::Split, now: Now) -> bool {
+    pub fn propose_split(
+        &mut self,
+        group: &mut RaftGroup,
+        split: &records::Split,
+        now: Now,
+    ) -> bool {
         if !self.serving
             || self.is_splitting()
             || !group.may_propose()
-            || group.is_changing()
+            || group.is_changing_membership()
             || !self.can_split(split)
         {
             return false;
         }
-        let stamp = self.stamp(now);
+        let stamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            stamp: stamp.0,
-            what: Some(Do::Split(split.clone())),
+            timestamp: stamp.0,
+            kind: Some(CommandKind::Split(split.clone())),
             ..Default::default()
         };
         let Some((index, _)) = group.propose(command.encode_entry()) else {
@@ -122,15 +130,17 @@ impl Partition {
         let state = &self.state;
         // During a reversed move, a node may have two replicas. The child's single replica there
         // would be both a voter and a learner.
-        let nodes: std::collections::BTreeSet<u64> = state.places.iter().map(|p| p.node).collect();
-        let has_child = |place: &Place| split.members.iter().any(|m| m.node == place.node);
+        let nodes: std::collections::BTreeSet<u64> =
+            state.locations.iter().map(|p| p.node).collect();
+        let has_child =
+            |place: &ReplicaLocation| split.members.iter().any(|m| m.node == place.node);
         (split.range_version, split.member_version) == (state.range_version, state.member_version)
             && state.start < split.at
             && split.at < state.end
             && state.voters_outgoing.is_empty()
             && state.learners_next.is_empty()
-            && nodes.len() == state.places.len()
-            && state.places.iter().all(has_child)
+            && nodes.len() == state.locations.len()
+            && state.locations.iter().all(has_child)
     }
 
     /// Releases a write's latch and requeues the write until the split or leader transfer has
@@ -150,7 +160,7 @@ impl Partition {
 
     pub(super) fn apply_split(
         &mut self,
-        group: &Group,
+        group: &RaftGroup,
         command: Command,
         entry: &Entry,
         fx: &mut Effects,
@@ -158,7 +168,7 @@ impl Partition {
         if self.splits.proposed == Some(entry.index) {
             self.splits.proposed = None;
         }
-        let Some(Do::Split(split)) = command.what else {
+        let Some(CommandKind::Split(split)) = command.kind else {
             return;
         };
         if command.term != entry.term
@@ -168,9 +178,9 @@ impl Partition {
             self.not_applied += 1;
             return;
         }
-        self.state.stamp = self.state.stamp.max(command.stamp);
+        self.state.timestamp = self.state.timestamp.max(command.timestamp);
         let mut child = self.child_of(&split, entry);
-        feeds::split(
+        consumers::split(
             &mut self.state,
             &mut child,
             entry.index,
@@ -180,14 +190,14 @@ impl Partition {
         self.state.range_version = child_version(&split);
         let requests = match active(Mutant::RequestIdsLostAtSplit) {
             true => Vec::new(),
-            false => self.requests.inherited(Hybrid(self.state.stamp)),
+            false => self.requests.inherited(HlcTimestamp(self.state.timestamp)),
         };
         let child_intents = self.intents.split_off(&split.at);
         let intents = match active(Mutant::IntentsLostAtSplit) {
             true => Intents::default(),
             false => child_intents,
         };
-        self.splits.last = Some(record_of(&child));
+        self.splits.last = Some(group_record(&child));
         if child.replica == 0 {
             // This replica is no longer a member, so this node does not keep the child's rows.
             fx.batch.delete_range(KeyRange {
@@ -213,7 +223,7 @@ impl Partition {
                 replica_key(child.group(), ReplicaId(child.replica)),
                 child.encode_to_vec(),
             );
-            fx.born.push(Birth {
+            fx.split_children.push(SplitInit {
                 state: child,
                 requests,
                 intents,
@@ -228,7 +238,7 @@ impl Partition {
     fn child_of(&self, split: &records::Split, entry: &Entry) -> ReplicaState {
         let parent = &self.state;
         let node_of = |replica: u64| {
-            let place = parent.places.iter().find(|p| p.replica == replica);
+            let place = parent.locations.iter().find(|p| p.replica == replica);
             place.map(|p| p.node)
         };
         let child_on = |node: u64| {
@@ -243,11 +253,11 @@ impl Partition {
             children.sort_unstable();
             children
         };
-        let mut places: Vec<Place> = parent
-            .places
+        let mut places: Vec<ReplicaLocation> = parent
+            .locations
             .iter()
             .filter_map(|place| {
-                Some(Place {
+                Some(ReplicaLocation {
                     replica: child_on(place.node)?,
                     node: place.node,
                 })
@@ -262,24 +272,24 @@ impl Partition {
             end: parent.end.clone(),
             range_version: child_version(split),
             member_version: parent.member_version,
-            places,
+            locations: places,
             voters: children(&parent.voters),
             learners: children(&parent.learners),
             applied_index: entry.index,
             applied_term: entry.term,
-            stamp: parent.stamp,
-            consumers: parent.consumers.clone(),
+            timestamp: parent.timestamp,
+            named_consumers: parent.named_consumers.clone(),
             emptied: parent.emptied,
-            born: entry.index,
+            split_index: entry.index,
             parent: parent.group,
             ..Default::default()
         };
-        child.newest_replica = newest(&child);
+        child.highest_replica = highest_replica(&child);
         child
     }
 
     /// Fails all in-flight requests after a split, because they addressed the old range.
-    fn fail_in_flight(&mut self, group: &Group, fx: &mut Effects) {
+    fn fail_in_flight(&mut self, group: &RaftGroup, fx: &mut Effects) {
         self.generation += 1;
         self.latches.clear();
         self.proposed.clear();
@@ -292,7 +302,7 @@ impl Partition {
             match proposed {
                 true => fx.reply(
                     writing.to,
-                    refusal(&writing.forward, Refusal::Uncertain, ""),
+                    rejection(&writing.forward, Rejection::Uncertain, ""),
                 ),
                 false => stale.push((writing.forward, writing.to)),
             }
@@ -311,17 +321,17 @@ impl Partition {
                 Gated::Read(forward, to) => stale.push((forward, to)),
                 Gated::Reply(reply, to) => fx.reply(
                     to,
-                    ForwardReply {
-                        refusal: Some(Refusal::StaleRoute as i32),
+                    ForwardResponse {
+                        rejection: Some(Rejection::StaleRoute as i32),
                         item: None,
-                        records: self.records(Refusal::StaleRoute),
+                        records: self.records(Rejection::StaleRoute),
                         ..reply
                     },
                 ),
             }
         }
         for (forward, to) in stale {
-            self.reject_misrouted(group, &forward, to, Refusal::StaleRoute, fx);
+            self.reject_misrouted(group, &forward, to, Rejection::StaleRoute, fx);
         }
         let leader = group.leader().map_or(0, |(_, node)| node.0);
         self.fail_entries(leader, fx);
@@ -330,24 +340,24 @@ impl Partition {
     /// Rejects a read because the role or the range changed while it was in flight.
     pub(super) fn reject_outdated_read(
         &self,
-        group: &Group,
+        group: &RaftGroup,
         forward: &Forward,
         to: ReplyTo,
         fx: &mut Effects,
     ) {
         let why = match self.holds(forward) {
-            true => Refusal::NotLeader,
-            false => Refusal::StaleRoute,
+            true => Rejection::NotLeader,
+            false => Rejection::StaleRoute,
         };
         self.reject_misrouted(group, forward, to, why, fx);
     }
 
     /// Returns the partition records that let the sender of a stale route update it.
-    pub(super) fn records(&self, why: Refusal) -> Vec<records::Group> {
-        if why != Refusal::StaleRoute || self.state.applied_index == 0 {
+    pub(super) fn records(&self, why: Rejection) -> Vec<records::GroupRecord> {
+        if why != Rejection::StaleRoute || self.state.applied_index == 0 {
             return Vec::new();
         }
-        let own = record_of(&self.state);
+        let own = group_record(&self.state);
         std::iter::once(own)
             .chain(self.splits.last.clone())
             .collect()
@@ -355,40 +365,50 @@ impl Partition {
 
     /// Starts holding requests until an expected leader is elected, for example when this replica
     /// is the only known candidate.
-    pub fn hope(&mut self, now: Now) {
+    pub fn start_leader_wait(&mut self, now: Now) {
         self.splits.leader_wait_until = now.mono_us + LEADER_WAIT_US;
     }
 
     /// Returns whether a request should wait for a leader transfer to finish, so that the response
     /// can name the new leader.
-    pub(super) fn waits_for_successor(&self, group: &Group, mood: Mood, now: Now) -> bool {
+    pub(super) fn waits_for_successor(
+        &self,
+        group: &RaftGroup,
+        admission_state: AdmissionState,
+        now: Now,
+    ) -> bool {
         now.mono_us < self.splits.leader_wait_until
-            && group.hands_over()
-            && !mood.clock_ahead
-            && self.load() < REQUESTS_MAX
+            && group.is_transferring_leader()
+            && !admission_state.clock_ahead
+            && self.in_flight() < REQUESTS_MAX
     }
 
     /// Returns whether a request should wait because this replica expects to win the election.
-    pub(super) fn waits_to_lead(&self, group: &Group, mood: Mood, now: Now) -> bool {
+    pub(super) fn waits_to_lead(
+        &self,
+        group: &RaftGroup,
+        admission_state: AdmissionState,
+        now: Now,
+    ) -> bool {
         now.mono_us < self.splits.leader_wait_until
             && !group.is_leader()
             && group.leader().is_none()
-            && !mood.clock_ahead
-            && self.load() < REQUESTS_MAX
+            && !admission_state.clock_ahead
+            && self.in_flight() < REQUESTS_MAX
     }
 
     /// Starts the wait for a leader once per leader transfer, and ends a wait that has succeeded or
     /// timed out. The wait may end without a leader.
-    pub fn end_hope(&mut self, group: &Group, now: Now, fx: &mut Effects) {
-        if group.hands_over() && self.splits.leader_wait_until == 0 {
-            self.hope(now);
+    pub fn update_leader_wait(&mut self, group: &RaftGroup, now: Now, fx: &mut Effects) {
+        if group.is_transferring_leader() && self.splits.leader_wait_until == 0 {
+            self.start_leader_wait(now);
         }
         let until = self.splits.leader_wait_until;
-        let awaits_leader = !group.is_leader() || group.hands_over();
+        let awaits_leader = !group.is_leader() || group.is_transferring_leader();
         if until == 0 || now.mono_us < until && awaits_leader {
             return;
         }
-        if group.hands_over() {
+        if group.is_transferring_leader() {
             // Keep the expired deadline, so that the wait does not restart during this transfer.
             self.reject_waiting(group, fx);
             return;
@@ -400,13 +420,13 @@ impl Partition {
     }
 
     /// Rejects the waiting requests with `NotLeader`, naming the leader if it is another replica.
-    fn reject_waiting(&mut self, group: &Group, fx: &mut Effects) {
+    fn reject_waiting(&mut self, group: &RaftGroup, fx: &mut Effects) {
         let leader = group.leader().filter(|_| !group.is_leader());
         for (forward, to) in std::mem::take(&mut self.waiting) {
-            let reply = ForwardReply {
+            let reply = ForwardResponse {
                 leader: leader.map_or(0, |(_, node)| node.0),
                 range_version: self.state.range_version,
-                ..refusal(&forward, Refusal::NotLeader, "")
+                ..rejection(&forward, Rejection::NotLeader, "")
             };
             fx.reply(to, reply);
         }

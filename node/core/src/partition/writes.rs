@@ -9,24 +9,25 @@ use bytes::Bytes;
 use kv_model::encoding::record;
 use prost::Message;
 
-use super::command::{Command, Do, Outcome, RowChange, RowWrite};
+use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
 use super::intents::{Intent, PrepareRow};
 use super::latch::Acquired;
 use super::logging::Needed;
-use super::replies::{depends_on_read, misdated, pressed, refusal};
+use super::responses::{clock_skew_rejections, depends_on_read, rejection, throttled};
 use super::{
-    Effects, Gated, Mood, Partition, PendingRead, PendingWrite, ReadResult, ReplyTo, Stage,
-    evaluate, feeds, record_of,
+    AdmissionState, Effects, Gated, Partition, PendingRead, PendingWrite, ReadResult, ReplyTo,
+    Stage, consumers, encode_record, evaluate,
 };
 use crate::api::{
-    Action, Answer, Error, Get, IndexUse, Operation, Pressed, RequestClass, Write, Written,
+    Action, Error, Get, IndexCapacity, Operation, RequestClass, Response, ThrottleReason, Write,
+    WriteResponse,
 };
-use crate::consensus::Group;
+use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
-use crate::time::{Hybrid, Now};
-use crate::transactions::ATTEMPT_MS;
-use crate::wire::{Forward, ForwardReply, Refusal, RequestId};
+use crate::time::{HlcTimestamp, Now};
+use crate::transactions::ATTEMPT_TIMEOUT_MS;
+use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// Returns whether the request deletes an item whose TTL has expired.
 pub(super) fn expires(forward: &Forward) -> bool {
@@ -44,14 +45,14 @@ impl Partition {
         &mut self,
         forward: Forward,
         to: ReplyTo,
-        mood: Mood,
+        admission_state: AdmissionState,
         now: Now,
         fx: &mut Effects,
     ) {
         let id = forward.id;
         if let Some(outcome) = self.requests.get(&id) {
             self.duplicates += 1;
-            return fx.reply(to, self.remembered(&forward, outcome.clone()));
+            return fx.reply(to, self.original_response(&forward, outcome.clone()));
         }
         if let Some(writing) = self.writes.get_mut(&id) {
             // This is a retry of an in-flight request. The latest attempt gets the response. A
@@ -61,34 +62,39 @@ impl Partition {
             }
             return;
         }
-        let time = self.stamp(now);
-        if let Some(reply) = misdated(&forward, time) {
-            self.misdated += 1;
+        let time = self.next_timestamp(now);
+        if let Some(reply) = clock_skew_rejections(&forward, time) {
+            self.clock_skew_rejections += 1;
             return fx.reply(to, reply);
         }
-        if mood.refuse_writes && (mood.refuse_entries || !self.frees_space(&forward)) {
+        if admission_state.reject_writes
+            && (admission_state.reject_entries || !self.frees_space(&forward))
+        {
             return fx.reply(
                 to,
-                refusal(
+                rejection(
                     &forward,
-                    Refusal::Throttled,
+                    Rejection::Throttled,
                     "the disk is nearly full: writes are rejected until space is freed",
                 ),
             );
         }
-        if self.backlog() > feeds::BACKLOG_MAX {
-            return fx.reply(to, pressed(&forward, Pressed::Index));
+        if self.backlog() > consumers::BACKLOG_MAX {
+            return fx.reply(to, throttled(&forward, ThrottleReason::Index));
         }
         if self.definition.is_none() {
-            return fx.reply(to, refusal(&forward, Refusal::NotLeader, ""));
+            return fx.reply(to, rejection(&forward, Rejection::NotLeader, ""));
         }
-        if self.requests.is_full(time, mood.requests_max) {
-            self.ids_full += 1;
+        if self
+            .requests
+            .is_full(time, admission_state.dedup_entries_max)
+        {
+            self.dedup_table_full += 1;
             return fx.reply(
                 to,
-                refusal(
+                rejection(
                     &forward,
-                    Refusal::Throttled,
+                    Rejection::Throttled,
                     "too many recent requests in this partition: the deduplication table is full",
                 ),
             );
@@ -96,7 +102,7 @@ impl Partition {
         let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
         if prepares && self.intents.is_full() {
             let message = "too many transactions are in progress in this partition";
-            return fx.reply(to, refusal(&forward, Refusal::Throttled, message));
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
         let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {
             return;
@@ -104,7 +110,7 @@ impl Partition {
         let row = write.row.clone();
         let acquired = self.latches.acquire(&row, id);
         if acquired == Acquired::Full {
-            return fx.reply(to, pressed(&forward, Pressed::Item));
+            return fx.reply(to, throttled(&forward, ThrottleReason::Item));
         }
         let writing = PendingWrite {
             forward,
@@ -163,7 +169,7 @@ impl Partition {
     /// Evaluates a write after its record was read, and proposes or rejects it.
     pub(super) fn on_record(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         id: RequestId,
         result: ReadResult,
         now: Now,
@@ -172,7 +178,7 @@ impl Partition {
         if self.is_splitting() {
             return self.defer_write(id, fx);
         }
-        let stamp = self.stamp(now);
+        let stamp = self.next_timestamp(now);
         let Some(writing) = self.writes.get(&id) else {
             return;
         };
@@ -185,11 +191,11 @@ impl Partition {
                 self.evaluate_write(forward, write, old, group.term(), stamp)
             }
             ReadResult::Failed(message) | ReadResult::Invalid(message) => {
-                Err(refusal(forward, Refusal::Storage, message))
+                Err(rejection(forward, Rejection::Storage, message))
             }
-            ReadResult::Answer(_) | ReadResult::Records(_) => Err(refusal(
+            ReadResult::Response(_) | ReadResult::Records(_) => Err(rejection(
                 forward,
-                Refusal::Storage,
+                Rejection::Storage,
                 "unexpected read result: expected a raw record",
             )),
         };
@@ -203,14 +209,14 @@ impl Partition {
     /// Rejects a write that holds its row's latch.
     pub(super) fn reject_write(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         id: RequestId,
         row: Bytes,
-        reply: ForwardReply,
+        reply: ForwardResponse,
         now: Now,
         fx: &mut Effects,
     ) {
-        let stamp = self.stamp(now);
+        let stamp = self.next_timestamp(now);
         let Some(writing) = self.writes.get(&id) else {
             return;
         };
@@ -235,29 +241,29 @@ impl Partition {
         write: &Write,
         old: Option<Bytes>,
         term: u64,
-        stamp: Hybrid,
-    ) -> Result<(Command, ForwardReply), ForwardReply> {
+        stamp: HlcTimestamp,
+    ) -> Result<(Command, ForwardResponse), ForwardResponse> {
         let parsed = match old.as_deref().map(record::Record::parse).transpose() {
             Ok(parsed) => parsed,
-            Err(error) => return Err(refusal(forward, Refusal::Storage, error.to_string())),
+            Err(error) => return Err(rejection(forward, Rejection::Storage, error.to_string())),
         };
         let version = parsed.as_ref().map_or(0, |record| record.clock);
-        if write.only_version > 0 && version != write.only_version {
-            return Err(refusal(forward, Refusal::ConditionFailed, ""));
+        if write.expected_version > 0 && version != write.expected_version {
+            return Err(rejection(forward, Rejection::ConditionFailed, ""));
         }
         let evaluated = evaluate::Parsed::of(write).and_then(|expressions| {
             evaluate::evaluate(parsed.as_ref().map(|r| r.payload), write, &expressions)
         });
         let mutation = evaluated.map_err(|error| match error {
-            Error::ConditionFailed { item } => ForwardReply {
+            Error::ConditionFailed { item } => ForwardResponse {
                 item,
-                ..refusal(forward, Refusal::ConditionFailed, "")
+                ..rejection(forward, Rejection::ConditionFailed, "")
             },
-            other => refusal(forward, Refusal::Validation, other.to_string()),
+            other => rejection(forward, Rejection::Validation, other.to_string()),
         })?;
         let grows = mutation.new_size > mutation.old_size;
         if grows && self.collections.is_full(&write.row) {
-            return Err(refusal(forward, Refusal::CollectionFull, ""));
+            return Err(rejection(forward, Rejection::CollectionFull, ""));
         }
         let payload = parsed.as_ref().filter(|record| !record.tombstone);
         let old_item = old
@@ -278,8 +284,8 @@ impl Partition {
                 stamp,
                 &mut counts,
             )
-            .map_err(|message| refusal(forward, Refusal::Validation, message))?;
-        if let Some(reply) = misdated(forward, stamp) {
+            .map_err(|message| rejection(forward, Rejection::Validation, message))?;
+        if let Some(reply) = clock_skew_rejections(forward, stamp) {
             return Err(reply);
         }
         let billed = |item: Option<&Bytes>, size| match &self.definition {
@@ -289,9 +295,9 @@ impl Partition {
         let old_size = billed(old_item.as_ref(), mutation.old_size);
         let new_size = billed(mutation.new.as_ref(), mutation.new_size);
         let unreadable = |error: kv_model::encoding::Error| {
-            refusal(forward, Refusal::Storage, error.to_string())
+            rejection(forward, Rejection::Storage, error.to_string())
         };
-        let written = Written {
+        let written = WriteResponse {
             attributes: mutation.attributes,
             old_size: old_size.map_err(unreadable)?,
             new_size: new_size.map_err(unreadable)?,
@@ -303,7 +309,8 @@ impl Partition {
             Some(Operation::Prepare(prepare)) => Some(&prepare.attempt),
             _ => None,
         };
-        let is_read = self.is_logged() || self.definition.as_ref().is_some_and(|d| d.is_read());
+        let is_read =
+            self.is_logged() || self.definition.as_ref().is_some_and(|d| d.has_consumers());
         let needed = match (attempt, is_read) {
             // More consumers may be registered before the intent is resolved. Only the first
             // consumer waits for existing intents.
@@ -317,7 +324,7 @@ impl Partition {
         let lacks_old = old.is_some() && !is_read;
         let what = RowWrite {
             row: write.row.clone(),
-            record: mutation.new.map(|item| record_of(stamp, &item)),
+            record: mutation.new.map(|item| encode_record(stamp, &item)),
             old: old.filter(|_| needed == Needed::OldAndNew),
             outcome: Outcome {
                 written: Some(written.clone()),
@@ -331,7 +338,7 @@ impl Partition {
             unlogged: needed == Needed::Nothing,
         };
         let what = match attempt {
-            None => Do::Write(what),
+            None => CommandKind::Write(what),
             Some(attempt) => {
                 let (row, outcome) = (what.row.clone(), what.outcome.clone());
                 let write = RowWrite {
@@ -339,14 +346,14 @@ impl Partition {
                     ..what
                 };
                 let checks = matches!(write_action(forward), Some(Action::Check(_)));
-                Do::Prepare(PrepareRow {
+                CommandKind::Prepare(PrepareRow {
                     row,
                     outcome,
                     intent: Intent {
                         attempt: attempt.clone(),
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
-                        expires_at: stamp.0 + (ATTEMPT_MS << 16),
+                        expires_at: stamp.0 + (ATTEMPT_TIMEOUT_MS << 16),
                         lacks_old: lacks_old && !checks,
                     },
                 })
@@ -355,12 +362,12 @@ impl Partition {
         let command = Command {
             term,
             range_version: self.state.range_version,
-            stamp: stamp.0,
+            timestamp: stamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
-            what: Some(what),
+            kind: Some(what),
         };
-        Ok((command, self.answer(forward, Answer::Written(written))))
+        Ok((command, self.response(forward, Response::Write(written))))
     }
 
     /// Returns the local index rows that a write changes, and the capacity that it consumes per
@@ -370,9 +377,9 @@ impl Partition {
         write: &Write,
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-        stamp: Hybrid,
+        stamp: HlcTimestamp,
         counts: &mut Vec<Count>,
-    ) -> Result<(Vec<RowChange>, Vec<IndexUse>), String> {
+    ) -> Result<(Vec<RowChange>, Vec<IndexCapacity>), String> {
         let Some(definition) = &self.definition else {
             return Ok(Default::default());
         };
@@ -380,8 +387,8 @@ impl Partition {
             .check(new, write.action.as_ref())
             .map_err(|error| error.to_string())?;
         let entries = definition.local_entries(&write.row, old, new, stamp, counts);
-        let counted = match write.count_indexes {
-            true => definition.count(&write.row, old, new),
+        let counted = match write.return_index_capacity {
+            true => definition.index_capacity(&write.row, old, new),
             false => Ok(Vec::new()),
         };
         let unreadable = |error| format!("cannot decode item: {error}");
@@ -390,11 +397,11 @@ impl Partition {
 
     pub(super) fn propose(
         &mut self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         id: RequestId,
         row: Bytes,
         command: Command,
-        reply: ForwardReply,
+        reply: ForwardResponse,
         fx: &mut Effects,
     ) {
         let Some(writing) = self.writes.get_mut(&id) else {
@@ -409,23 +416,23 @@ impl Partition {
                 writing.stage = Stage::Proposed { term, reply };
             }
             None if group.may_propose() => {
-                let reply = refusal(
+                let reply = rejection(
                     &writing.forward,
-                    Refusal::Throttled,
+                    Rejection::Throttled,
                     "the replication backlog is too large",
                 );
                 self.finish(id, &row, reply, fx);
             }
             // A leader proposes nothing during a leader transfer. Hold the write until the next
             // leader is known.
-            None if group.hands_over() && self.splits.leader_wait_until > 0 => {
+            None if group.is_transferring_leader() && self.splits.leader_wait_until > 0 => {
                 self.defer_write(id, fx)
             }
             None => {
                 let leader = group.leader().filter(|_| !group.is_leader());
-                let reply = ForwardReply {
+                let reply = ForwardResponse {
                     leader: leader.map_or(0, |(_, n)| n.0),
-                    ..refusal(&writing.forward, Refusal::NotLeader, "")
+                    ..rejection(&writing.forward, Rejection::NotLeader, "")
                 };
                 self.finish(id, &row, reply, fx);
             }
@@ -437,40 +444,40 @@ impl Partition {
     fn rejection_command(
         &self,
         forward: &Forward,
-        reply: &ForwardReply,
+        reply: &ForwardResponse,
         term: u64,
-        stamp: Hybrid,
+        stamp: HlcTimestamp,
     ) -> Command {
         let outcome = Outcome {
             written: None,
-            refusal: reply.refusal,
+            rejection: reply.rejection,
             message: reply.message.clone(),
             item: reply.item.clone(),
         };
         Command {
             term,
             range_version: self.state.range_version,
-            stamp: stamp.0,
+            timestamp: stamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
-            what: Some(Do::Reject(outcome.encode_to_vec().into())),
+            kind: Some(CommandKind::Reject(outcome.encode_to_vec().into())),
         }
     }
 
     /// Rebuilds the original response of a request from its stored outcome.
-    pub(super) fn remembered(&self, forward: &Forward, outcome: Bytes) -> ForwardReply {
+    pub(super) fn original_response(&self, forward: &Forward, outcome: Bytes) -> ForwardResponse {
         let Outcome {
             written,
-            refusal: why,
+            rejection: why,
             message,
             item,
         } = Outcome::decode(outcome).unwrap_or_default();
         match written {
-            Some(written) => self.answer(forward, Answer::Written(written)),
-            None => ForwardReply {
-                refusal: why,
+            Some(written) => self.response(forward, Response::Write(written)),
+            None => ForwardResponse {
+                rejection: why,
                 item,
-                ..refusal(forward, Refusal::Validation, message)
+                ..rejection(forward, Rejection::Validation, message)
             },
         }
     }
@@ -479,7 +486,7 @@ impl Partition {
         &mut self,
         id: RequestId,
         row: &Bytes,
-        reply: ForwardReply,
+        reply: ForwardResponse,
         fx: &mut Effects,
     ) {
         if let Some(writing) = self.writes.get(&id) {
@@ -504,56 +511,68 @@ mod tests {
     use crate::meta::records::Table;
     use crate::partition::Effect;
     use crate::partition::command::ReplicaState;
-    use crate::partition::feeds::{Feed, FeedKind};
+    use crate::partition::consumers::{Consumer, ConsumerKind};
 
     /// Returns whether a leader with this change log consumer admits a write of this class.
-    fn is_admitted(class: RequestClass, reader: Option<FeedKind>, mood: Mood) -> bool {
-        let feed = |kind| Feed {
+    fn is_admitted(
+        class: RequestClass,
+        reader: Option<ConsumerKind>,
+        admission_state: AdmissionState,
+    ) -> bool {
+        let feed = |kind| Consumer {
             id: 9,
             kind: kind as i32,
             ..Default::default()
         };
         let mut partition = Partition::new(ReplicaState {
             table: 1,
-            feeds: reader.map(feed).into_iter().collect(),
+            consumers: reader.map(feed).into_iter().collect(),
             ..Default::default()
         });
-        partition.define(Some(&Table::default().into()), 1);
+        partition.update_definition(Some(&Table::default().into()), 1);
         let forward = Forward {
             caller: Some(Caller {
                 class: class as i32,
                 ..Default::default()
             }),
             operation: Some(Operation::Write(Write::default())),
-            deadline: Hybrid::from_wall(1_000).0,
+            deadline: HlcTimestamp::from_wall(1_000).0,
             ..Default::default()
         };
         let to = ReplyTo {
             node: NodeId(1),
-            shard: 0,
+            reactor: 0,
             attempt: 0,
         };
         let mut fx = Effects::default();
-        partition.on_write(forward, to, mood, Now::default(), &mut fx);
+        partition.on_write(forward, to, admission_state, Now::default(), &mut fx);
         matches!(fx.list[..], [Effect::Read { .. }])
     }
 
     #[test]
     fn admits_ttl_deletes_on_low_space() {
-        let low_space = Mood {
-            refuse_writes: true,
+        let low_space = AdmissionState {
+            reject_writes: true,
             ..Default::default()
         };
-        let full = Mood {
-            refuse_entries: true,
+        let full = AdmissionState {
+            reject_entries: true,
             ..low_space
         };
         use RequestClass::{Foreground, TimeToLive};
-        assert!(is_admitted(Foreground, None, Mood::default()));
+        assert!(is_admitted(Foreground, None, AdmissionState::default()));
         assert!(!is_admitted(Foreground, None, low_space));
         assert!(is_admitted(TimeToLive, None, low_space));
-        assert!(!is_admitted(TimeToLive, Some(FeedKind::Index), low_space));
-        assert!(!is_admitted(TimeToLive, Some(FeedKind::Stream), low_space));
+        assert!(!is_admitted(
+            TimeToLive,
+            Some(ConsumerKind::Index),
+            low_space
+        ));
+        assert!(!is_admitted(
+            TimeToLive,
+            Some(ConsumerKind::Stream),
+            low_space
+        ));
         assert!(!is_admitted(TimeToLive, None, full));
     }
 }

@@ -2,7 +2,7 @@
 //! outcome.
 //!
 //! This module defines the internal table of transaction records, and [`record`] defines their
-//! format and the writes to them. The coordinator is in `shard/transactions`, and intents are in
+//! format and the writes to them. The coordinator is in `reactor/transactions`, and intents are in
 //! [`crate::partition::intents`].
 //!
 //! ```text
@@ -23,7 +23,7 @@
 
 pub mod record;
 
-use crate::meta::records::{Expiry, KeyAttribute};
+use crate::meta::records::{KeyAttribute, TtlSettings};
 use crate::meta::wire::{CreateTable, TableName};
 
 /// The account of the table of transaction records. No client request can name it.
@@ -33,7 +33,7 @@ pub const TABLE: &str = "\u{1}transactions";
 
 /// How long an attempt may take to commit, in milliseconds. If its coordinator fails, its items
 /// stay locked for about this long.
-pub const ATTEMPT_MS: u64 = 5_000;
+pub const ATTEMPT_TIMEOUT_MS: u64 = 5_000;
 
 /// Returns the request that creates the table of transaction records. The table is created before
 /// the first transaction, and splits and moves like any other table.
@@ -49,7 +49,7 @@ pub fn create_table(uuid: String, created_ms: u64) -> CreateTable {
             kind: "B".to_owned(),
         },
         created_ms,
-        expiry: Some(Expiry {
+        ttl: Some(TtlSettings {
             attribute: record::EXPIRES.to_owned(),
             enabled: true,
             changed_ms: created_ms,

@@ -30,8 +30,8 @@ use kv_model::value::{AttributeValue, Item};
 use prost::Message;
 
 use crate::api::{Action, Attempt, Consistency, Entry, Expression, Get, Page, Write};
-use crate::partition::record_of;
-use crate::time::Hybrid;
+use crate::partition::encode_record;
+use crate::time::HlcTimestamp;
 
 pub const KEY: &str = "k";
 pub const EXPIRES: &str = "e";
@@ -45,7 +45,7 @@ const COMMITTED: &str = "c";
 const ABORTED: &str = "a";
 
 /// How long a client token stays valid after its transaction, in seconds.
-pub const TOKEN_S: u64 = 600;
+pub const TOKEN_TTL_S: u64 = 600;
 /// How long the record of an aborted attempt is kept, in seconds. This is longer than any attempt
 /// can be in flight.
 const ABORTED_TTL_S: u64 = 3600;
@@ -56,19 +56,19 @@ const PAGE_BYTES: u64 = 256 << 10;
 
 /// The status of an attempt according to its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AttemptStatus {
     Committed,
     /// The attempt can never commit.
     Aborted,
     /// The attempt may still commit.
-    Open,
+    Pending,
     /// The record could not be read.
     Unknown,
 }
 
 /// The location of an item that a transaction includes.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Place {
+pub struct ItemLocation {
     #[prost(uint64, tag = "1")]
     pub table: u64,
     #[prost(bytes = "bytes", tag = "2")]
@@ -76,9 +76,9 @@ pub struct Place {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Places {
+struct ItemLocations {
     #[prost(message, repeated, tag = "1")]
-    places: Vec<Place>,
+    places: Vec<ItemLocation>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -93,7 +93,7 @@ pub struct Record {
     pub committed: bool,
     pub attempt: Bytes,
     pub digest: Bytes,
-    pub places: Vec<Place>,
+    pub items: Vec<ItemLocation>,
     /// The billed size of each item in bytes; empty for a transaction without a token.
     pub sizes: Vec<u64>,
     /// The encoded item that holds only the record's key.
@@ -119,7 +119,7 @@ impl Record {
         let name = bytes(KEY)?.ok_or("the transaction record has no key")?;
         let attempt = bytes(ATTEMPT)?.ok_or("the transaction record has no attempt")?;
         let digest = bytes(DIGEST)?.unwrap_or_default();
-        let places = Places::decode(bytes(ITEMS)?.unwrap_or_default());
+        let places = ItemLocations::decode(bytes(ITEMS)?.unwrap_or_default());
         let sizes = Sizes::decode(bytes(SIZES)?.unwrap_or_default());
         let committed = match item.get(STATE) {
             Some(AttributeValue::S(state)) if state == COMMITTED => true,
@@ -130,7 +130,7 @@ impl Record {
             committed,
             attempt,
             digest,
-            places: places.map_err(|error| error.to_string())?.places,
+            items: places.map_err(|error| error.to_string())?.places,
             sizes: sizes.map_err(|error| error.to_string())?.sizes,
             key: key_item(&name),
             name,
@@ -138,14 +138,14 @@ impl Record {
     }
 
     /// Returns the status of `attempt`.
-    pub fn verdict(&self, attempt: &[u8]) -> Verdict {
+    pub fn status(&self, attempt: &[u8]) -> AttemptStatus {
         match self.committed {
-            true if self.attempt == attempt => Verdict::Committed,
+            true if self.attempt == attempt => AttemptStatus::Committed,
             // Another attempt has used the token. This attempt cannot commit while the record
             // exists, but the record may expire.
-            true => Verdict::Open,
-            false if &self.attempt[..] >= attempt => Verdict::Aborted,
-            false => Verdict::Open,
+            true => AttemptStatus::Pending,
+            false if &self.attempt[..] >= attempt => AttemptStatus::Aborted,
+            false => AttemptStatus::Pending,
         }
     }
 
@@ -246,7 +246,7 @@ fn decide(attempt: &Attempt, decided: Item) -> Write {
             [(":aborted", text(ABORTED)), (":me", bytes(&attempt.id))],
         )),
         return_on_failure: true,
-        of_any_size: true,
+        skip_size_limit: true,
         action: Some(Action::Put(item::encode(&whole))),
         ..Default::default()
     }
@@ -257,11 +257,11 @@ fn decide(attempt: &Attempt, decided: Item) -> Write {
 pub fn commit(
     attempt: &Attempt,
     digest: &Bytes,
-    places: Vec<Place>,
+    places: Vec<ItemLocation>,
     sizes: &[u64],
     now_ms: u64,
 ) -> Write {
-    let places = Places { places }.encode_to_vec();
+    let places = ItemLocations { places }.encode_to_vec();
     decide(
         attempt,
         as_item([
@@ -280,7 +280,7 @@ pub fn commit(
 pub fn abort(attempt: &Attempt, now_ms: u64) -> Write {
     // The record must outlive the attempt, or the attempt could still commit. The local wall clock
     // may be hours behind.
-    let now_ms = now_ms.max(Hybrid(attempt.expires).wall_ms());
+    let now_ms = now_ms.max(HlcTimestamp(attempt.expires).wall_ms());
     decide(
         attempt,
         as_item([
@@ -304,13 +304,13 @@ pub fn touch(attempt: &Attempt) -> Write {
 }
 
 /// Returns the entry that closes a record once all of its intents are resolved. It applies only if
-/// the record still has `version`. The record expires [`TOKEN_S`] seconds after `committed`.
-pub fn closed(
+/// the record still has `version`. The record expires [`TOKEN_TTL_S`] seconds after `committed`.
+pub fn close_entry(
     attempt: &Attempt,
     digest: &Bytes,
     sizes: &[u64],
     version: u64,
-    committed: Hybrid,
+    committed: HlcTimestamp,
 ) -> Entry {
     let mut whole = item::decode(&attempt.key).unwrap_or_default();
     whole.extend(as_item([
@@ -324,19 +324,25 @@ pub fn closed(
         row: attempt.record.clone(),
         // The command that carries this entry has a later timestamp than `version`, and every
         // subsequent write has a later one still.
-        record: record_of(Hybrid(version + 1), &item::encode(&whole)),
+        record: encode_record(HlcTimestamp(version + 1), &item::encode(&whole)),
         purge: false,
-        only_version: version,
+        expected_version: version,
     }
 }
 
-fn expiry_s(committed: Hybrid) -> u64 {
-    committed.wall_ms() / 1000 + TOKEN_S
+fn expiry_s(committed: HlcTimestamp) -> u64 {
+    committed.wall_ms() / 1000 + TOKEN_TTL_S
 }
 
 /// Like [`closed`], but returns a conditional write, for callers that do not know the record's
 /// version.
-pub fn close(table: u64, row: Bytes, key: Bytes, attempt: &Bytes, committed: Hybrid) -> Write {
+pub fn close(
+    table: u64,
+    row: Bytes,
+    key: Bytes,
+    attempt: &Bytes,
+    committed: HlcTimestamp,
+) -> Write {
     let at = expiry_s(committed);
     update(
         table,
@@ -362,7 +368,7 @@ fn update<const N: usize, const M: usize>(
         row,
         key,
         condition: Some(expression(condition, expected)),
-        of_any_size: true,
+        skip_size_limit: true,
         action: Some(Action::Update(expression(change, values))),
         ..Default::default()
     }
@@ -415,15 +421,15 @@ mod tests {
         }
     }
 
-    fn verdict(record: &Option<Bytes>, id: u8) -> Verdict {
+    fn verdict(record: &Option<Bytes>, id: u8) -> AttemptStatus {
         match record {
-            Some(record) => Record::parse(record).unwrap().verdict(&[id]),
-            None => Verdict::Open,
+            Some(record) => Record::parse(record).unwrap().status(&[id]),
+            None => AttemptStatus::Pending,
         }
     }
 
     fn commit_of(id: u8) -> Write {
-        let place = Place {
+        let place = ItemLocation {
             table: 1,
             row: Bytes::from_static(b"row"),
         };
@@ -454,18 +460,18 @@ mod tests {
                 for id in 0..3 {
                     let now = verdict(&record, id);
                     if let Some(before) = decided[id as usize] {
-                        let same =
-                            now == before || before == Verdict::Aborted && now == Verdict::Open;
+                        let same = now == before
+                            || before == AttemptStatus::Aborted && now == AttemptStatus::Pending;
                         assert!(same, "{before:?} became {now:?} after {steps}");
                     }
-                    if now == Verdict::Committed || now == Verdict::Aborted {
+                    if now == AttemptStatus::Committed || now == AttemptStatus::Aborted {
                         decided[id as usize] = Some(now);
                     }
                 }
                 assert!(
                     decided
                         .iter()
-                        .filter(|d| **d == Some(Verdict::Committed))
+                        .filter(|d| **d == Some(AttemptStatus::Committed))
                         .count()
                         <= 1
                 );
@@ -480,13 +486,13 @@ mod tests {
         assert!(!apply(&mut record, &commit_of(1)) && !apply(&mut record, &commit_of(2)));
         assert!(apply(&mut record, &commit_of(3)));
         assert!(!apply(&mut record, &abort(&named(4), 1000)));
-        assert_eq!(verdict(&record, 3), Verdict::Committed);
+        assert_eq!(verdict(&record, 3), AttemptStatus::Committed);
     }
 
     #[test]
     fn abort_outlives_attempt_despite_clock_skew() {
         let attempt = Attempt {
-            expires: Hybrid::from_wall(9_000_000).0,
+            expires: HlcTimestamp::from_wall(9_000_000).0,
             ..named(1)
         };
         for (now_ms, from_s) in [(5_000, 9_000), (10_000_000, 10_000)] {
@@ -503,7 +509,7 @@ mod tests {
         apply(&mut record, &commit_of(3));
         let parsed = Record::parse(record.as_ref().unwrap()).unwrap();
         assert_eq!(
-            (parsed.places.len(), &parsed.digest[..]),
+            (parsed.items.len(), &parsed.digest[..]),
             (1, &b"digest"[..])
         );
         assert_eq!(parsed.row(7), named(3).record);
@@ -512,23 +518,23 @@ mod tests {
             parsed.row(7),
             parsed.key.clone(),
             &parsed.attempt,
-            Hybrid::from_wall(5000),
+            HlcTimestamp::from_wall(5000),
         );
         assert!(apply(&mut record, &done));
         let expires = item::get(record.as_ref().unwrap(), EXPIRES).unwrap();
         assert_eq!(expires, Some(number(605)));
         assert!(apply(&mut record, &touch(&named(4))));
-        assert_eq!(verdict(&record, 3), Verdict::Committed);
+        assert_eq!(verdict(&record, 3), AttemptStatus::Committed);
         // Both ways of closing a record give the same result.
-        let entry = closed(
+        let entry = close_entry(
             &named(3),
             &parsed.digest,
             &[9000],
             9,
-            Hybrid::from_wall(5000),
+            HlcTimestamp::from_wall(5000),
         );
         let stored = kv_model::encoding::record::Record::parse(&entry.record).unwrap();
-        assert_eq!((entry.only_version, stored.clock), (9, 10));
+        assert_eq!((entry.expected_version, stored.clock), (9, 10));
         assert_eq!(
             Record::parse(stored.payload),
             Record::parse(&record.unwrap())
@@ -541,18 +547,18 @@ mod tests {
         // A zero byte takes two bytes in a row key.
         let partition = partition_key(&[Part::B(&[0; 2048])]);
         let sort = tuple(&[Part::B(&[0; 1024])]);
-        let place = |table| Place {
+        let place = |table| ItemLocation {
             table,
             row: row_key(table, 7, &partition, ITEM_INDEX, &sort).into(),
         };
-        let places: Vec<Place> = (0..100).map(place).collect();
+        let places: Vec<ItemLocation> = (0..100).map(place).collect();
         let mut record = None;
         let write = commit(&named(3), &Bytes::new(), places.clone(), &[], 5000);
         assert!(apply(&mut record, &write));
         assert!(record.as_ref().unwrap().len() > ITEM_SIZE_MAX);
         assert!(apply(&mut record, &touch(&named(4))));
         let parsed = Record::parse(record.as_ref().unwrap()).unwrap();
-        assert_eq!(parsed.places, places);
+        assert_eq!(parsed.items, places);
     }
 
     #[test]

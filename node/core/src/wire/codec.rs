@@ -44,11 +44,11 @@ fn reject_groups(mut bytes: &[u8], shape: &Shape) -> Result<(), Error> {
             WireType::SixtyFourBit => 8,
             WireType::ThirtyTwoBit => 4,
             WireType::LengthDelimited => decode_varint(&mut bytes)?,
-            WireType::StartGroup | WireType::EndGroup => return Err(Error::Group),
+            WireType::StartGroup | WireType::EndGroup => return Err(Error::ProtobufGroup),
         };
         let value = usize::try_from(length).ok();
         let value = value.and_then(|length| bytes.get(..length));
-        let value = value.ok_or(Error::Short(bytes.len()))?;
+        let value = value.ok_or(Error::Truncated(bytes.len()))?;
         let inner = shape.0.iter().find(|(message, _)| *message == field);
         if let Some((_, inner)) = inner.filter(|_| wire_type == WireType::LengthDelimited) {
             reject_groups(value, inner)?;
@@ -109,11 +109,11 @@ mod tests {
         };
         for fields in [&[][..], &[7], &[9], &[9, 2], &[9, 2, 1]] {
             let result = message(&within(fields).into());
-            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
+            assert!(matches!(result, Err(Error::ProtobufGroup)), "{fields:?}");
         }
         for fields in [&[][..], &[2]] {
             let result = conf_change(&within(fields).into());
-            assert!(matches!(result, Err(Error::Group)), "{fields:?}");
+            assert!(matches!(result, Err(Error::ProtobufGroup)), "{fields:?}");
         }
     }
 }

@@ -6,8 +6,8 @@
 //! its share is the total length of the arcs that list it first. All lengths are fractions of the
 //! circle.
 
-use crate::best;
 use crate::circle::Owners;
+use crate::ideal;
 use crate::placement::{Circle, Topology};
 use crate::{NodeSpec, Token};
 
@@ -40,7 +40,7 @@ impl Layout {
         let topology = Topology::new(nodes.iter().map(|node| (&node.zone, &node.host)));
         let weights: Vec<f64> = nodes.iter().map(|node| f64::from(node.weight)).collect();
         let total: f64 = weights.iter().sum();
-        let loads = best::fill(&topology, &weights, replicas);
+        let loads = ideal::fill(&topology, &weights, replicas);
         let targets = loads
             .iter()
             .zip(&weights)

@@ -7,14 +7,14 @@
 //! reweight  insert or remove one node's tokens      ──►  shift its tokens
 //! ```
 //!
-//! All planners have the same targets: the ideal loads ([`crate::best_loads`]) and shares
+//! All planners have the same targets: the ideal loads ([`crate::ideal_loads`]) and shares
 //! proportional to weight. They are deterministic. A plan is a [`RingDelta`] that applies only to
 //! the epoch of the ring that it was made for.
 //!
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `change` | Evaluates a candidate change against the targets. |
-//! | `hand_over` | Reassigns the tokens of leaving nodes. |
+//! | `reassign` | Reassigns the tokens of leaving nodes. |
 //! | `initial` | Orders the tokens of a new cluster. |
 //! | `insert` | Adds tokens. |
 //! | `layout` | Holds the planner's working copy of the ring. |
@@ -23,10 +23,10 @@
 //! | `remove` | Removes tokens. |
 
 mod change;
-mod hand_over;
 mod initial;
 mod insert;
 pub(crate) mod layout;
+mod reassign;
 mod reference;
 mod relax;
 mod remove;
@@ -318,7 +318,7 @@ fn redistribute(layout: &mut Layout, budget: &Budget<'_>, freed: &[Token], count
         .iter()
         .map(|count| count * EXTRA_TOKENS_FACTOR)
         .collect();
-    hand_over::reassign_tokens(
+    reassign::reassign_tokens(
         layout,
         freed,
         budget,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::common::*;
 use kv_ring::balance::{Options, Partition};
-use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, best_loads, plan};
+use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, ideal_loads, plan};
 use proptest::prelude::*;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -27,14 +27,14 @@ impl ScaleOut {
         };
         let partitions = sizes.iter().enumerate().map(|(key, &bytes)| Partition {
             key,
-            position: Token(random.random()),
+            placement_token: Token(random.random()),
             bytes,
             holders: Vec::new(),
         });
         let mut partitions: Vec<_> = partitions.collect();
         partitions = repositioned(&partitions, &positions(&before, &partitions, &options));
         for partition in &mut partitions {
-            partition.holders = before.placement(partition.position, replicas);
+            partition.holders = before.placement(partition.placement_token, replicas);
         }
         let mut ring = before;
         for node in &nodes[old..] {
@@ -55,7 +55,9 @@ impl ScaleOut {
         let after = repositioned(&self.partitions, &moved);
         assert_eq!(positions(&self.ring, &after, &self.options), []);
         let copies = after.iter().zip(&self.partitions).map(|(new, old)| {
-            let nodes = self.ring.placement(new.position, self.options.replicas);
+            let nodes = self
+                .ring
+                .placement(new.placement_token, self.options.replicas);
             nodes.iter().filter(|id| !old.holders.contains(id)).count()
         });
         let copies = copies.sum();
@@ -71,7 +73,7 @@ impl ScaleOut {
         for partition in &self.partitions {
             for id in self
                 .ring
-                .placement(partition.position, self.options.replicas)
+                .placement(partition.placement_token, self.options.replicas)
             {
                 let (replicas, bytes) = held.get_mut(&id).unwrap();
                 *replicas += 1;
@@ -97,7 +99,7 @@ impl ScaleOut {
 
     /// The largest ratio of a node's bytes to its share.
     fn worst_bytes(&self) -> f64 {
-        let best = best_loads(&specs(&self.ring), self.options.replicas).unwrap();
+        let best = ideal_loads(&specs(&self.ring), self.options.replicas).unwrap();
         let total: u64 = self
             .partitions
             .iter()

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use crate::common::*;
 use kv_ring::balance::{Options, Partition};
 use kv_ring::diff::moved_fraction;
-use kv_ring::{Member, NodeId, NodeSpec, Ring, Token, best_loads, loads, partition_position, plan};
+use kv_ring::{
+    Member, NodeId, NodeSpec, Ring, Token, ideal_loads, initial_placement_token, loads, plan,
+};
 use proptest::prelude::*;
 
 /// The maximum ratio of a planned load to the ideal load. The next two bound shares and moved data
@@ -19,7 +21,7 @@ proptest! {
 
     #[test]
     fn best_loads_sum_to_replication_factor(nodes in clusters(), replicas in 1..6_usize) {
-        let best = best_loads(&nodes, replicas).unwrap();
+        let best = ideal_loads(&nodes, replicas).unwrap();
         let total: f64 = best.values().sum();
         prop_assert!((total - replicas.min(nodes.len()) as f64).abs() < 1e-6, "{total}");
         prop_assert!(best.values().all(|load| (0.0..=1.0 + 1e-9).contains(load)));
@@ -28,7 +30,7 @@ proptest! {
     /// No choice of tokens gives a lower maximum load per weight than the ideal loads do.
     #[test]
     fn best_loads_are_a_lower_bound(nodes in clusters(), replicas in 1..6_usize, seed in any::<u64>()) {
-        let best = best_loads(&nodes, replicas).unwrap();
+        let best = ideal_loads(&nodes, replicas).unwrap();
         let loads = kv_ring::loads(&naive_ring(&nodes, seed), replicas);
         let worst = |loads: &BTreeMap<NodeId, f64>| {
             nodes.iter().map(|node| loads[&node.id] / f64::from(node.weight)).fold(0.0, f64::max)
@@ -96,12 +98,12 @@ fn partitions(count: usize, seed: u64) -> Vec<Partition<(u64, usize)>> {
             .enumerate()
         {
             let (position, bytes) = (
-                partition_position(start, seed ^ table),
+                initial_placement_token(start, seed ^ table),
                 random.random_range(1 << 30..10 << 30),
             );
             partitions.push(Partition {
                 key: (table, index),
-                position,
+                placement_token: position,
                 bytes,
                 holders: Vec::new(),
             });
@@ -119,7 +121,7 @@ fn spreads_colocated_partitions_incrementally() {
     let mut partitions: Vec<Partition<u64>> = (0..200)
         .map(|key| Partition {
             key,
-            position: shared_token,
+            placement_token: shared_token,
             bytes: 1 << 30,
             holders: Vec::new(),
         })
@@ -139,7 +141,7 @@ fn spreads_colocated_partitions_incrementally() {
         rounds += 1;
     }
     assert_eq!(over_bounds(&ring, &partitions, 3), []);
-    let mut places: Vec<Token> = partitions.iter().map(|p| p.position).collect();
+    let mut places: Vec<Token> = partitions.iter().map(|p| p.placement_token).collect();
     places.retain(|place| *place != shared_token);
     let count = places.len();
     places.sort_unstable();
@@ -158,12 +160,12 @@ fn over_bounds<K>(
     partitions: &[Partition<K>],
     replicas: usize,
 ) -> Vec<(NodeId, f64, f64)> {
-    let best = best_loads(&specs(ring), replicas).unwrap();
+    let best = ideal_loads(&specs(ring), replicas).unwrap();
     let mut over = Vec::new();
     for weigh in [|_: u64| 1.0, |bytes: u64| bytes as f64] {
         let mut held: BTreeMap<NodeId, f64> = BTreeMap::new();
         for partition in partitions {
-            for id in ring.placement(partition.position, replicas) {
+            for id in ring.placement(partition.placement_token, replicas) {
                 *held.entry(id).or_default() += weigh(partition.bytes);
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kv_ring::balance::{self, Options, Partition};
-use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, best_loads, loads, plan, shares};
+use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token, ideal_loads, loads, plan, shares};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
@@ -100,7 +100,7 @@ pub fn leave(ring: &Ring, id: NodeId, replicas: usize) -> Ring {
 
 /// Returns the greatest ratio of a node's load to its ideal load.
 pub fn worst_load(ring: &Ring, replicas: usize) -> f64 {
-    let best = best_loads(&specs(ring), replicas).unwrap();
+    let best = ideal_loads(&specs(ring), replicas).unwrap();
     loads(ring, replicas)
         .iter()
         .map(|(id, load)| load / best[id])
@@ -122,8 +122,8 @@ pub fn worst_share(ring: &Ring) -> f64 {
 
 /// Returns the minimum data that must move between two rings if both have ideal loads.
 pub fn ideal_move(old: &Ring, new: &Ring, replicas: usize) -> f64 {
-    let before = best_loads(&specs(old), replicas).unwrap();
-    let after = best_loads(&specs(new), replicas).unwrap();
+    let before = ideal_loads(&specs(old), replicas).unwrap();
+    let after = ideal_loads(&specs(new), replicas).unwrap();
     after
         .iter()
         .map(|(id, load)| (load - before.get(id).unwrap_or(&0.0)).max(0.0))
@@ -146,7 +146,9 @@ pub fn positions<K: Clone + Ord>(
     partitions: &[Partition<K>],
     options: &Options,
 ) -> Vec<(K, Token)> {
-    balance::plan(ring, partitions, options).unwrap().positions
+    balance::plan(ring, partitions, options)
+        .unwrap()
+        .placement_tokens
 }
 
 /// Returns the partitions after they have moved to their new placement tokens.
@@ -162,12 +164,12 @@ pub fn repositioned<K: Clone + Ord>(
         moved
             .get(&partition.key)
             .copied()
-            .unwrap_or(partition.position)
+            .unwrap_or(partition.placement_token)
     };
     partitions
         .iter()
         .map(|partition| Partition {
-            position: at(partition),
+            placement_token: at(partition),
             holders: Vec::new(),
             ..partition.clone()
         })

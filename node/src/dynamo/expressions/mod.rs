@@ -1,10 +1,10 @@
 //! Parses the expressions of a request, and validates parameter combinations and placeholders.
 //!
-//! - `of_write`: the update and condition expressions of a single-item write.
-//! - `forms`: a cache that lets such writes skip parsing.
+//! - `write`: the update and condition expressions of a single-item write.
+//! - `cache`: a cache that lets such writes skip parsing.
 
-mod forms;
-mod of_write;
+mod cache;
+mod write;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use super::input::{Names, Text, Values};
 use super::keys;
 use super::values::{self, Layer};
 
-pub use of_write::{RawExpressions, WriteExpressions};
+pub use write::{RawExpressions, WriteExpressions};
 
 /// The name of a parameter, and whether the request contains it.
 pub type Parameter = (&'static str, bool);

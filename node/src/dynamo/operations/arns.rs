@@ -2,7 +2,7 @@
 //! which exist in ringkv.
 
 use super::Context;
-use super::replicas::REGIONS;
+use super::global_tables::REGIONS;
 use crate::database::Database;
 use crate::dynamo::auth::digits_of;
 use crate::dynamo::error::Error;

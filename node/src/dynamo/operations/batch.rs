@@ -82,7 +82,7 @@ pub fn classify_outcomes<T>(
             Err(api::Error::Conflict { .. }) => Outcome::Unprocessed,
             Err(
                 error @ (api::Error::Throttled(_)
-                | api::Error::Pressed(_)
+                | api::Error::ThrottledBy(_)
                 | api::Error::Unavailable(_)),
             ) => {
                 rejection = Some(error);

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::api::{self, Consistency, Get, Got};
+use kv_core::api::{self, Consistency, Get, GetResponse};
 use kv_core::tables::Table;
 use kv_model::expression::Limits;
 use kv_model::value::Item;
@@ -198,7 +198,7 @@ fn rows(part: &Part<'_, '_>, table: &Table) -> Result<Vec<Bytes>, Error> {
 }
 
 /// Groups the outcomes by table, up to the size limit of a response.
-fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<Got>>) -> Vec<TableResponse> {
+fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<GetResponse>>) -> Vec<TableResponse> {
     let mut outcomes = outcomes.into_iter();
     let mut bytes = 0;
     let of_part = |part: &Part<'_, '_>| {

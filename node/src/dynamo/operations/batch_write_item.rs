@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kv_core::api::{Action, Returns, Write, Written};
+use kv_core::api::{Action, ReturnValues, Write, WriteResponse};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::value::{Item, check_item};
@@ -145,7 +145,7 @@ fn change(sent: &RawValue) -> Result<Change, Error> {
 }
 
 fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<Vec<Write>, Error> {
-    let count_indexes = counts_indexes(table, report);
+    let return_index_capacity = counts_indexes(table, report);
     let mut rows = HashSet::new();
     let mut writes = Vec::with_capacity(part.changes.len());
     for change in &part.changes {
@@ -168,9 +168,9 @@ fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<
             row: keyed.row,
             key: keyed.key,
             condition: None,
-            returns: Returns::None.into(),
+            returns: ReturnValues::None.into(),
             action: Some(action),
-            count_indexes,
+            return_index_capacity,
             ..Default::default()
         });
     }
@@ -179,7 +179,7 @@ fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<
 
 fn write_response(
     parts: &[Part<'_, '_>],
-    outcomes: &[Outcome<Written>],
+    outcomes: &[Outcome<WriteResponse>],
     report: Report,
     collections: &[Vec<Collection>],
     out: &mut Vec<u8>,

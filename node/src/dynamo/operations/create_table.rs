@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use kv_core::tables::{
-    self as tables, Billing, ClassChange, ExtrasChange, NewTable, PolicyChange, StreamView, Table,
-    TableStatus,
+    self as tables, Billing, ClassChange, NewTable, PolicyChange, StreamView, Table,
+    TableSettingsChange, TableStatus,
 };
 use kv_model::schema::{KeyAttribute, KeyKind, TableSchema};
 use serde::Deserialize;
@@ -165,7 +165,7 @@ pub async fn run<D: Database>(
         .flatten();
     let tags = tags::validate(request.tags.as_deref().unwrap_or_default())?;
     let policy = request.resource_policy.as_deref();
-    let extras = ExtrasChange {
+    let extras = TableSettingsChange {
         tag: tags,
         policy: policy
             .map(|text| initial_policy(text, context.database.now_ms()))
@@ -175,7 +175,7 @@ pub async fn run<D: Database>(
             context,
             &request.table_name,
         )?,
-        parts: indexes::settings_for_new(
+        indexes: indexes::settings_for_new(
             request
                 .global_secondary_indexes
                 .as_deref()
@@ -199,7 +199,7 @@ pub async fn run<D: Database>(
         partitions: partitions(request.warm_throughput.as_ref()),
         indexes,
         stream,
-        extras,
+        settings: extras,
     };
     let table = context
         .database
@@ -408,9 +408,9 @@ impl Stream<'_> {
 pub(super) fn extras(
     class: Option<&str>,
     on_demand: Option<OnDemand>,
-    warm: Option<tables::Warm>,
-) -> ExtrasChange {
-    ExtrasChange {
+    warm: Option<tables::WarmThroughput>,
+) -> TableSettingsChange {
+    TableSettingsChange {
         class: class.map(|class| ClassChange {
             infrequent: class == "STANDARD_INFREQUENT_ACCESS",
             at_ms: 0,

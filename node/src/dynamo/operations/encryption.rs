@@ -114,7 +114,7 @@ pub fn for_existing_table<D>(
         return Ok(None);
     };
     let key = requested.key(context.region, &table.account)?;
-    let current = table.extras.encryption.as_ref().map(|kept| &kept.key);
+    let current = table.settings.encryption.as_ref().map(|kept| &kept.key);
     match (&key, current) {
         (None, None) => Err(Error::invalid("Table is already encrypted by default")),
         (Some(key), Some(current)) if key == current => Err(Error::invalid(

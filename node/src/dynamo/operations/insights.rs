@@ -3,7 +3,7 @@
 //! The hottest keys are always tracked (`kv-operator local top keys`), but not sent to CloudWatch.
 
 use kv_core::api;
-use kv_core::tables::{ExtrasChange, Insights, Part, Table, TableChange};
+use kv_core::tables::{IndexSettings, Insights, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
@@ -82,14 +82,14 @@ pub async fn update<D: Database>(
     };
     // Disabling insights that were never enabled needs no change.
     if insights.enabled || before.is_some() {
-        let part = Part {
+        let part = IndexSettings {
             index: index.to_owned(),
             insights: Some(insights),
             ..Default::default()
         };
         let change = TableChange {
-            extras: Some(ExtrasChange {
-                parts: vec![part],
+            settings: Some(TableSettingsChange {
+                indexes: vec![part],
                 ..Default::default()
             }),
             ..Default::default()
@@ -203,7 +203,7 @@ async fn collect_named<D: Database>(
 }
 
 fn collect(table: &Table, after: Option<(&str, &str)>, found: &mut Vec<Found>) {
-    let parts = table.extras.parts.iter().filter_map(|part| {
+    let parts = table.settings.indexes.iter().filter_map(|part| {
         let insights = part.insights.filter(|insights| insights.enabled)?;
         Some((part.index.as_str(), insights))
     });
@@ -213,7 +213,7 @@ fn collect(table: &Table, after: Option<(&str, &str)>, found: &mut Vec<Found>) {
 }
 
 fn insights_of(table: &Table, index: &str) -> Option<Insights> {
-    table.extras.part(index)?.insights
+    table.settings.index_settings(index)?.insights
 }
 
 /// Returns the requested table, and checks that it has the requested global index.

@@ -5,12 +5,13 @@
 //! - Several items: `batch_get_item` and `batch_write_item`, which share `batch`; `transactions`.
 //! - PartiQL: `statements`.
 //! - Tables: `create_table`, `describe_table`, `update_table`, `delete_table` and `list_tables`.
-//!   They use `indexes`, `vectors`, `table_checks`, `units`, `encryption` and `counts`.
+//!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and `counts`.
 //! - Table settings: `ttl`, `tags`, `policies` and `insights`.
 //! - DynamoDB Streams: `streams`.
-//! - Account limits and endpoints: `environment`.
-//! - Unsupported features: `not_offered`, with `recovery`, `transfers`, `replicas` and `arns`.
+//! - Account limits and endpoints: `account`.
+//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and `arns`.
 
+mod account;
 mod arns;
 mod batch;
 mod batch_get_item;
@@ -21,18 +22,17 @@ mod delete_item;
 mod delete_table;
 mod describe_table;
 mod encryption;
-mod environment;
+mod export_import;
 mod get_item;
+mod global_tables;
 mod indexes;
 mod insights;
 mod list_tables;
-mod not_offered;
 mod pages;
 mod policies;
 mod put_item;
 mod query;
 mod recovery;
-mod replicas;
 mod scan;
 mod search_vectors;
 mod statements;
@@ -40,10 +40,10 @@ mod streams;
 mod table_checks;
 mod tags;
 mod target;
+mod throughput_history;
 mod transactions;
-mod transfers;
 mod ttl;
-mod units;
+mod unsupported;
 mod update_item;
 mod update_table;
 mod vectors;
@@ -320,11 +320,9 @@ impl Operation {
             }
             Operation::UpdateContributorInsights => insights::update(context, body, out).boxed(),
             Operation::ListContributorInsights => insights::list(context, body, out).boxed(),
-            Operation::DescribeLimits => ready(environment::limits(body, out)).boxed(),
-            Operation::DescribeEndpoints => {
-                ready(environment::endpoints(context, body, out)).boxed()
-            }
-            other => not_offered::run(other, context, body, out).boxed(),
+            Operation::DescribeLimits => ready(account::limits(body, out)).boxed(),
+            Operation::DescribeEndpoints => ready(account::endpoints(context, body, out)).boxed(),
+            other => unsupported::run(other, context, body, out).boxed(),
         }
     }
 }
@@ -357,7 +355,7 @@ impl<D: Database> Context<'_, D> {
     }
 
     /// Reads a page, or as much of it as one database call returns.
-    async fn page(&self, page: api::Page) -> Result<api::Paged, Error> {
+    async fn page(&self, page: api::Page) -> Result<api::PageResponse, Error> {
         page.filter
             .iter()
             .chain(&page.projection)
@@ -501,7 +499,7 @@ impl<D: Database> Context<'_, D> {
 
     /// Evaluates the resource policy, unless the table is the caller's own and has none.
     fn authorize(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
-        if table.extras.policies.is_empty() && table.account == self.caller.account {
+        if table.settings.policies.is_empty() && table.account == self.caller.account {
             return Ok(());
         }
         self.policy_request(action).check(table, part)

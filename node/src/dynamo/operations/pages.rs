@@ -6,7 +6,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use kv_core::api::{Consistency, Expression, Page, Paged};
+use kv_core::api::{Consistency, Expression, Page, PageResponse};
 use kv_model::encoding::key::Range;
 
 use super::Context;
@@ -103,10 +103,10 @@ pub async fn read_page<D: Database>(
     context: &Context<'_, D>,
     target: Target<'_>,
     page_request: PageRequest,
-) -> Result<Paged, Error> {
+) -> Result<PageResponse, Error> {
     let mut start = start_of(page_request.range.start);
     let mut end = end_of(page_request.range.end);
-    let mut whole = Paged::default();
+    let mut whole = PageResponse::default();
     let limit = u64::from(page_request.limit);
     let (keyspace, number) = target.place();
     // An empty end key means that the range is unbounded.
@@ -117,7 +117,7 @@ pub async fn read_page<D: Database>(
             end: end.clone(),
             reverse: page_request.reverse,
             limit: u32::try_from(limit.saturating_sub(whole.scanned)).unwrap_or(u32::MAX),
-            max_bytes: page_request.max_bytes - whole.looked_at(),
+            max_bytes: page_request.max_bytes - whole.charged_bytes(),
             filter: page_request.filter.clone(),
             projection: page_request.projection.clone(),
             count_only: page_request.count_only,
@@ -134,7 +134,7 @@ pub async fn read_page<D: Database>(
         whole.bytes += page.bytes;
         whole.fetched += page.fetched;
         let Some(last) = page.last else { break };
-        if limit > 0 && whole.scanned >= limit || whole.looked_at() >= page_request.max_bytes {
+        if limit > 0 && whole.scanned >= limit || whole.charged_bytes() >= page_request.max_bytes {
             whole.last = Some(last);
             break;
         }
@@ -176,7 +176,7 @@ pub(super) fn end_of(bound: Bound<Vec<u8>>) -> Bytes {
 /// Writes the response. `table` is the name or ARN from the request, which the response repeats.
 pub fn write_response(
     memory: &Reservation,
-    page: &Paged,
+    page: &PageResponse,
     target: Target<'_>,
     table: &str,
     count_only: bool,

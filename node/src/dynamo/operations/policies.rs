@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kv_core::api;
-use kv_core::tables::{ExtrasChange, PolicyChange, Stream, Table, TableChange};
+use kv_core::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
@@ -159,7 +159,7 @@ pub async fn put<D: Database>(
     let table = apply(context, &found, change, expected).await?;
     // If another policy has already replaced this one, its actual revision is unknown, so the
     // proposed one is returned. A request that expects either revision is rejected anyway.
-    let kept = table.extras.policy(found.id());
+    let kept = table.settings.policy(found.id());
     let revision = kept
         .filter(|kept| kept.document == text)
         .map_or(revision, |kept| kept.revision);
@@ -175,7 +175,7 @@ pub async fn get<D: Database>(
     let request: Request<'_> = read(of_generated("GetResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     let found = resource.find(context, &request.resource_arn).await?;
-    let policy = found.table.extras.policy(found.id());
+    let policy = found.table.settings.policy(found.id());
     let policy = policy.ok_or_else(|| not_found(&*request.resource_arn))?;
     output::object(out, |o| {
         o.string("Policy", &shown(&policy.document));
@@ -203,7 +203,7 @@ pub async fn delete<D: Database>(
     apply(context, &found, change, expected).await?;
     output::object(out, |o| {
         // Deleting a policy that does not exist is not an error.
-        if let Some(deleted) = found.table.extras.policy(found.id()) {
+        if let Some(deleted) = found.table.settings.policy(found.id()) {
             o.string("RevisionId", &deleted.revision.to_string());
         }
     });
@@ -217,7 +217,7 @@ async fn apply<D: Database>(
     expected: Option<&str>,
 ) -> Result<Arc<Table>, Error> {
     let change = TableChange {
-        extras: Some(ExtrasChange {
+        settings: Some(TableSettingsChange {
             policy: Some(policy),
             ..Default::default()
         }),

@@ -134,7 +134,7 @@ async fn execute<D: Database>(
         return_on_failure: request.return_values_on_condition_check_failure.as_deref()
             == Some("ALL_OLD"),
         action: Some(Action::Put(encoded)),
-        count_indexes: counts_indexes(&table, report),
+        return_index_capacity: counts_indexes(&table, report),
         ..Default::default()
     };
     let written = send(context, &table, write).await?;

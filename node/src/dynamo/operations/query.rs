@@ -169,7 +169,9 @@ async fn execute<D: Database>(
     }
     if target.is_eventual() {
         let database = context.database;
-        database.settle_indexes(table.id.0, context.deadline).await;
+        database
+            .wait_for_indexes(table.id.0, context.deadline)
+            .await;
     }
     let mut page = pages::read_page(context, target, page_request).await?;
     if last_row.is_some() && page.last == last_row {
@@ -188,7 +190,7 @@ async fn execute<D: Database>(
     )?;
     Ok(Scanned {
         items: page.scanned,
-        bytes: page.looked_at(),
+        bytes: page.charged_bytes(),
     })
 }
 

@@ -169,7 +169,9 @@ pub async fn run<D: Database>(
     }
     if target.is_eventual() {
         let database = context.database;
-        database.settle_indexes(table.id.0, context.deadline).await;
+        database
+            .wait_for_indexes(table.id.0, context.deadline)
+            .await;
     }
     let page = pages::read_page(context, target, page_request).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());

@@ -122,7 +122,9 @@ pub async fn run<D: Database>(
     let hash = check(&search, schema)?;
     let range = rows(index, hash)?;
     let database = context.database;
-    database.settle_indexes(table.id.0, context.deadline).await;
+    database
+        .wait_for_indexes(table.id.0, context.deadline)
+        .await;
     let (nearest, bytes) = nearest(context, index, schema, range, &search).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     write_response(context.memory, nearest, bytes, schema, &search, report, out)

@@ -2,7 +2,7 @@
 //! `UpdateTable`. The error messages were recorded from DynamoDB by Alternator's tests and in a
 //! catalogue of its messages of October 2026.
 
-use kv_core::tables::{self, Billing, ExtrasChange, Part, Table};
+use kv_core::tables::{self, Billing, IndexSettings, Table, TableSettingsChange};
 
 use super::create_table::{OnDemand, Warm};
 use crate::dynamo::describe::effective_warm;
@@ -64,20 +64,20 @@ pub fn check_on_demand(
 /// Merges the requested on-demand limits of a table or index with the existing ones.
 pub fn merge_limits(
     requested: Option<OnDemand>,
-    old: Option<tables::OnDemand>,
-) -> Option<tables::OnDemand> {
+    old: Option<tables::OnDemandThroughput>,
+) -> Option<tables::OnDemandThroughput> {
     let requested = requested?;
     let old = old.unwrap_or_default();
     let units = |requested: Option<Int>, old: i64| requested.map_or(old, |Int(units)| units);
-    Some(tables::OnDemand {
+    Some(tables::OnDemandThroughput {
         read_max: units(requested.max_read_request_units, old.read_max),
         write_max: units(requested.max_write_request_units, old.write_max),
     })
 }
 
 /// Converts limits to their stored form, in which a removed limit (-1) is 0.
-pub fn stored_limits(bounds: tables::OnDemand) -> tables::OnDemand {
-    tables::OnDemand {
+pub fn stored_limits(bounds: tables::OnDemandThroughput) -> tables::OnDemandThroughput {
+    tables::OnDemandThroughput {
         read_max: bounds.read_max.max(0),
         write_max: bounds.write_max.max(0),
     }
@@ -85,15 +85,15 @@ pub fn stored_limits(bounds: tables::OnDemand) -> tables::OnDemand {
 
 /// Clears all on-demand limits when a table leaves on-demand mode. Switching back does not restore
 /// them (observed on DynamoDB in go-to-k/cdkd issue 3403).
-pub fn clear_on_demand_limits(change: &mut ExtrasChange, table: &Table) {
-    const NONE: tables::OnDemand = tables::OnDemand {
+pub fn clear_on_demand_limits(change: &mut TableSettingsChange, table: &Table) {
+    const NONE: tables::OnDemandThroughput = tables::OnDemandThroughput {
         read_max: 0,
         write_max: 0,
     };
-    change.on_demand = table.extras.on_demand.map(|_| NONE);
-    let parts = table.extras.parts.iter();
+    change.on_demand = table.settings.on_demand.map(|_| NONE);
+    let parts = table.settings.indexes.iter();
     let bounded = parts.filter(|part| part.on_demand.is_some());
-    change.parts.extend(bounded.map(|part| Part {
+    change.indexes.extend(bounded.map(|part| IndexSettings {
         index: part.index.clone(),
         on_demand: Some(NONE),
         ..Default::default()
@@ -116,7 +116,7 @@ pub fn unchanged(index: Option<&str>, read: u64, write: u64) -> Error {
 }
 
 /// Returns `Read` or `Write` if the requested warm throughput is below `least` in that direction.
-fn lower(requested: &Warm, least: tables::Warm) -> Option<&'static str> {
+fn lower(requested: &Warm, least: tables::WarmThroughput) -> Option<&'static str> {
     let units = [
         ("Read", requested.read_units_per_second, least.read_units),
         ("Write", requested.write_units_per_second, least.write_units),
@@ -129,12 +129,12 @@ fn lower(requested: &Warm, least: tables::Warm) -> Option<&'static str> {
 }
 
 /// Returns the requested warm throughput, with missing values taken from `least`.
-fn with_defaults(requested: &Warm, least: tables::Warm) -> tables::Warm {
+fn with_defaults(requested: &Warm, least: tables::WarmThroughput) -> tables::WarmThroughput {
     let units = |requested: Option<Int>, least: u64| {
         let requested = requested.and_then(|Int(units)| u64::try_from(units).ok());
         requested.unwrap_or(least)
     };
-    tables::Warm {
+    tables::WarmThroughput {
         read_units: units(requested.read_units_per_second, least.read_units),
         write_units: units(requested.write_units_per_second, least.write_units),
     }
@@ -148,7 +148,7 @@ pub fn validate_initial_warm(
     requested: Option<&Warm>,
     billing: Billing,
     of: &str,
-) -> Result<Option<tables::Warm>, Error> {
+) -> Result<Option<tables::WarmThroughput>, Error> {
     let Some(requested) = requested else {
         return Ok(None);
     };
@@ -176,9 +176,9 @@ pub fn validate_initial_warm(
 /// [`Error::Validation`] if the throughput would decrease.
 pub fn validate_warm_update(
     requested: Option<&Warm>,
-    current: tables::Warm,
+    current: tables::WarmThroughput,
     of: &str,
-) -> Result<Option<tables::Warm>, Error> {
+) -> Result<Option<tables::WarmThroughput>, Error> {
     let Some(requested) = requested else {
         return Ok(None);
     };

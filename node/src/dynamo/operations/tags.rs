@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use kv_core::tables::{self, ExtrasChange, Table, TableChange};
+use kv_core::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
@@ -121,12 +121,12 @@ pub async fn tag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(
     let tag = validate(&request.tags)?;
     context.catch_up().await?;
     let table = table(context, &request.resource_arn).await?;
-    let mut after: BTreeSet<&str> = table.extras.tags.iter().map(|tag| &*tag.key).collect();
+    let mut after: BTreeSet<&str> = table.settings.tags.iter().map(|tag| &*tag.key).collect();
     after.extend(tag.iter().map(|tag| &*tag.key));
     if after.len() > TAGS_MAX {
         return Err(Error::validation(TOO_MANY));
     }
-    let change = ExtrasChange {
+    let change = TableSettingsChange {
         tag,
         ..Default::default()
     };
@@ -148,7 +148,7 @@ pub async fn untag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result
         check_key(Some(&**key))?;
     }
     let table = table(context, &request.resource_arn).await?;
-    let change = ExtrasChange {
+    let change = TableSettingsChange {
         untag: request.tag_keys.iter().map(|key| key.to_string()).collect(),
         ..Default::default()
     };
@@ -165,7 +165,7 @@ pub async fn list<D: Database>(
     check_arn(arn, context.region)?;
     let table = table(context, arn).await?;
     output::object(out, |o| {
-        o.array("Tags", &table.extras.tags, |tag, out| {
+        o.array("Tags", &table.settings.tags, |tag, out| {
             output::object(out, |o| {
                 o.string("Key", &tag.key);
                 o.string("Value", &tag.value);
@@ -215,10 +215,10 @@ async fn table<D: Database>(context: &Context<'_, D>, arn: &str) -> Result<Arc<T
 async fn apply<D: Database>(
     context: &Context<'_, D>,
     table: &Table,
-    extras: ExtrasChange,
+    extras: TableSettingsChange,
 ) -> Result<(), Error> {
     let change = TableChange {
-        extras: Some(extras),
+        settings: Some(extras),
         ..Default::default()
     };
     let database = context.database;

@@ -45,7 +45,7 @@ pub async fn update<D: Database>(
         enabled,
         attribute_name,
     } = request.time_to_live_specification;
-    let current = table.expiry.as_ref().filter(|expiry| expiry.enabled);
+    let current = table.ttl.as_ref().filter(|expiry| expiry.enabled);
     match (enabled.0, current) {
         (true, Some(expiry)) if *expiry.attribute == *attribute_name => {
             return Err(Error::validation("TimeToLive is already enabled"));
@@ -66,7 +66,7 @@ pub async fn update<D: Database>(
         (true, None) | (false, Some(_)) => {}
     }
     let change = TableChange {
-        expiry: Some((attribute_name.to_string(), enabled.0)),
+        ttl: Some((attribute_name.to_string(), enabled.0)),
         ..Default::default()
     };
     context
@@ -91,7 +91,7 @@ pub async fn describe<D: Database>(
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = context.table(&request.table_name).await?;
     output::object(out, |o| {
-        o.object("TimeToLiveDescription", |o| match &table.expiry {
+        o.object("TimeToLiveDescription", |o| match &table.ttl {
             Some(expiry) if expiry.enabled => {
                 o.string("TimeToLiveStatus", "ENABLED");
                 o.string("AttributeName", &expiry.attribute);

@@ -150,9 +150,9 @@ async fn execute<D: Database>(
         return_on_failure: request.return_values_on_condition_check_failure.as_deref()
             == Some("ALL_OLD"),
         action: Some(Action::Update(expressions.update.unwrap_or_default())),
-        count_indexes: counts_indexes(&table, report),
+        return_index_capacity: counts_indexes(&table, report),
         // With `AttributeUpdates`, only the item's size is limited.
-        sized_by_statement: surface == Surface::Api && request.update_expression.is_some(),
+        check_statement_size: surface == Surface::Api && request.update_expression.is_some(),
         ..Default::default()
     };
     let written = send(context, &table, write).await;

@@ -1,15 +1,17 @@
 //! `UpdateTable`.
 
 use kv_core::tables::{
-    Billing, ExtrasChange, Index, IndexChange, OnDemand as OnDemandUnits, StreamView, Table,
-    TableChange, TableStatus,
+    Billing, Index, IndexChange, OnDemandThroughput as OnDemandUnits, StreamView, Table,
+    TableChange, TableSettingsChange, TableStatus,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::create_table::{Definition, OnDemand, Stream, StreamErrors, Throughput, Warm, extras};
 use super::encryption::{self, Encryption};
-use super::{Context, indexes, read, replicas, table_checks, table_error, units, vectors};
+use super::{
+    Context, global_tables, indexes, read, table_checks, table_error, throughput_history, vectors,
+};
 use crate::database::Database;
 use crate::dynamo::describe::{self, effective_warm};
 use crate::dynamo::error::Error;
@@ -44,11 +46,11 @@ pub struct Request<'a> {
     on_demand_throughput: Option<OnDemand>,
     warm_throughput: Option<Warm>,
     #[serde(borrow)]
-    pub replica_updates: Option<Vec<replicas::Update<'a>>>,
+    pub replica_updates: Option<Vec<global_tables::Update<'a>>>,
     #[serde(borrow)]
     pub multi_region_consistency: Option<Text<'a>>,
     #[serde(borrow)]
-    pub global_table_witness_updates: Option<Vec<replicas::Witness<'a>>>,
+    pub global_table_witness_updates: Option<Vec<global_tables::Witness<'a>>>,
     #[serde(borrow)]
     pub global_table_settings_replication_mode: Option<Text<'a>>,
     disassociation_protection_enabled: Option<IgnoredAny>,
@@ -83,7 +85,7 @@ pub async fn run<D: Database>(
         .as_ref()
         .map(|stream| stream.view(&STREAM_ERRORS))
         .transpose()?;
-    replicas::check(context, &request, changes_something(&request)).await?;
+    global_tables::check(context, &request, changes_something(&request)).await?;
     reject_unsupported(&request)?;
     check_together(&request)?;
     context.catch_up().await?;
@@ -121,7 +123,7 @@ pub async fn run<D: Database>(
     let billed = billing.unwrap_or(table.billing);
     table_checks::check_on_demand(request.on_demand_throughput, billed, None, false)?;
     let warm = request.warm_throughput.as_ref();
-    let current = effective_warm(table.billing, table.extras.warm);
+    let current = effective_warm(table.billing, table.settings.warm);
     let warm = table_checks::validate_warm_update(warm, current, "table")?;
     if table.indexes.iter().any(Index::is_vector) {
         vectors::check_billing(billed)?;
@@ -149,32 +151,32 @@ pub async fn run<D: Database>(
     parts.extend(indexes::settings_for_updated(updates, &table, billed)?);
     // Setting the default class on a table that never had one is a no-op and adds no summary.
     let class = request.table_class.as_deref();
-    let class = class.filter(|class| *class != "STANDARD" || table.extras.has_class());
-    let mut extras = ExtrasChange {
+    let class = class.filter(|class| *class != "STANDARD" || table.settings.has_class());
+    let mut extras = TableSettingsChange {
         encryption: encryption::for_existing_table(
             request.sse_specification.as_ref(),
             context,
             &table,
         )?,
-        parts,
+        indexes: parts,
         ..extras(class, None, warm)
     };
     let requested =
-        table_checks::merge_limits(request.on_demand_throughput, table.extras.on_demand);
+        table_checks::merge_limits(request.on_demand_throughput, table.settings.on_demand);
     extras.on_demand = requested.map(table_checks::stored_limits);
     if table.billing == Billing::PayPerRequest && billed != Billing::PayPerRequest {
         table_checks::clear_on_demand_limits(&mut extras, &table);
     }
     let now_ms = context.database.now_ms();
-    units::record_changes(&mut extras, &table, billing, &index_units, now_ms);
+    throughput_history::record_changes(&mut extras, &table, billing, &index_units, now_ms);
     let change = TableChange {
         billing,
         deletion_protection: request.deletion_protection_enabled.map(|enabled| enabled.0),
         index,
         index_units,
         stream,
-        expiry: None,
-        extras: (extras != ExtrasChange::default()).then_some(extras),
+        ttl: None,
+        settings: (extras != TableSettingsChange::default()).then_some(extras),
     };
     let changed = context
         .database
@@ -259,23 +261,26 @@ fn as_in_progress<'r>(
         shown.billing = before.billing;
     }
     if request.table_class.is_some() {
-        shown.extras.infrequent = before.extras.infrequent;
-        shown.extras.class_changed_ms = before.extras.class_changed_ms;
+        shown.settings.infrequent = before.settings.infrequent;
+        shown.settings.class_changed_ms = before.settings.class_changed_ms;
     }
-    for part in &mut shown.extras.parts {
+    for part in &mut shown.settings.indexes {
         // The response has the new time of the last decrease, but the old number of decreases.
-        let old = before.extras.part(&part.index).and_then(|old| old.units);
+        let old = before
+            .settings
+            .index_settings(&part.index)
+            .and_then(|old| old.units);
         if let Some(units) = &mut part.units {
-            units.lowered = old.map_or(0, |old| old.lowered);
+            units.decreases = old.map_or(0, |old| old.decreases);
         }
     }
     let mut warm = Vec::new();
     if request.warm_throughput.is_some() {
-        shown.extras.warm = before.extras.warm;
+        shown.settings.warm = before.settings.warm;
         warm.push("");
     }
     if let Some(limits) = limits {
-        shown.extras.on_demand = Some(limits);
+        shown.settings.on_demand = Some(limits);
     }
     for index in &mut shown.indexes {
         // A new index is reported as allocating, even if its backfill has already finished.
@@ -301,8 +306,11 @@ fn as_in_progress<'r>(
             continue;
         };
         if update.warm_throughput.is_some() {
-            let old = before.extras.part(name).and_then(|part| part.warm);
-            let mut parts = shown.extras.parts.iter_mut();
+            let old = before
+                .settings
+                .index_settings(name)
+                .and_then(|part| part.warm);
+            let mut parts = shown.settings.indexes.iter_mut();
             if let Some(part) = parts.find(|part| part.index == name) {
                 part.warm = old;
             }

@@ -324,7 +324,7 @@ pub fn change(
             "Subscriber limit exceeded: VectorIndex count exceeds the per-table limit of {VECTORS_MAX}"
         )));
     }
-    let known = table.defined();
+    let known = table.attribute_definitions();
     let new = new_index(create, &table.schema.hash, definitions, &known)?;
     if let Some(vector) = &new.vector {
         for element in &vector.search {

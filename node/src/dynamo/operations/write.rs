@@ -1,6 +1,6 @@
 //! Shared code of `PutItem`, `UpdateItem` and `DeleteItem`.
 
-use kv_core::api::{self, Returns, Write, Written};
+use kv_core::api::{self, ReturnValues, Write, WriteResponse};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
@@ -83,13 +83,13 @@ pub(super) fn check_returns_old(text: Option<&str>) -> Result<(), Error> {
 }
 
 /// Converts a `ReturnValues` that has already been validated.
-pub(super) fn returns(text: Option<&str>) -> Returns {
+pub(super) fn returns(text: Option<&str>) -> ReturnValues {
     match text {
-        Some("ALL_OLD") => Returns::AllOld,
-        Some("UPDATED_OLD") => Returns::UpdatedOld,
-        Some("ALL_NEW") => Returns::AllNew,
-        Some("UPDATED_NEW") => Returns::UpdatedNew,
-        _ => Returns::None,
+        Some("ALL_OLD") => ReturnValues::AllOld,
+        Some("UPDATED_OLD") => ReturnValues::UpdatedOld,
+        Some("ALL_NEW") => ReturnValues::AllNew,
+        Some("UPDATED_NEW") => ReturnValues::UpdatedNew,
+        _ => ReturnValues::None,
     }
 }
 
@@ -154,12 +154,12 @@ pub(super) async fn send<D: Database>(
     context: &Context<'_, D>,
     table: &Table,
     write: Write,
-) -> Result<Written, Error> {
+) -> Result<WriteResponse, Error> {
     write.check_size()?;
     let (database, caller) = (context.database, &context.caller);
     let written = database.write(caller, write, context.deadline).await;
     written.map_err(|error| match error {
-        api::Error::Pressed(part) => {
+        api::Error::ThrottledBy(part) => {
             Error::WriteThrottled(Throttle::of(part, table, context.region))
         }
         error => error.into(),
@@ -168,7 +168,7 @@ pub(super) async fn send<D: Database>(
 
 /// Writes the response to a write.
 pub(super) fn write_response(
-    written: &Written,
+    written: &WriteResponse,
     report: Report,
     table: &str,
     collection: Option<&Collection>,

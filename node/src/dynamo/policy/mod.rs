@@ -114,7 +114,7 @@ impl Request<'_> {
             Part::Table | Part::Index(_) => 0,
         };
         let (owner, resource) = (digits_of(&table.account), relative_id(&table.name, part));
-        let decision = match table.extras.policy(stream) {
+        let decision = match table.settings.policy(stream) {
             None => Decision::NotApplicable,
             Some(policy) => {
                 let cached = cache::document(table.id.0, policy);

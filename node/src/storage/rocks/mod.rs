@@ -330,7 +330,7 @@ impl Store for RocksStore {
     fn flush(&self) -> Result<()> {
         self.headroom.check(&self.db, 0)?;
         // Update the pacing first, because a flush waits for compactions that are far behind.
-        self.pace.follow(&self.db);
+        self.pace.update(&self.db);
         let [a, b, c, d] = Keyspace::ALL.map(|keyspace| family(&self.db, keyspace));
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db

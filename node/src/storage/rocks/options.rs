@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn reactors_flush_before_automatic_flush() {
         let automatic_flush_bytes = RocksConfig::default().family_buffer_bytes();
-        assert!(kv_core::shard::FLUSH_ENGINE_BYTES < automatic_flush_bytes);
+        assert!(kv_core::reactor::FLUSH_ENGINE_BYTES < automatic_flush_bytes);
     }
 
     #[test]

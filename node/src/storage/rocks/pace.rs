@@ -42,7 +42,7 @@ pub struct Pace(Arc<AtomicU32>);
 impl Pace {
     /// Recomputes the pace from the backlog, which grows only through flushes and ingests. A
     /// backlog that cannot be read counts as infinite.
-    pub fn follow(&self, db: &Db) {
+    pub fn update(&self, db: &Db) {
         let max_of = |property: &PropName| {
             let of = |keyspace| db.property_int_value_cf(family(db, keyspace), property);
             let all = Keyspace::ALL.map(|keyspace| of(keyspace).ok().flatten().unwrap_or(u64::MAX));
@@ -55,7 +55,7 @@ impl Pace {
         self.0.store(slices, Ordering::Relaxed);
     }
 
-    pub fn rest(&self) -> u32 {
+    pub fn sleep_slices(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -94,7 +94,7 @@ impl CompactionFilter for PacingFilter {
         self.rows = (self.rows + 1) % ROWS_PER_CHECK;
         // A slice that took longer has mostly waited for the disk, so it does not sleep longer.
         if self.rows == 0 && self.slice_start.elapsed() >= SLICE {
-            std::thread::sleep(SLICE * self.pace.rest());
+            std::thread::sleep(SLICE * self.pace.sleep_slices());
             self.slice_start = Instant::now();
         }
         Decision::Keep

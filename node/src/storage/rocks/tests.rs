@@ -139,7 +139,7 @@ fn compactions_pause_only_with_small_backlog() {
     let rests = [(); 17].map(|()| {
         store.write(&batch).unwrap();
         store.flush().unwrap();
-        store.pace.rest()
+        store.pace.sleep_slices()
     });
     assert!(rests[8] > 0 && rests[16] == 0, "{rests:?}");
 }

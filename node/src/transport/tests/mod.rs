@@ -3,5 +3,5 @@
 mod certificates;
 mod delivery;
 mod gossip;
-mod refusals;
+mod rejections;
 mod throughput;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use arbitrary::{Result, Unstructured};
 use kv_core::api::Caller;
 use kv_node::config::default_account;
-use kv_node::dynamo::{Operation, answer};
+use kv_node::dynamo::{Operation, run_as_root};
 use kv_node::frontend::{Limits, Sizes};
 use tokio::runtime::{Builder, Runtime};
 
@@ -82,7 +82,7 @@ impl Node {
         let memory = self.limits.reserve();
         let mut response = (0, Vec::new());
         let allocated = allocation_counter::measure(|| {
-            let running = answer(
+            let running = run_as_root(
                 &self.database,
                 operation,
                 caller,

@@ -9,21 +9,21 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_core::api::{
-    Action, Caller, Error, Get, Got, LogState, Page, Paged, Rows as RawRows, RowsRead, Write,
-    Written,
+    Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
+    RowsResponse, Write, WriteResponse,
 };
 use kv_core::ids::{GroupId, TableId};
-use kv_core::partition::command::Change;
+use kv_core::partition::command::ChangeRecord;
+use kv_core::partition::consumers::key_at;
 use kv_core::partition::evaluate::{Parsed, evaluate};
-use kv_core::partition::feeds::key_at;
+use kv_core::reactor::io::{TransactError, TransactResult};
 use kv_core::read;
-use kv_core::shard::io::{TransactError, Transacted};
 use kv_core::store::{self, KeyRange, Keyspace, Reader, Visitor};
 use kv_core::tables::{
-    Billing, Expiry, Extras, Index, IndexChange, NewIndex, NewTable, PolicyMismatch, Stream, Table,
-    TableChange, TableStatus,
+    Billing, Index, IndexChange, NewIndex, NewTable, PolicyMismatch, Stream, Table, TableChange,
+    TableSettings, TableStatus, TtlSettings,
 };
-use kv_core::time::Hybrid;
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
 use kv_model::index::{IndexSchema, Place, first_violation};
@@ -72,7 +72,7 @@ pub struct Memory {
 /// in this node's metadata. Catching up replaces them with `newest`.
 #[derive(Debug, Default)]
 pub struct Logged {
-    pub logs: BTreeMap<u64, LogState>,
+    pub logs: BTreeMap<u64, ChangeLogState>,
     pub known: Vec<(u64, u64)>,
     pub newest: Vec<(u64, u64)>,
 }
@@ -107,8 +107,8 @@ impl Reader for Rows {
 impl Memory {
     /// Appends the creation of an item at `wall_ms` to the change log of a partition.
     pub fn log(&self, group: u64, position: &Bytes, wall_ms: u64, item: &[u8]) {
-        let change = Change {
-            stamp: Hybrid::from_wall(wall_ms).0,
+        let change = ChangeRecord {
+            timestamp: HlcTimestamp::from_wall(wall_ms).0,
             new: Some(record(1, item)),
             ..Default::default()
         };
@@ -275,9 +275,9 @@ impl Database for Memory {
                 })
                 .into_iter()
                 .collect(),
-            expiry: None,
-            extras: {
-                let (mut extras, mut change) = (Extras::default(), new.extras);
+            ttl: None,
+            settings: {
+                let (mut extras, mut change) = (TableSettings::default(), new.settings);
                 if let Some(class) = &mut change.class {
                     class.at_ms = CREATED_MS;
                 }
@@ -297,8 +297,8 @@ impl Database for Memory {
         _: Instant,
     ) -> Result<Arc<Table>, Error> {
         self.change(&caller.account, name, |table| {
-            if let Some(extras) = &change.extras {
-                let applied = table.extras.apply(extras);
+            if let Some(extras) = &change.settings {
+                let applied = table.settings.apply(extras);
                 applied.map_err(|PolicyMismatch { current }| Error::PolicyMismatch { current })?;
             }
             if let Some(billing) = change.billing {
@@ -320,7 +320,7 @@ impl Database for Memory {
                 }
                 Some(IndexChange::Delete(name)) => {
                     table.indexes.retain(|index| index.schema.name != name);
-                    table.extras.keep_parts(|part| part != name);
+                    table.settings.retain_index_settings(|part| part != name);
                 }
                 None => {}
             }
@@ -329,8 +329,8 @@ impl Database for Memory {
                 let named = indexes.find(|index| index.schema.name == name);
                 named.expect("an index").billing = billing;
             }
-            if let Some((attribute, enabled)) = change.expiry {
-                table.expiry = Some(Expiry {
+            if let Some((attribute, enabled)) = change.ttl {
+                table.ttl = Some(TtlSettings {
                     attribute,
                     enabled,
                     changed_ms: 1_700_000_001_000,
@@ -362,7 +362,7 @@ impl Database for Memory {
         token: Option<String>,
         writes: Vec<Write>,
         deadline: Instant,
-    ) -> Result<Transacted, TransactError> {
+    ) -> Result<TransactResult, TransactError> {
         if let Some(error) = &*self.transaction_error.lock() {
             return Err(error.clone());
         }
@@ -370,7 +370,9 @@ impl Database for Memory {
             .as_ref()
             .and_then(|token| self.tokens.lock().get(token).cloned())
         {
-            Some((before, sizes)) if before == writes => return Ok(Transacted::Before(sizes)),
+            Some((before, sizes)) if before == writes => {
+                return Ok(TransactResult::AlreadyCommitted(sizes));
+            }
             Some(_) => return Err(TransactError::Mismatch),
             None => {}
         }
@@ -392,10 +394,10 @@ impl Database for Memory {
             written.push(self.write(caller, write, deadline).await?);
         }
         if let Some(token) = token {
-            let sizes = written.iter().map(Written::billed_size).collect();
+            let sizes = written.iter().map(WriteResponse::billed_size).collect();
             self.tokens.lock().insert(token, (writes, sizes));
         }
-        Ok(Transacted::Written(written))
+        Ok(TransactResult::Written(written))
     }
 
     async fn transact_read(
@@ -403,15 +405,15 @@ impl Database for Memory {
         caller: &Caller,
         gets: Vec<Get>,
         deadline: Instant,
-    ) -> Result<Transacted, TransactError> {
+    ) -> Result<TransactResult, TransactError> {
         let mut found = Vec::new();
         for get in gets {
             found.push(self.get(caller, get, deadline).await?);
         }
-        Ok(Transacted::Read(found))
+        Ok(TransactResult::Read(found))
     }
 
-    async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<Written, Error> {
+    async fn write(&self, _: &Caller, write: Write, _: Instant) -> Result<WriteResponse, Error> {
         let version = self.tick();
         if self.throttles.load(Ordering::Relaxed) && version.is_multiple_of(2) {
             return Err(Error::Throttled("overloaded".into()));
@@ -460,7 +462,7 @@ impl Database for Memory {
                 rows.0.remove(&write.row);
             }
         }
-        Ok(Written {
+        Ok(WriteResponse {
             attributes: mutation.attributes,
             old_size: mutation.old_size,
             new_size: mutation.new_size,
@@ -470,11 +472,11 @@ impl Database for Memory {
         })
     }
 
-    async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<Got, Error> {
+    async fn get(&self, _: &Caller, get: Get, _: Instant) -> Result<GetResponse, Error> {
         read::get(&*self.rows.lock(), &get).map_err(|error| read_error(error.into()))
     }
 
-    async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsRead, Error> {
+    async fn rows(&self, _: &Caller, rows: RawRows, _: Instant) -> Result<RowsResponse, Error> {
         let log_read_barrier = self.log_read_barrier.lock().clone();
         if let Some(log_read_barrier) = log_read_barrier {
             log_read_barrier.wait().await;
@@ -483,14 +485,14 @@ impl Database for Memory {
         let log = log.ok_or_else(|| Error::Unavailable("no change log here".into()))?;
         let read =
             read::rows(&*self.rows.lock(), &rows).map_err(|error| read_error(error.into()))?;
-        Ok(RowsRead {
+        Ok(RowsResponse {
             log: Some(log),
             ..read
         })
     }
 
     /// Indexes are written synchronously, so there is nothing to wait for.
-    async fn settle_indexes(&self, _: u64, _: Instant) {}
+    async fn wait_for_indexes(&self, _: u64, _: Instant) {}
 
     fn partitions(&self, _: u64) -> Vec<(u64, u64)> {
         self.logged.lock().known.clone()
@@ -517,7 +519,7 @@ impl Database for Memory {
         CREATED_MS + 1_500 + self.ahead_ms.load(Ordering::Relaxed)
     }
 
-    async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<Paged, Error> {
+    async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<PageResponse, Error> {
         let mut boundary = page.table.to_be_bytes().to_vec();
         boundary.push(0x80);
         let boundary = Bytes::from(boundary);

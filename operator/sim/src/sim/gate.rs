@@ -297,7 +297,7 @@ fn stops(
     }
     let has_permit = state
         .model
-        .permit
+        .restart_lock
         .is_some_and(|(node, incarnation, expires)| {
             node == id && incarnation == peer.incarnation && expires > clock::now_ms()
         });

@@ -6,7 +6,8 @@ use std::time::Duration;
 use kv_operator::admin_client::{Call, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::model::{ClusterView, NodeView};
 use kv_proto::admin::{
-    AskPermitReply, AskPermitRequest, BootstrapRequest, GetIdentityReply, GetNodeStatusReply,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, GetIdentityResponse,
+    GetNodeStatusResponse,
 };
 use kv_ring::NodeId;
 use tokio::time::Instant;
@@ -125,22 +126,22 @@ impl ObserveNodes for Nodes {
             }
             let member = state.model.nodes.get(&id.0);
             let is_member = member.is_some();
-            let identity = GetIdentityReply {
+            let identity = GetIdentityResponse {
                 joined: is_made && is_member,
                 bootstrapped: is_made && is_member,
                 cluster_version_max: 1,
                 incarnation: member.map_or(0, |peer| peer.incarnation),
                 cluster_id: targets.cluster_id.clone(),
                 node_id: id.0,
-                ..GetIdentityReply::default()
+                ..GetIdentityResponse::default()
             };
             let is_ready = state.processes[&id.0].ready_at <= now;
-            let status = identity.joined.then(|| GetNodeStatusReply {
+            let status = identity.joined.then(|| GetNodeStatusResponse {
                 ready: is_ready,
                 node_id: id.0,
                 disk_total_bytes: 1 << 33,
                 disk_free_bytes: 1 << 32,
-                ..GetNodeStatusReply::default()
+                ..GetNodeStatusResponse::default()
             });
             let node = NodeView {
                 identity,
@@ -182,18 +183,18 @@ impl DataPlane for Nodes {
         result
     }
 
-    async fn ask_permit(
+    async fn acquire_restart_lock(
         &mut self,
         _addresses: &[String],
-        request: AskPermitRequest,
-    ) -> Result<AskPermitReply, Error> {
+        request: AcquireRestartLockRequest,
+    ) -> Result<AcquireRestartLockResponse, Error> {
         let what = format!("permit {}/{}", request.node_id, request.incarnation);
         let ask = |model: &mut Model, with: &Around| {
-            Ok(model.ask_permit(&request, &with.up, with.now_ms))
+            Ok(model.acquire_restart_lock(&request, &with.up, with.now_ms))
         };
         let reply = self.ask(&what, ask).await?;
         let mut state = self.shared.get();
-        if reply.given {
+        if reply.granted {
             state.counts.permits_given += 1;
         } else {
             state.counts.permits_refused += 1;
@@ -216,13 +217,13 @@ fn told(call: &Call) -> (String, &'static str) {
         Call::Drain(request) => (
             format!(
                 "drain {} undo {} lost {}",
-                request.node_id, request.undo, request.lost
+                request.node_id, request.undo, request.failed
             ),
-            if request.lost { "lost" } else { "drain" },
+            if request.failed { "lost" } else { "drain" },
         ),
         Call::Remove(request) => (format!("remove {}", request.node_id), "remove"),
         Call::Configure(_) => ("configure".to_owned(), ""),
-        Call::ReturnPermit(request) => (
+        Call::ReleaseRestartLock(request) => (
             format!("return permit {}/{}", request.node_id, request.incarnation),
             "",
         ),

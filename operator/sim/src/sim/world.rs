@@ -303,14 +303,17 @@ pub fn second(shared: &Shared) {
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
     for id in back {
         // It still is the one that was told to end until that has ended.
-        let has_permit = state.model.permit.is_some_and(|(node, incarnation, _)| {
-            node == id
-                && state
-                    .model
-                    .nodes
-                    .get(&id)
-                    .is_some_and(|peer| peer.incarnation == incarnation)
-        });
+        let has_permit = state
+            .model
+            .restart_lock
+            .is_some_and(|(node, incarnation, _)| {
+                node == id
+                    && state
+                        .model
+                        .nodes
+                        .get(&id)
+                        .is_some_and(|peer| peer.incarnation == incarnation)
+            });
         if !has_permit {
             state.stopped.remove(&id);
         }

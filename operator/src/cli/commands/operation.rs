@@ -269,7 +269,7 @@ fn undo(
 
 /// Why a node gives its data away, if it does.
 fn why_it_goes(node: &Node, operations: &OperationRequests, plan: &Plan) -> Option<&'static str> {
-    if node.lost || plan.lost.contains(&NodeId(node.id)) {
+    if node.failed || plan.lost.contains(&NodeId(node.id)) {
         Some("it is given up, and another takes its place")
     } else if operations.replace.contains(&node.id) {
         Some("it is replaced by order, which `replace --undo` takes back")

@@ -113,7 +113,7 @@ impl Seen {
 pub mod example {
     //! A cluster for the tests of commands.
 
-    use kv_proto::admin::{GetClusterReply, GetIdentityReply};
+    use kv_proto::admin::{GetClusterResponse, GetIdentityResponse};
     use kv_ring::Token;
 
     use super::*;
@@ -175,19 +175,19 @@ pub mod example {
             incarnation: 1,
             ..Node::default()
         };
-        let known = GetClusterReply {
+        let known = GetClusterResponse {
             nodes: { zones.clone() }
                 .zip(Token::evenly_spaced(4))
                 .map(node)
                 .collect(),
             replication_factor: 3,
             meta_leader: 4,
-            ..GetClusterReply::default()
+            ..GetClusterResponse::default()
         };
         let answer = NodeView {
-            identity: GetIdentityReply {
+            identity: GetIdentityResponse {
                 joined: true,
-                ..GetIdentityReply::default()
+                ..GetIdentityResponse::default()
             },
             ..NodeView::default()
         };

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use kv_proto::admin::{GetTopReply, GetTopRequest, HotKey, TopNode, TopPartition};
+use kv_proto::admin::{GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition};
 use serde_json::json;
 
 use super::show::{Format, columns, size};
@@ -101,7 +101,12 @@ fn print(out: &mut impl Write, text: &str) -> std::io::Result<()> {
     out.flush()
 }
 
-fn text(cluster: &Seen, kind: Kind, reply: GetTopReply, format: Format) -> Result<String, Error> {
+fn text(
+    cluster: &Seen,
+    kind: Kind,
+    reply: GetTopResponse,
+    format: Format,
+) -> Result<String, Error> {
     match format {
         Format::Table => Ok(table(cluster, kind, reply)),
         Format::Json => serde_json::to_string_pretty(&value(kind, reply))
@@ -112,7 +117,7 @@ fn text(cluster: &Seen, kind: Kind, reply: GetTopReply, format: Format) -> Resul
 }
 
 /// The busiest first; equals by id.
-fn sorted(mut reply: GetTopReply) -> GetTopReply {
+fn sorted(mut reply: GetTopResponse) -> GetTopResponse {
     let load = |row: &TopPartition| row.reads_per_second + row.writes_per_second;
     reply
         .partitions
@@ -132,7 +137,7 @@ fn rate(number: f64) -> String {
     format!("{number:.1}")
 }
 
-fn table(cluster: &Seen, kind: Kind, reply: GetTopReply) -> String {
+fn table(cluster: &Seen, kind: Kind, reply: GetTopResponse) -> String {
     match kind {
         Kind::Partitions => {
             let head = [
@@ -195,7 +200,7 @@ fn table(cluster: &Seen, kind: Kind, reply: GetTopReply) -> String {
     }
 }
 
-fn value(kind: Kind, reply: GetTopReply) -> serde_json::Value {
+fn value(kind: Kind, reply: GetTopResponse) -> serde_json::Value {
     match kind {
         Kind::Partitions => reply.partitions.iter().map(partition).collect(),
         Kind::Keys => reply.keys.iter().map(key).collect(),

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
-use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
+use kv_proto::admin::{GetClusterResponse, GetIdentityResponse, Node};
 use kv_ring::NodeId;
 use serde_json::{Value, json};
 
@@ -116,14 +116,14 @@ fn drained() -> PreparedOperation {
         name: name(id),
         ..Node::default()
     };
-    let known = GetClusterReply {
+    let known = GetClusterResponse {
         nodes: vec![node(1), node(9)],
-        ..GetClusterReply::default()
+        ..GetClusterResponse::default()
     };
     let answer = NodeView {
-        identity: GetIdentityReply {
+        identity: GetIdentityResponse {
             joined: true,
-            ..GetIdentityReply::default()
+            ..GetIdentityResponse::default()
         },
         ..NodeView::default()
     };

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use kv_proto::admin::{Node, Permit};
+use kv_proto::admin::{Node, RestartLock};
 
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec};
@@ -20,7 +20,7 @@ fn cluster(spec: &str) -> Cluster {
 /// Three nodes that run as this spec asks, each for the first time.
 struct There {
     inventory: Inventory,
-    known: GetClusterReply,
+    known: GetClusterResponse,
     operations: OperationRequests,
     now_ms: u64,
 }
@@ -70,11 +70,11 @@ impl There {
                     .collect(),
                 ..Inventory::default()
             },
-            known: GetClusterReply {
+            known: GetClusterResponse {
                 nodes: members.iter().map(member).collect(),
                 ring_epoch: 1,
                 replication_factor: 3,
-                ..GetClusterReply::default()
+                ..GetClusterResponse::default()
             },
             operations: OperationRequests::default(),
             now_ms: u64::try_from(now.as_millisecond()).expect("after 1970"),
@@ -113,11 +113,11 @@ fn restarts_outside_of_windows_say_when_they_begin() {
 
     // What a person ordered and what is under way does not wait.
     there.operations.restart.insert(2, 1);
-    there.known.permit = Some(Permit {
+    there.known.restart_lock = Some(RestartLock {
         node_id: 1,
         incarnation: 1,
         expires_ms: there.now_ms + 1,
-        ..Permit::default()
+        ..RestartLock::default()
     });
     let closed = there.preview(AFTER);
     assert_eq!(closed.restart, ALL);

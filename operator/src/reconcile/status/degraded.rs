@@ -127,7 +127,7 @@ fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
 /// Reports nodes that reject writes because they are low on disk space.
 fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
-    let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
+    let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_rejected);
     let full = view.nodes.iter().filter(|(_, node)| refuses(node));
     let full: Vec<String> = full.map(|(&id, _)| name_of(&inventory.nodes, id)).collect();
     let message = format!(

@@ -51,7 +51,9 @@ impl Inputs<'_> {
 
     /// Whether a node was removed, or was marked failed and no partition needs it for a quorum.
     pub(super) fn is_gone(&self, id: u64) -> bool {
-        let is_gone = |member: &Node| member.state == "Removed" || (member.lost && !member.missed);
+        let is_gone = |member: &Node| {
+            member.state == "Removed" || (member.failed && !member.failed_but_needed)
+        };
         self.member(id).is_some_and(is_gone)
     }
 
@@ -61,7 +63,7 @@ impl Inputs<'_> {
             (Some(_), Some(member)) => {
                 (!member.tokens.is_empty() || member.replicas > 0)
                     && member.state != "Removed"
-                    && !member.lost
+                    && !member.failed
             }
             (Some(_), None) => false,
             (None, _) => true,

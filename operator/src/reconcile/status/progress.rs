@@ -141,7 +141,7 @@ pub fn weakness(
         );
         return degraded(Reason::QuorumLost, message);
     }
-    if known.is_informed && known.without_quorum > 0 {
+    if known.has_all_reports && known.without_quorum > 0 {
         let message = format!(
             "{} partitions have no quorum: start the nodes that hold them",
             known.without_quorum
@@ -164,8 +164,11 @@ pub fn weakness(
         );
         return degraded(Reason::NodesLost, message);
     }
-    if known.is_informed && known.weakened > 0 {
-        let message = format!("{} partitions lack a healthy replica", known.weakened);
+    if known.has_all_reports && known.under_replicated > 0 {
+        let message = format!(
+            "{} partitions lack a healthy replica",
+            known.under_replicated
+        );
         return degraded(Reason::UnderReplicated, message);
     }
     None
@@ -236,7 +239,7 @@ fn whole(number: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::{GetClusterReply, HotKey};
+    use kv_proto::admin::{GetClusterResponse, HotKey};
 
     use super::*;
     use crate::reconcile::apply::DryRun;
@@ -248,9 +251,9 @@ mod tests {
             ..HotKey::default()
         };
         let view = ClusterView {
-            cluster: Some(GetClusterReply {
+            cluster: Some(GetClusterResponse {
                 hot_keys: vec![hot],
-                ..GetClusterReply::default()
+                ..GetClusterResponse::default()
             }),
             ..ClusterView::default()
         };
@@ -272,10 +275,10 @@ mod tests {
             ..Default::default()
         };
         let view = ClusterView {
-            cluster: Some(GetClusterReply {
+            cluster: Some(GetClusterResponse {
                 blocked_splits: 2,
                 nodes: vec![node("a", false), node("b", true)],
-                ..GetClusterReply::default()
+                ..GetClusterResponse::default()
             }),
             ..ClusterView::default()
         };

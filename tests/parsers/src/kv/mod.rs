@@ -1,6 +1,6 @@
 //! The value conversions of the gRPC API, included from the kv-node sources.
 
-#[path = "../../../../node/src/kv/values.rs"]
+#[path = "../../../../node/src/grpc/values.rs"]
 mod values;
 
 /// Converts a protobuf item to DynamoDB JSON.

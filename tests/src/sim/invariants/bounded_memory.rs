@@ -1,6 +1,6 @@
 //! The memory that a reactor uses for logs and requests is bounded.
 
-use kv_core::shard::Shard;
+use kv_core::reactor::Reactor;
 
 use super::Result;
 
@@ -17,8 +17,8 @@ pub struct BoundedMemory {
 }
 
 impl BoundedMemory {
-    pub fn check(&mut self, shard: &Shard) -> Result {
-        let (log, dedup_entries, in_flight) = shard.memory();
+    pub fn check(&mut self, reactor: &Reactor) -> Result {
+        let (log, dedup_entries, in_flight) = reactor.memory();
         self.peak = (
             self.peak.0.max(log),
             self.peak.1.max(dedup_entries),

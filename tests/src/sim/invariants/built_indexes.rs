@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::meta::records::{Index, Table};
-use kv_core::shard::Shard;
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
 use kv_model::encoding::key::RowKey;
@@ -17,21 +17,21 @@ type Rows = BTreeMap<Bytes, Bytes>;
 /// Compares the index with its table, as stored on the leaders. Returns the number of index
 /// entries.
 pub fn check(
-    shards: &[(&Shard, &MemoryStore)],
+    reactors: &[(&Reactor, &MemoryStore)],
     table: &Table,
     index: &Index,
 ) -> Result<u64, String> {
     let message = |error: kv_model::encoding::Error| error.to_string();
     let (table_schema, index_schema) = (table.schema(), index.schema());
     let mut expected = Rows::new();
-    for (row, item) in leader_rows(shards, table.id)? {
+    for (row, item) in leader_rows(reactors, table.id)? {
         let base = RowKey::parse(&row).map_err(message)?;
         let entry = index_schema
             .entry(&table_schema, &base, &item)
             .map_err(message)?;
         expected.extend(entry.map(|entry| (entry.row.into(), entry.item)));
     }
-    let found = leader_rows(shards, index.id)?;
+    let found = leader_rows(reactors, index.id)?;
     let mut rows = expected.keys().chain(found.keys());
     match rows.find(|row| expected.get(*row) != found.get(*row)) {
         Some(row) => Err(format!(
@@ -45,10 +45,10 @@ pub fn check(
 }
 
 /// Returns the items of a table or the entries of an index that the leaders store, by row key.
-fn leader_rows(shards: &[(&Shard, &MemoryStore)], keyspace: u64) -> Result<Rows, String> {
+fn leader_rows(reactors: &[(&Reactor, &MemoryStore)], keyspace: u64) -> Result<Rows, String> {
     let mut records = Rows::new();
-    for (shard, store) in shards {
-        let replicas = shard.inspect();
+    for (reactor, store) in reactors {
+        let replicas = reactor.inspect();
         for (_, state) in replicas.filter(|(g, state)| g.is_leader() && state.table == keyspace) {
             let range = KeyRange {
                 keyspace: Keyspace::Data,

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_core::ids::GroupId;
-use kv_core::partition::command::{Change, ReplicaState, content};
-use kv_core::shard::Shard;
+use kv_core::partition::command::{ChangeRecord, ReplicaState, replica_ranges};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{Keyspace, Reader};
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
@@ -26,7 +26,7 @@ struct Replica {
     state: ReplicaState,
     is_leader: bool,
     data: Pairs,
-    changes: Vec<Change>,
+    changes: Vec<ChangeRecord>,
 }
 
 /// The data and change logs of all replicas of tables that have a change log consumer.
@@ -37,20 +37,20 @@ pub struct ChangeLogs {
 
 impl ChangeLogs {
     /// Collects the replicas of a reactor.
-    pub fn add(&mut self, node: u64, shard: &Shard, store: &MemoryStore) -> Result {
-        for (group, state) in shard.inspect() {
-            if group.is_installing() || state.consumers.is_empty() {
+    pub fn add(&mut self, node: u64, reactor: &Reactor, store: &MemoryStore) -> Result {
+        for (group, state) in reactor.inspect() {
+            if group.is_installing() || state.named_consumers.is_empty() {
                 continue;
             }
             let (mut data, mut changes) = (Pairs::new(), Vec::new());
-            for range in content(state) {
+            for range in replica_ranges(state) {
                 if !matches!(range.keyspace, Keyspace::Data | Keyspace::ChangeLog) {
                     continue;
                 }
                 let read = store.scan(&range, false, &mut |key, value| {
                     let value = Bytes::copy_from_slice(value);
                     match range.keyspace {
-                        Keyspace::ChangeLog => changes.push(Change::decode(value)),
+                        Keyspace::ChangeLog => changes.push(ChangeRecord::decode(value)),
                         // Entries of local indexes have no changes of their own.
                         _ if is_item(key) => data.push((Bytes::copy_from_slice(key), value)),
                         _ => {}
@@ -115,7 +115,7 @@ fn is_item(row: &[u8]) -> bool {
 /// Replays `changes` and compares the result with `data`. Every write in `acknowledged` must be
 /// among the changes.
 fn replay<'a>(
-    changes: impl Iterator<Item = &'a Change>,
+    changes: impl Iterator<Item = &'a ChangeRecord>,
     data: &Pairs,
     mut acknowledged: impl Iterator<Item = &'a (u64, &'a Bytes)>,
 ) -> Result {
@@ -124,23 +124,23 @@ fn replay<'a>(
     let mut stamps: BTreeMap<u64, &Bytes> = BTreeMap::new();
     let mut last = 0;
     for change in changes {
-        if change.stamp <= last {
+        if change.timestamp <= last {
             return Err(format!(
                 "the change at {} follows one at {last}",
-                change.stamp
+                change.timestamp
             ));
         }
-        last = change.stamp;
+        last = change.timestamp;
         if !ids.insert(change.id) {
             return Err(format!("request {:?} was applied twice", change.id));
         }
         if rows.get(&change.row).copied() != change.old.as_ref() {
             return Err(format!(
                 "the change at {} has an old image that differs from the stored item",
-                change.stamp
+                change.timestamp
             ));
         }
-        stamps.insert(change.stamp, &change.row);
+        stamps.insert(change.timestamp, &change.row);
         match &change.new {
             Some(new) => drop(rows.insert(&change.row, new)),
             None => drop(rows.remove(&change.row)),

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::consensus::Group;
+use kv_core::consensus::RaftGroup;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::command::Command;
 use kv_core::store::{DISMISSED, LogWrite};
@@ -85,9 +85,9 @@ impl DurableMajority {
                 continue;
             }
             log.entries.insert((entry.index, entry.term), 0);
-            if let Some(command) = Command::decode_entry(&entry.data).filter(|c| c.stamp > 0) {
+            if let Some(command) = Command::decode_entry(&entry.data).filter(|c| c.timestamp > 0) {
                 log.timestamps
-                    .entry(command.stamp)
+                    .entry(command.timestamp)
                     .or_default()
                     .push((entry.index, entry.term));
             }
@@ -114,7 +114,7 @@ impl DurableMajority {
 
     /// Returns whether `group` is a leader and an acknowledged write is not yet known to be
     /// durable. Such a leader is checked after every step.
-    pub fn has_unproven_writes(&self, group: &Group) -> bool {
+    pub fn has_unproven_writes(&self, group: &RaftGroup) -> bool {
         !self.unproven.is_empty() && group.is_leader()
     }
 
@@ -139,7 +139,7 @@ impl DurableMajority {
             .or_insert_with(|| (group.committed(), state.member_version));
         let log = self.groups.entry(group.id).or_default();
         let bits = |replicas: &[u64]| {
-            let places = state.places.iter();
+            let places = state.locations.iter();
             places
                 .filter(|p| replicas.contains(&p.replica))
                 .fold(0, |bits, p| bits | 1 << p.node)

@@ -50,14 +50,14 @@ impl EpochsGrow {
 #[cfg(test)]
 mod tests {
     use kv_core::meta::MetaState;
-    use kv_core::meta::records::Group;
+    use kv_core::meta::records::GroupRecord;
 
     use super::*;
 
     fn view(revision: u64, ring_epoch: u64, member_version: u64) -> View {
         let mut state = MetaState::default();
         (state.cluster.revision, state.cluster.ring_epoch) = (revision, ring_epoch);
-        let group = Group {
+        let group = GroupRecord {
             id: 4,
             member_version,
             ..Default::default()

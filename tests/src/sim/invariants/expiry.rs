@@ -2,12 +2,12 @@
 //! later than the change.
 
 use bytes::Bytes;
-use kv_core::partition::command::Change;
-use kv_core::partition::feeds::{key_at, log_end};
-use kv_core::shard::Shard;
+use kv_core::partition::command::ChangeRecord;
+use kv_core::partition::consumers::{key_at, log_end};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
-use kv_core::time::Hybrid;
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
 use kv_model::value::AttributeValue;
@@ -19,10 +19,11 @@ use crate::sim::workload::EXPIRY;
 /// The `cause` of a change that TTL made.
 const EXPIRED: u32 = 1;
 
-pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
-    for (group, state) in shard.inspect() {
+pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
+    for (group, state) in reactor.inspect() {
         // The checked table's items have no expiry time.
-        if group.is_installing() || state.feeds.is_empty() || !state.consumers.is_empty() {
+        if group.is_installing() || state.consumers.is_empty() || !state.named_consumers.is_empty()
+        {
             continue;
         }
         let range = KeyRange {
@@ -43,7 +44,7 @@ pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
 
 fn check_change(bytes: &[u8]) -> Result {
     let change =
-        Change::decode(Bytes::copy_from_slice(bytes)).map_err(|error| error.to_string())?;
+        ChangeRecord::decode(Bytes::copy_from_slice(bytes)).map_err(|error| error.to_string())?;
     if change.cause != EXPIRED {
         return Ok(());
     }
@@ -55,7 +56,7 @@ fn check_change(bytes: &[u8]) -> Result {
         Some(AttributeValue::N(at)) => at
             .to_string()
             .parse::<u64>()
-            .is_ok_and(|at| at <= Hybrid(change.stamp).wall_ms() / 1000),
+            .is_ok_and(|at| at <= HlcTimestamp(change.timestamp).wall_ms() / 1000),
         _ => false,
     };
     match is_expired {

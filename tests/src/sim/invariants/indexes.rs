@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::meta::records::Table;
-use kv_core::shard::Shard;
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
 use kv_model::encoding::item;
@@ -38,9 +38,9 @@ fn text(value: Option<&AttributeValue>) -> std::result::Result<String, String> {
 
 impl Indexes {
     /// Collects the rows of the partitions that a reactor leads.
-    pub fn add(&mut self, shard: &Shard, store: &MemoryStore, table: &Table) -> Result {
+    pub fn add(&mut self, reactor: &Reactor, store: &MemoryStore, table: &Table) -> Result {
         let global = table.indexes.iter().find(|index| !index.local);
-        for (group, state) in shard.inspect() {
+        for (group, state) in reactor.inspect() {
             let is_index = global.is_some_and(|index| index.id == state.table);
             if !group.is_leader() || state.table != table.id && !is_index {
                 continue;

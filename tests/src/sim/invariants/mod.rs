@@ -5,29 +5,30 @@
 //!
 //! - Raft: `applied_within_commit`, `durable_majority`, `log_matching`, `one_leader`, `same_state`
 //!   and `votes`.
-//! - Leases: `one_lease`, `one_epoch` and `loans`.
-//! - Membership: `copies_restored`, [`moves_end`], [`permits`], [`quorum_kept`],
-//!   `removed_are_silent`, `removed_nodes` and `safe_number`.
+//! - Leases: `one_lease`, `one_epoch` and `follower_leases`.
+//! - Membership: `replicas_restored`, [`moves_end`], [`restart_locks`], [`quorum_kept`],
+//!   `removed_are_silent`, `removed_nodes` and `voter_count`.
 //! - Metadata: [`coverage`], `epochs_grow`, `fresh_ids` and `metadata_by_revision`.
-//! - Change log, indexes and TTL: [`built_indexes`], [`change_log`], `emptied`, `expiry`,
+//! - Change log, indexes and TTL: [`built_indexes`], [`change_log`], `deleted_tables`, `expiry`,
 //!   [`indexes`], `stream_shards` and [`tombstones`].
-//! - Resources: `bounded_memory`, [`no_leftovers`] and `short_logs`.
+//! - Resources: `bounded_memory`, [`no_leftovers`] and `change_log_truncation`.
 //!
-//! `steady` is a cache that skips the checks for replicas that have not changed.
+//! `check_cache` is a cache that skips the checks for replicas that have not changed.
 
 mod applied_within_commit;
 mod bounded_memory;
 pub mod built_indexes;
 pub mod change_log;
-mod copies_restored;
+mod change_log_truncation;
+mod check_cache;
 pub mod coverage;
+mod deleted_tables;
 mod durable_majority;
-mod emptied;
 mod epochs_grow;
 mod expiry;
+mod follower_leases;
 mod fresh_ids;
 pub mod indexes;
-mod loans;
 mod log_matching;
 mod metadata_by_revision;
 pub mod moves_end;
@@ -35,29 +36,28 @@ pub mod no_leftovers;
 mod one_epoch;
 mod one_leader;
 mod one_lease;
-pub mod permits;
 pub mod quorum_kept;
 mod removed_are_silent;
 mod removed_nodes;
-mod safe_number;
+mod replicas_restored;
+pub mod restart_locks;
 mod same_state;
-mod short_logs;
-mod steady;
 mod stream_shards;
 pub mod tombstones;
+mod voter_count;
 mod votes;
 
 use std::collections::BTreeMap;
 
-use kv_core::consensus::Group;
+use kv_core::consensus::RaftGroup;
 use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::meta::View;
 use kv_core::partition::command::ReplicaState;
-use kv_core::shard::Shard;
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{LogWrite, RecoveredLog};
 
-use steady::{CheckCache, Signature};
+use check_cache::{CheckCache, Signature};
 
 use super::clock::Clock;
 
@@ -72,7 +72,7 @@ pub struct Observation<'a> {
     pub node: u64,
     /// The generation of the node's process.
     pub generation: u64,
-    pub group: &'a Group,
+    pub group: &'a RaftGroup,
     pub state: &'a ReplicaState,
 }
 
@@ -83,58 +83,63 @@ pub struct ReactorContext<'a> {
     pub node: u64,
     pub generation: u64,
     /// The index of the reactor, starting at 0.
-    pub shard: u32,
+    pub reactor: u32,
     pub clock: &'a Clock,
 }
 
 /// The state of all invariants.
 #[derive(Debug, Default)]
 pub struct Invariants {
-    cache: steady::CheckCaches,
+    cache: check_cache::CheckCaches,
     groups: BTreeMap<ReplicaId, GroupId>,
     log_matching: log_matching::LogMatching,
     durable: durable_majority::DurableMajority,
     applied: applied_within_commit::AppliedWithinCommit,
     leaders: one_leader::OneLeader,
     leases: one_lease::OneLease,
-    follower_leases: loans::FollowerLeases,
+    follower_leases: follower_leases::FollowerLeases,
     epochs: one_epoch::OneEpoch,
-    safe_number: safe_number::VoterCount,
+    voter_count: voter_count::VoterCount,
     votes: votes::Votes,
     /// The parent of each group that a split created.
     parents: BTreeMap<GroupId, GroupId>,
     metadata: metadata_by_revision::MetadataByRevision,
     ids: fresh_ids::FreshIds,
     same_state: same_state::SameState,
-    short_logs: short_logs::ShortLogs,
+    short_logs: change_log_truncation::ShortLogs,
     memory: bounded_memory::BoundedMemory,
     versions: epochs_grow::EpochsGrow,
     removed: removed_are_silent::RemovedAreSilent,
     removed_nodes: removed_nodes::RemovedNodes,
     pub moves: moves_end::MovesEnd,
-    pub replicas: copies_restored::ReplicasRestored,
+    pub replicas: replicas_restored::ReplicasRestored,
     pub leftovers: no_leftovers::NoLeftovers,
-    pub permits: permits::RestartLocks,
+    pub restart_locks: restart_locks::RestartLocks,
 }
 
 impl Invariants {
     /// Checks a reactor after a step at the simulated time `at_us`.
-    pub fn on_step(&mut self, context: ReactorContext<'_>, shard: &Shard, at_us: u64) -> Result {
-        let mut cache = self.cache.take(context, shard, self.removed.count());
-        let result = self.check_groups(&mut cache, context, shard);
-        let result = result.and_then(|()| self.check_leases(&mut cache, context, shard, at_us));
+    pub fn on_step(
+        &mut self,
+        context: ReactorContext<'_>,
+        reactor: &Reactor,
+        at_us: u64,
+    ) -> Result {
+        let mut cache = self.cache.take(context, reactor, self.removed.count());
+        let result = self.check_groups(&mut cache, context, reactor);
+        let result = result.and_then(|()| self.check_leases(&mut cache, context, reactor, at_us));
         self.cache.put(context, cache);
-        result.and_then(|()| self.memory.check(shard))
+        result.and_then(|()| self.memory.check(reactor))
     }
 
     fn check_groups(
         &mut self,
         cache: &mut CheckCache,
         context: ReactorContext<'_>,
-        shard: &Shard,
+        reactor: &Reactor,
     ) -> Result {
-        let is_ready = shard.is_ready();
-        for (at, (group, state)) in shard.inspect().enumerate() {
+        let is_ready = reactor.is_ready();
+        for (at, (group, state)) in reactor.inspect().enumerate() {
             let seen = Observation {
                 node: context.node,
                 generation: context.generation,
@@ -155,7 +160,7 @@ impl Invariants {
             if group.id == GroupId::META || is_ready {
                 self.removed.check(group.replica)?;
             }
-            self.safe_number.check(seen)?;
+            self.voter_count.check(seen)?;
             if !self.durable.is_checked(seen) {
                 let root = self.root(group.id);
                 self.durable.on_commit(seen, root)?;
@@ -171,7 +176,7 @@ impl Invariants {
         &mut self,
         cache: &mut CheckCache,
         context: ReactorContext<'_>,
-        shard: &Shard,
+        reactor: &Reactor,
         at_us: u64,
     ) -> Result {
         let mono_us = context.clock.mono_us(at_us);
@@ -179,23 +184,23 @@ impl Invariants {
             true => context.clock.when(until.min(mono_us + 10_000_000), at_us),
             false => 0,
         };
-        let groups = shard.inspect().map(|(group, _)| group);
+        let groups = reactor.inspect().map(|(group, _)| group);
         for (at, group) in groups.filter(|group| group.id != GroupId::META).enumerate() {
             let until = ends(group.lease_until());
             if cache.leases.is_new(at, (group.id, until)) {
                 self.leases.check(context.node, group.id, at_us, until)?;
             }
-            let status = loans::ReplicaStatus {
+            let status = follower_leases::ReplicaStatus {
                 group: group.id,
                 committed: group.committed(),
                 last_index: group.last_index(),
-                until_us: ends(group.borrowed_until()),
+                until_us: ends(group.follower_lease_until()),
             };
             if cache.follower_leases.is_new(at, status) {
                 self.follower_leases.check(context.node, status, at_us)?;
             }
         }
-        for (at, (state, until)) in shard.leases().enumerate() {
+        for (at, (state, until)) in reactor.leases().enumerate() {
             let until = ends(until);
             let service = (state.group(), state.range_version, until);
             if cache.services.is_new(at, service) {
@@ -206,9 +211,12 @@ impl Invariants {
     }
 
     /// Records the group of each replica. Call this before reporting the replica's appends.
-    pub fn note_replicas(&mut self, shard: &Shard) {
-        self.groups
-            .extend(shard.inspect().map(|(group, _)| (group.replica, group.id)));
+    pub fn note_replicas(&mut self, reactor: &Reactor) {
+        self.groups.extend(
+            reactor
+                .inspect()
+                .map(|(group, _)| (group.replica, group.id)),
+        );
     }
 
     /// Returns the oldest ancestor of `group`, which no split created.
@@ -271,7 +279,7 @@ impl Invariants {
         self.metadata.check(view)?;
         self.versions.check(view)?;
         self.removed_nodes.check(view)?;
-        self.safe_number.on_view(view);
+        self.voter_count.on_view(view);
         self.moves.on_view(view, at_us);
         self.replicas.on_view(view, at_us);
         self.ids.check(view)
@@ -289,11 +297,11 @@ impl Invariants {
     }
 
     /// Checks the storage engine of a node. All outputs of the reactor must have been executed.
-    pub fn sample(&mut self, shard: &Shard, store: &MemoryStore, at_us: u64) -> Result {
-        emptied::check(shard, store)?;
-        expiry::check(shard, store)?;
-        stream_shards::check(shard, store)?;
-        self.short_logs.check(shard, store, at_us)?;
-        self.same_state.check(shard, store)
+    pub fn sample(&mut self, reactor: &Reactor, store: &MemoryStore, at_us: u64) -> Result {
+        deleted_tables::check(reactor, store)?;
+        expiry::check(reactor, store)?;
+        stream_shards::check(reactor, store)?;
+        self.short_logs.check(reactor, store, at_us)?;
+        self.same_state.check(reactor, store)
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use kv_core::meta::View;
-use kv_core::meta::records::{Group, NodeState, Role};
+use kv_core::meta::records::{GroupRecord, NodeState, Role};
 
 use super::Result;
 
@@ -30,7 +30,7 @@ impl MovesEnd {
                 .get(&id)
                 .is_some_and(|n| n.state() == NodeState::Down)
         };
-        let waits = |group: &Group| {
+        let waits = |group: &GroupRecord| {
             let mut members = group.members.iter();
             members.any(|m| m.role() == Role::Learner && is_down(m.node))
         };
@@ -59,7 +59,7 @@ impl MovesEnd {
 #[cfg(test)]
 mod tests {
     use kv_core::meta::MetaState;
-    use kv_core::meta::records::{Group, Member};
+    use kv_core::meta::records::{GroupRecord, Member};
 
     use super::*;
 
@@ -70,7 +70,7 @@ mod tests {
             replica: *replica,
             ..Default::default()
         };
-        let group = Group {
+        let group = GroupRecord {
             id: 4,
             target: target.iter().map(member).collect(),
             ..Default::default()

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv_core::partition::command::{content, replica_key};
-use kv_core::shard::Shard;
+use kv_core::partition::command::{replica_key, replica_ranges};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
 
@@ -54,7 +54,7 @@ impl NoLeftovers {
 }
 
 /// Returns the key ranges that the replicas of a reactor own.
-pub fn owned(shard: &Shard) -> Vec<KeyRange> {
+pub fn owned(reactor: &Reactor) -> Vec<KeyRange> {
     let mut owned = Vec::new();
     let mut own = |start: Bytes, end: Bytes| {
         let keyspace = Keyspace::State;
@@ -64,7 +64,7 @@ pub fn owned(shard: &Shard) -> Vec<KeyRange> {
             end,
         });
     };
-    for (group, _) in shard.inspect() {
+    for (group, _) in reactor.inspect() {
         let key = replica_key(group.id, group.replica);
         let next = [&key[..], &[0]].concat();
         own(key, next.into());
@@ -75,8 +75,10 @@ pub fn owned(shard: &Shard) -> Vec<KeyRange> {
         }
     }
     // An uninitialized replica has no range.
-    let initialized = shard.inspect().filter(|(_, state)| state.applied_index > 0);
-    owned.extend(initialized.flat_map(|(_, state)| content(state)));
+    let initialized = reactor
+        .inspect()
+        .filter(|(_, state)| state.applied_index > 0);
+    owned.extend(initialized.flat_map(|(_, state)| replica_ranges(state)));
     owned
 }
 

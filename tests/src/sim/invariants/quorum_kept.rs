@@ -29,7 +29,7 @@ pub fn check(state: &MetaState, led: &BTreeSet<GroupId>) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use kv_core::meta::records::Group;
+    use kv_core::meta::records::GroupRecord;
 
     use super::*;
 
@@ -37,7 +37,7 @@ mod tests {
     fn detects_leaderless_group() {
         let mut state = MetaState::default();
         for id in [1, 4] {
-            let group = Group {
+            let group = GroupRecord {
                 id,
                 ..Default::default()
             };

@@ -53,7 +53,7 @@ impl RemovedNodes {
 #[cfg(test)]
 mod tests {
     use kv_core::meta::MetaState;
-    use kv_core::meta::records::{Group, Member, Node};
+    use kv_core::meta::records::{GroupRecord, Member, Node};
 
     use super::*;
 
@@ -70,7 +70,7 @@ mod tests {
             node: replica_on,
             ..Default::default()
         };
-        let group = Group {
+        let group = GroupRecord {
             id: 4,
             members: vec![member],
             ..Default::default()

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use kv_core::ids::GroupId;
-use kv_core::partition::command::{ReplicaState, content, replica_key};
-use kv_core::shard::Shard;
+use kv_core::partition::command::{ReplicaState, replica_key, replica_ranges};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{Keyspace, Reader};
 use prost::Message as _;
@@ -19,9 +19,9 @@ pub struct SameState {
 }
 
 impl SameState {
-    pub fn check(&mut self, shard: &Shard, store: &MemoryStore) -> Result {
-        for (group, state) in shard.inspect() {
-            if group.is_installing() || !group.is_initialised() || state.applied_index <= 1 {
+    pub fn check(&mut self, reactor: &Reactor, store: &MemoryStore) -> Result {
+        for (group, state) in reactor.inspect() {
+            if group.is_installing() || !group.is_initialized() || state.applied_index <= 1 {
                 continue;
             }
             // The engine must hold the state that the reactor considers applied.
@@ -59,7 +59,7 @@ fn checksum(state: &ReplicaState, store: &MemoryStore) -> std::result::Result<u3
         ..state.clone()
     };
     sum.update(&common.encode_to_vec());
-    for range in content(state) {
+    for range in replica_ranges(state) {
         let read = store.scan(&range, false, &mut |key, value| {
             sum.update(&(key.len() as u32).to_be_bytes());
             sum.update(key);

@@ -1,24 +1,27 @@
 //! A stream shard closes after its last change, so a client that reads up to the reported end has
 //! seen every change (node/DESIGN.md, "Streams").
 
-use kv_core::partition::feeds::{FeedKind, key_after, key_at, position};
-use kv_core::shard::Shard;
+use kv_core::partition::consumers::{ConsumerKind, key_after, key_at, log_position};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
 
 use super::Result;
 
-pub fn check(shard: &Shard, store: &MemoryStore) -> Result {
-    for (group, state) in shard.inspect() {
+pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
+    for (group, state) in reactor.inspect() {
         if group.is_installing() {
             continue;
         }
-        let streams = state.feeds.iter().filter(|f| f.kind() == FeedKind::Stream);
+        let streams = state
+            .consumers
+            .iter()
+            .filter(|f| f.kind() == ConsumerKind::Stream);
         for closed in streams.flat_map(|feed| &feed.closed) {
             let behind = KeyRange {
                 keyspace: Keyspace::ChangeLog,
                 start: key_after(group.id, &closed.end),
-                end: key_at(group.id, &position(closed.next, 0, 0)),
+                end: key_at(group.id, &log_position(closed.next, 0, 0)),
             };
             let mut late = 0;
             let read = store.scan(&behind, false, &mut |_, _| {

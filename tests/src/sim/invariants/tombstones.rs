@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_core::meta::records::Table;
-use kv_core::partition::command::{Change, content};
-use kv_core::shard::Shard;
+use kv_core::partition::command::{ChangeRecord, replica_ranges};
+use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
 use kv_core::store::{Keyspace, Reader};
 use kv_model::encoding::record::Record;
@@ -17,13 +17,17 @@ use prost::Message as _;
 use super::Result;
 
 /// Checks the data on the leaders. Call this after faults and client writes have stopped.
-pub fn check(shards: &[(&Shard, &MemoryStore)], table: &Table) -> Result {
+pub fn check(reactors: &[(&Reactor, &MemoryStore)], table: &Table) -> Result {
     let mut logged = BTreeSet::new();
-    for change in leader_values(shards, table.id, Keyspace::ChangeLog)? {
-        logged.insert(Change::decode(change).map_err(|e| e.to_string())?.stamp);
+    for change in leader_values(reactors, table.id, Keyspace::ChangeLog)? {
+        logged.insert(
+            ChangeRecord::decode(change)
+                .map_err(|e| e.to_string())?
+                .timestamp,
+        );
     }
     for index in table.indexes.iter().filter(|index| !index.local) {
-        for record in leader_values(shards, index.id, Keyspace::Data)? {
+        for record in leader_values(reactors, index.id, Keyspace::Data)? {
             let record = Record::parse(&record).map_err(|e| e.to_string())?;
             if record.tombstone && !logged.contains(&record.clock) {
                 return Err(format!(
@@ -38,15 +42,15 @@ pub fn check(shards: &[(&Shard, &MemoryStore)], table: &Table) -> Result {
 
 /// Returns the values that the leaders of a table or index store in one column family.
 fn leader_values(
-    shards: &[(&Shard, &MemoryStore)],
+    reactors: &[(&Reactor, &MemoryStore)],
     table: u64,
     keyspace: Keyspace,
 ) -> std::result::Result<Vec<Bytes>, String> {
     let mut values = Vec::new();
-    for (shard, store) in shards {
-        let replicas = shard.inspect();
+    for (reactor, store) in reactors {
+        let replicas = reactor.inspect();
         let led = replicas.filter(|(group, state)| group.is_leader() && state.table == table);
-        let ranges = led.flat_map(|(_, state)| content(state));
+        let ranges = led.flat_map(|(_, state)| replica_ranges(state));
         for range in ranges.filter(|range| range.keyspace == keyspace) {
             let read = store.scan(&range, false, &mut |_, value| {
                 values.push(Bytes::copy_from_slice(value));

@@ -6,7 +6,7 @@ use super::LocalEvent;
 use super::MILLISECOND;
 use super::QUIET_US;
 use super::World;
-use super::words::abbreviate;
+use super::describe::abbreviate;
 use crate::sim::RUN_US;
 use crate::sim::ledger::Ledger;
 use crate::sim::node::REACTORS;
@@ -21,9 +21,9 @@ use bytes::Bytes;
 use kv_core::api;
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
-use kv_core::shard::Input;
-use kv_core::shard::Request;
-use kv_core::ticket::Pass;
+use kv_core::reactor::Input;
+use kv_core::reactor::Request;
+use kv_core::read_delegate::ReadGuard;
 use kv_model::encoding::record::Record;
 
 impl World {
@@ -65,7 +65,8 @@ impl World {
             if let Some((group, pass)) = view.route(&row).and_then(|r| {
                 Some((
                     r.group.group(),
-                    r.ticket.strong(r.group.range_version, now)?,
+                    r.read_delegate
+                        .begin_strong_read(r.group.range_version, now)?,
                 ))
             }) {
                 let after = self.pause();
@@ -98,7 +99,8 @@ impl World {
             let pass = view.route(&row).and_then(|r| {
                 Some((
                     r.group.group(),
-                    r.ticket.strong(r.group.range_version, now)?,
+                    r.read_delegate
+                        .begin_strong_read(r.group.range_version, now)?,
                 ))
             });
             if let Some((group, pass)) = pass {
@@ -128,7 +130,7 @@ impl World {
             None => 200 * MILLISECOND + self.random.below(3_500 * MILLISECOND),
         };
         let at = self.at_us;
-        let shard = self.random.below(u64::from(REACTORS)) as u32;
+        let reactor = self.random.below(u64::from(REACTORS)) as u32;
         let deadline_us = self.node(open.node).clock.mono_us(at) + timeout_us;
         let request = Request {
             token,
@@ -136,7 +138,7 @@ impl World {
             operation,
             deadline_us,
         };
-        self.deliver(open.node, shard, Input::Request(request));
+        self.deliver(open.node, reactor, Input::Request(request));
     }
 
     pub(super) fn validate_local_read(
@@ -144,7 +146,7 @@ impl World {
         node: u64,
         token: u64,
         group: GroupId,
-        pass: Pass,
+        pass: ReadGuard,
         found: Option<Bytes>,
     ) {
         let Some(open) = self.workload.open.get(&token).cloned() else {
@@ -153,8 +155,8 @@ impl World {
         let view = self.node(node).view.clone();
         let now = self.nodes[node as usize - 1].clock.now(self.at_us);
         if view
-            .ticket(group)
-            .is_some_and(|ticket| ticket.still_strong(pass, now))
+            .read_delegate(group)
+            .is_some_and(|read_delegate| read_delegate.validate_strong_read(pass, now))
         {
             let payload = found
                 .as_ref()
@@ -169,7 +171,12 @@ impl World {
         }
     }
 
-    pub(super) fn reply(&mut self, node: u64, token: u64, result: Result<api::Answer, api::Error>) {
+    pub(super) fn reply(
+        &mut self,
+        node: u64,
+        token: u64,
+        result: Result<api::Response, api::Error>,
+    ) {
         if Ledger::is_token(token) {
             return self.ledger_reply(token, result);
         }

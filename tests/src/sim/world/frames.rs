@@ -2,12 +2,12 @@
 
 use super::LocalEvent;
 use super::World;
-use super::words::describe_frame;
+use super::describe::describe_frame;
 use crate::sim::node::REACTORS;
 use bytes::Bytes;
 use kv_core::ids::GroupId;
 use kv_core::ids::NodeId;
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
 use kv_core::version;
 use kv_core::wire;
 
@@ -51,9 +51,9 @@ impl World {
     /// Sends a duplicate of a forwarded request, as if from a gateway whose route predates the last
     /// change of the partition's range.
     pub(super) fn send_with_stale_route(&mut self, from: u64, to: u64, frame: &Bytes) {
-        let Ok(wire::Frame::One {
+        let Ok(wire::Frame::Message {
             wall_ms,
-            kind: wire::Kind::Forward(forward),
+            kind: wire::PeerMessage::Forward(forward),
         }) = wire::decode(frame, |_| false)
         else {
             return;
@@ -67,7 +67,7 @@ impl World {
             id,
             range_version: forward.range_version - 1,
             // Use a distinct sender, so that its sequence numbers collide with no other sender's.
-            reply_shard: u32::MAX,
+            reply_reactor: u32::MAX,
             ..forward
         };
         self.push_at(
@@ -75,7 +75,12 @@ impl World {
             to,
             LocalEvent::Frame {
                 from,
-                frame: wire::encode(version::FIRST, target, wall_ms, wire::Kind::Forward(old)),
+                frame: wire::encode(
+                    version::FIRST,
+                    target,
+                    wall_ms,
+                    wire::PeerMessage::Forward(old),
+                ),
             },
         );
     }
@@ -87,8 +92,8 @@ impl World {
         let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
             return self.fail(format!("node {from} sent an undecodable frame"));
         };
-        for shard in receivers {
-            self.deliver(node, shard, Input::Frame(NodeId(from), frame.clone()));
+        for reactor in receivers {
+            self.deliver(node, reactor, Input::Frame(NodeId(from), frame.clone()));
         }
     }
 }

@@ -1,22 +1,22 @@
 //! The state of a run (nodes, network and clients) and the event loop that advances simulated time.
 //!
-//! - `agenda`: the event queue.
+//! - `event_queue`: the event queue.
 //! - `clients`: requests and responses of the single-item workload.
 //! - `frames`: delivery of frames between nodes.
-//! - `lives`: starting, crashing and stepping nodes.
-//! - `looking`: periodic and final checks.
+//! - `lifecycle`: starting, crashing and stepping nodes.
+//! - `checks`: periodic and final checks.
 //! - `outputs`: execution of reactor outputs.
 //! - `tables`: creation and deletion of tables.
-//! - `words`: formatting for the trace.
+//! - `describe`: formatting for the trace.
 
-mod agenda;
+mod checks;
 mod clients;
+mod describe;
+mod event_queue;
 mod frames;
-mod lives;
-mod looking;
+mod lifecycle;
 mod outputs;
 mod tables;
-mod words;
 
 use super::Options;
 use super::Outcome;
@@ -29,15 +29,15 @@ use crate::sim::counts::Counts;
 use crate::sim::disk::RETRY_US;
 use crate::sim::growth;
 use crate::sim::invariants::Invariants;
-use crate::sim::invariants::permits::Permit;
+use crate::sim::invariants::restart_locks::RestartLock;
 use crate::sim::ledger::Ledger;
 use crate::sim::network::Network;
 use crate::sim::node::Node;
 use crate::sim::node::Process;
 use crate::sim::operator::BEGINS_US;
 use crate::sim::operator::Operator;
-use crate::sim::permits::Restarts;
 use crate::sim::random::Random;
+use crate::sim::restart_locks::Restarts;
 use crate::sim::scale_out;
 use crate::sim::schedule::Fault;
 use crate::sim::schedule::OperatorRequest;
@@ -46,18 +46,18 @@ use crate::sim::topology::DownNodes;
 use crate::sim::trace::Trace;
 use crate::sim::workload::PARTITIONS;
 use crate::sim::workload::Workload;
-use agenda::EventQueue;
 use bytes::Bytes;
+use event_queue::EventQueue;
 use kv_core::api::Operation;
 use kv_core::ids::GroupId;
-use kv_core::shard::Input;
+use kv_core::reactor::Input;
+use kv_core::read_delegate::ReadGuard;
 use kv_core::store::Batch;
 use kv_core::store::Error;
 use kv_core::store::KeyRange;
 use kv_core::store::Keyspace;
 use kv_core::store::Reader as _;
 use kv_core::store::Store as _;
-use kv_core::ticket::Pass;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -83,23 +83,23 @@ pub(super) enum LocalEvent {
     },
     /// A reactor has inputs, or its timer is due.
     Wake {
-        shard: u32,
+        reactor: u32,
     },
     /// The current sync of the log completes.
     Synced,
     Read {
-        shard: u32,
+        reactor: u32,
         id: u64,
         group: GroupId,
         operation: Box<Operation>,
         raw: bool,
     },
     Input {
-        shard: u32,
+        reactor: u32,
         input: Box<Input>,
     },
     Install {
-        shard: u32,
+        reactor: u32,
         group: GroupId,
         stage: u64,
         clear: Vec<KeyRange>,
@@ -107,7 +107,7 @@ pub(super) enum LocalEvent {
     },
     /// Retries a flush that failed on a full disk.
     Flush {
-        shard: u32,
+        reactor: u32,
         number: u64,
     },
     /// A front end reads through the read delegate. It validates the lease again in a second event.
@@ -115,12 +115,12 @@ pub(super) enum LocalEvent {
         token: u64,
         group: GroupId,
         row: Bytes,
-        pass: Pass,
+        pass: ReadGuard,
     },
     ValidateLocalRead {
         token: u64,
         group: GroupId,
-        pass: Pass,
+        pass: ReadGuard,
         found: Option<Bytes>,
     },
 }
@@ -154,7 +154,7 @@ pub(super) enum Event {
     /// The operator reconciles.
     Operator,
     /// A node restarts under a granted restart lock.
-    Restart(Permit),
+    Restart(RestartLock),
     /// [`World::run_until`] returns.
     Pause,
     Sample,
@@ -218,7 +218,7 @@ impl World {
     pub fn backfilling(options: Options) -> World {
         let mut random = Random::new(options.seed);
         let plan = Plan {
-            fill_bytes: backfill::PAGE_BYTES,
+            backfill_page_bytes: backfill::PAGE_BYTES,
             ..plan(options.seed, &mut random.fork())
         };
         let mut world = World::planned(options, plan, random);
@@ -284,7 +284,7 @@ impl World {
         }
         // Transactions stay in the dedup table for a long time. A small table would admit few of
         // them, and would block them from finishing.
-        if self.plan.requests_max == 0 {
+        if self.plan.dedup_entries_max == 0 {
             self.begin_ledger();
         }
         self.push(50 * MILLISECOND, Event::Tables);
@@ -365,7 +365,7 @@ impl World {
     pub(super) fn outcome(mut self) -> Outcome {
         for node in &mut self.nodes {
             for slot in &node.slots {
-                self.counts.add_core(&slot.shard.counts);
+                self.counts.add_core(&slot.reactor.counts);
             }
             self.counts.torn_tails += kv_core::store::memory::MemoryLog::torn_tails(&node.disk.log);
         }
@@ -462,7 +462,7 @@ impl World {
             Event::Restarts => self.request_restart(),
             Event::OperatorRequest(request) => self.operator.set_desired(request),
             Event::Operator => self.reconcile(),
-            Event::Restart(permit) => self.restart_under_lock(permit),
+            Event::Restart(restart_lock) => self.restart_under_lock(restart_lock),
             Event::Pause => {}
             Event::Sample => {
                 self.sample();
@@ -477,17 +477,17 @@ impl World {
     fn dispatch_local(&mut self, node: u64, event: LocalEvent) {
         match event {
             LocalEvent::Frame { from, frame } => self.arrive(node, from, frame),
-            LocalEvent::Wake { shard } => {
+            LocalEvent::Wake { reactor } => {
                 let at = self.at_us;
-                let slot = &mut self.node(node).slots[shard as usize];
+                let slot = &mut self.node(node).slots[reactor as usize];
                 if slot.wake_at.is_some_and(|wake| wake <= at) {
                     slot.wake_at = None;
-                    self.step(node, shard);
+                    self.step(node, reactor);
                 }
             }
             LocalEvent::Synced => self.synced(node),
             LocalEvent::Read {
-                shard,
+                reactor,
                 id,
                 group,
                 operation,
@@ -504,20 +504,20 @@ impl World {
                 };
                 let after = self.random.below(most);
                 let input = Box::new(Input::Read { id, group, result });
-                self.push_at(after, node, LocalEvent::Input { shard, input });
+                self.push_at(after, node, LocalEvent::Input { reactor, input });
             }
-            LocalEvent::Input { shard, input } => self.deliver(node, shard, *input),
+            LocalEvent::Input { reactor, input } => self.deliver(node, reactor, *input),
             LocalEvent::Install {
-                shard,
+                reactor,
                 group,
                 stage,
                 clear,
                 batch,
             } => match self.node(node).disk.store.install(stage, &clear, &batch) {
-                Ok(()) => self.deliver(node, shard, Input::Installed(group)),
+                Ok(()) => self.deliver(node, reactor, Input::Installed(group)),
                 Err(Error::Full(_)) => {
                     let again = LocalEvent::Install {
-                        shard,
+                        reactor,
                         group,
                         stage,
                         clear,
@@ -527,15 +527,15 @@ impl World {
                 }
                 Err(error) => self.stop_on_error(node, &error),
             },
-            LocalEvent::Flush { shard, number } => self.flush(node, shard, number),
+            LocalEvent::Flush { reactor, number } => self.flush(node, reactor, number),
             LocalEvent::LocalRead {
                 token,
                 group,
                 row,
                 pass,
             } => {
-                if let Some(ticket) = self.node(node).view.ticket(group) {
-                    ticket.meter.read(&row, 0);
+                if let Some(read_delegate) = self.node(node).view.read_delegate(group) {
+                    read_delegate.meter.record_read(&row, 0);
                 }
                 let found = match self.node(node).disk.store.get(Keyspace::Data, &row) {
                     Ok(found) => found,

@@ -3,17 +3,17 @@
 use super::LocalEvent;
 use super::MILLISECOND;
 use super::World;
-use super::words::abbreviate;
+use super::describe::abbreviate;
 use crate::sim::disk::Pending;
 use crate::sim::disk::RETRY_US;
 use crate::sim::node::REACTORS;
 use kv_core::api;
 use kv_core::api::Operation;
 use kv_core::partition::ReadResult;
+use kv_core::reactor::Fatal;
+use kv_core::reactor::Input;
+use kv_core::reactor::Output;
 use kv_core::read;
-use kv_core::shard::Fatal;
-use kv_core::shard::Input;
-use kv_core::shard::Output;
 use kv_core::store::Error;
 use kv_core::store::Keyspace;
 use kv_core::store::Reader as _;
@@ -21,7 +21,7 @@ use kv_core::store::Store as _;
 use kv_core::wire;
 
 impl World {
-    pub(super) fn execute(&mut self, id: u64, shard: u32, output: Output) {
+    pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
         let at = self.at_us;
         match output {
             Output::Send { to, lane: _, frame } => self.send(id, to, frame),
@@ -36,18 +36,18 @@ impl World {
                     .fold(0, |sum, e| sum ^ e.index << 20 ^ e.term);
                 self.trace.note(at, &[5, id, number, sum], || {
                     format!(
-                        "node {id}.{shard} appends {number}: {}",
+                        "node {id}.{reactor} appends {number}: {}",
                         abbreviate(&format!("{writes:?}"))
                     )
                 });
                 self.invariants
-                    .note_replicas(&self.nodes[id as usize - 1].slots[shard as usize].shard);
+                    .note_replicas(&self.nodes[id as usize - 1].slots[reactor as usize].reactor);
                 let result = self.invariants.on_append(&writes);
                 self.check(result);
                 let mut random = self.random.fork();
                 match self.node(id).disk.append(
                     Pending {
-                        shard,
+                        reactor,
                         number,
                         writes,
                         sync,
@@ -77,7 +77,7 @@ impl World {
                     self.random.below(most)
                 };
                 let event = LocalEvent::Read {
-                    shard,
+                    reactor,
                     id: read,
                     group,
                     operation: Box::new(operation),
@@ -90,12 +90,12 @@ impl World {
                 }
             }
             Output::Reply { token, result } => self.reply(id, token, result),
-            Output::MetaReply { token, result } => {
+            Output::MetaResponse { token, result } => {
                 self.check_barrier(token, &result);
                 self.meta_reply(token, &result);
             }
-            Output::Transacted { token, result } => self.transacted(token, result),
-            Output::Flush(number) => self.flush(id, shard, number),
+            Output::TransactResult { token, result } => self.transacted(token, result),
+            Output::Flush(number) => self.flush(id, reactor, number),
             Output::Install {
                 group,
                 stage,
@@ -107,7 +107,7 @@ impl World {
                     after,
                     id,
                     LocalEvent::Install {
-                        shard,
+                        reactor,
                         group,
                         stage,
                         clear,
@@ -115,7 +115,7 @@ impl World {
                     },
                 );
             }
-            Output::Mark(version) => {
+            Output::RecordVersion(version) => {
                 let disk = &mut self.node(id).disk;
                 disk.version = disk.version.max(version);
             }
@@ -128,7 +128,7 @@ impl World {
                 });
                 self.node(id).view = view.clone();
                 self.bootstrapped = true;
-                for other in (0..REACTORS).filter(|other| *other != shard) {
+                for other in (0..REACTORS).filter(|other| *other != reactor) {
                     self.deliver(id, other, Input::View(view.clone()));
                 }
             }
@@ -153,11 +153,11 @@ impl World {
                     cuts,
                 });
                 let after = self.random.below(50 * MILLISECOND);
-                self.push_at(after, id, LocalEvent::Input { shard, input });
+                self.push_at(after, id, LocalEvent::Input { reactor, input });
             }
-            Output::Birth(birth) => {
-                let shard = wire::shard_of(birth.state.group(), REACTORS);
-                self.deliver(id, shard, Input::Birth(birth));
+            Output::SplitInit(birth) => {
+                let reactor = wire::reactor_of(birth.state.group(), REACTORS);
+                self.deliver(id, reactor, Input::SplitInit(birth));
             }
             Output::Fatal(Fatal::Removed(_)) if self.operator.has_requested_removal(id) => {
                 self.retire(id)
@@ -168,11 +168,11 @@ impl World {
             Output::Fatal(fatal) => {
                 self.fail(format!("node {id} stopped with a fatal error: {fatal}"))
             }
-            snapshots => self.execute_snapshot(id, shard, snapshots),
+            snapshots => self.execute_snapshot(id, reactor, snapshots),
         }
     }
 
-    pub(super) fn execute_snapshot(&mut self, id: u64, shard: u32, output: Output) {
+    pub(super) fn execute_snapshot(&mut self, id: u64, reactor: u32, output: Output) {
         if let Output::OpenSnapshot { ranges, .. } = &output
             && let Some(range) = ranges.iter().find(|r| r.keyspace == Keyspace::Data)
         {
@@ -191,7 +191,7 @@ impl World {
                         after,
                         id,
                         LocalEvent::Input {
-                            shard,
+                            reactor,
                             input: Box::new(piece),
                         },
                     );
@@ -214,15 +214,17 @@ impl World {
         }
     }
 
-    pub(super) fn flush(&mut self, id: u64, shard: u32, number: u64) {
+    pub(super) fn flush(&mut self, id: u64, reactor: u32, number: u64) {
         let most = self.node(id).disk.speed.flush_us;
         let after = 100 + self.random.below(most);
         match self.node(id).disk.store.flush() {
             Ok(()) => {
                 let input = Box::new(Input::Flushed(number));
-                self.push_at(after, id, LocalEvent::Input { shard, input });
+                self.push_at(after, id, LocalEvent::Input { reactor, input });
             }
-            Err(Error::Full(_)) => self.push_at(RETRY_US, id, LocalEvent::Flush { shard, number }),
+            Err(Error::Full(_)) => {
+                self.push_at(RETRY_US, id, LocalEvent::Flush { reactor, number })
+            }
             Err(_) => self.crash(id),
         }
     }
@@ -236,7 +238,7 @@ impl World {
         for pending in done {
             let result = self.invariants.on_synced(id, &pending.writes);
             self.check(result);
-            self.deliver(id, pending.shard, Input::Appended(pending.number));
+            self.deliver(id, pending.reactor, Input::Appended(pending.number));
         }
         if let Some(after) = next {
             self.push_at(after, id, LocalEvent::Synced);
@@ -253,9 +255,9 @@ impl World {
         let store = &self.node(id).disk.store;
         Ok(match operation {
             Operation::Get(get) if raw => ReadResult::Record(store.get(Keyspace::Data, &get.row)?),
-            Operation::Get(get) => ReadResult::Answer(api::Answer::Got(read::get(store, get)?)),
+            Operation::Get(get) => ReadResult::Response(api::Response::Get(read::get(store, get)?)),
             Operation::Page(page) => match read::page(store, page) {
-                Ok(paged) => ReadResult::Answer(api::Answer::Paged(paged)),
+                Ok(paged) => ReadResult::Response(api::Response::Page(paged)),
                 Err(read::Error::Request(error)) => ReadResult::Invalid(error.to_string()),
                 Err(read::Error::Store(error)) => return Err(error),
             },
@@ -265,7 +267,7 @@ impl World {
                 ReadResult::Records(found.collect::<Result<_, Error>>()?)
             }
             Operation::Rows(rows) => {
-                ReadResult::Answer(api::Answer::Rows(read::rows(store, rows)?))
+                ReadResult::Response(api::Response::Rows(read::rows(store, rows)?))
             }
             Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
                 ReadResult::Failed("a write is not read".to_owned())

@@ -12,8 +12,8 @@ use crate::sim::workload::TABLE;
 use crate::sim::workload::caller;
 use kv_core::meta::View;
 use kv_core::meta::wire::Change;
-use kv_core::shard::Input;
-use kv_core::shard::Request;
+use kv_core::reactor::Input;
+use kv_core::reactor::Request;
 use kv_core::transactions;
 
 impl World {
@@ -45,7 +45,7 @@ impl World {
                 self.counts.tables_created += 1;
                 bootstrap::create_table(CHURN, self.next_uuid, 1)
             }
-            (Some(_), Some(churn)) if churn.expiry.is_none() => bootstrap::expire(CHURN),
+            (Some(_), Some(churn)) if churn.ttl.is_none() => bootstrap::expire(CHURN),
             (Some(_), Some(_)) if self.random.chance(600) => return,
             (Some(_), Some(_)) => {
                 self.counts.tables_deleted += 1;

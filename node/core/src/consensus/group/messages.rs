@@ -14,7 +14,7 @@ pub fn is_vote(kind: MessageType) -> bool {
 }
 
 /// Whether a message belongs to the election of a leader transfer.
-pub fn is_hand_over(message: &Message) -> bool {
+pub fn is_leader_transfer(message: &Message) -> bool {
     let kind = message.get_msg_type();
     kind == MessageType::MsgTimeoutNow || is_vote(kind) && message.context[..] == *CAMPAIGN_TRANSFER
 }

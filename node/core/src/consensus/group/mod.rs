@@ -1,12 +1,12 @@
 //! One replica of a Raft group: raft-rs with seeded timeouts, deferred fsyncs and a leader lease.
 //!
-//! - [`loans`] implements follower leases.
+//! - [`follower_leases`] implements follower leases.
 //! - `messages` classifies and merges Raft messages.
-//! - `rest` quiesces idle groups.
+//! - `quiesce` quiesces idle groups.
 
-pub mod loans;
+pub mod follower_leases;
 mod messages;
-mod rest;
+mod quiesce;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,10 +14,10 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Progress, RawNode, StateRole};
 
-use self::loans::{GrantedLeases, HeldLease};
+use self::follower_leases::{GrantedLeases, HeldLease};
 use self::messages::{has_only_normal_entries, merge_appends};
-pub use self::messages::{is_hand_over, is_vote};
-pub use self::rest::Tick;
+pub use self::messages::{is_leader_transfer, is_vote};
+pub use self::quiesce::Tick;
 use super::lease::Lease;
 use super::log::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -36,7 +36,7 @@ const CAUGHT_UP_LAG_MAX: u64 = 256;
 
 /// The work that a replica needs done after it was stepped.
 #[derive(Debug, Default)]
-pub struct Work {
+pub struct Ready {
     /// Messages that may be sent immediately.
     pub messages: Vec<Message>,
     /// Entries to append to the log. Call [`Group::persisted`] once they are durable.
@@ -52,7 +52,7 @@ pub struct Work {
     /// reading.
     pub reads: Vec<(u64, u64)>,
     /// The role or the leader changed.
-    pub turned: bool,
+    pub role_changed: bool,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ struct Unsynced {
 }
 
 /// The Raft state of one replica.
-pub struct Group {
+pub struct RaftGroup {
     pub id: GroupId,
     pub replica: ReplicaId,
     raw: RawNode<GroupLog>,
@@ -82,7 +82,7 @@ pub struct Group {
     led_at: u64,
     /// The last time at which this replica had applied the commit index that the leader announced,
     /// in monotonic µs.
-    fresh_at: u64,
+    caught_up_at: u64,
     /// The first commit index announced since then that was not yet applied, and its arrival time.
     unapplied_commit: Option<(u64, u64)>,
     /// The time of the last message from each peer, in monotonic µs.
@@ -102,7 +102,7 @@ pub struct Group {
     quiesced_at: Option<u64>,
 }
 
-impl std::fmt::Debug for Group {
+impl std::fmt::Debug for RaftGroup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let raft = &self.raw.raft;
         write!(
@@ -127,7 +127,7 @@ pub fn next_random(state: &mut u64) -> u64 {
     state.wrapping_mul(0x2545_F491_4F6C_DD1D)
 }
 
-impl Group {
+impl RaftGroup {
     /// Creates a replica. `restarted` means that it may have made promises before the process
     /// restarted.
     pub fn new(
@@ -138,11 +138,11 @@ impl Group {
         seed: u64,
         restarted: bool,
         now: Now,
-    ) -> raft::Result<Group> {
+    ) -> raft::Result<RaftGroup> {
         let config = raft::Config {
             id: replica.0,
             election_tick: ELECTION_TICKS,
-            // `tick_or_rest` sends the heartbeats instead, for all groups on the same tick.
+            // `tick_or_quiesce` sends the heartbeats instead, for all groups on the same tick.
             heartbeat_tick: ELECTION_TICKS - 1,
             applied: log.applied().0,
             max_size_per_msg: APPEND_BYTES_MAX,
@@ -167,7 +167,7 @@ impl Group {
         let replay_to = replay_to.max(raw.raft.raft_log.committed);
         let withholds_vote =
             restarted && !is_sole_voter && !active(Mutant::VotesWithinLeaseAfterRestart);
-        let mut group = Group {
+        let mut group = RaftGroup {
             id,
             replica,
             raw,
@@ -180,7 +180,7 @@ impl Group {
             leader_contact: (0, ReplicaId(0), 0),
             leader_contact_at: 0,
             led_at: 0,
-            fresh_at: 0,
+            caught_up_at: 0,
             unapplied_commit: None,
             peer_contact_at: BTreeMap::new(),
             no_vote_until: if withholds_vote {
@@ -216,7 +216,7 @@ impl Group {
     }
 
     /// Whether this replica is the leader and is transferring its leadership.
-    pub fn hands_over(&self) -> bool {
+    pub fn is_transferring_leader(&self) -> bool {
         self.is_leader() && self.raw.raft.lead_transferee.is_some()
     }
 
@@ -253,7 +253,7 @@ impl Group {
     /// Whether to report the group as leaderless. This ignores the short gap between two leaders,
     /// which every leader transfer has. It also ignores replicas that are not members, because a
     /// leader need not contact them.
-    pub fn misses_leader(&self, now: Now) -> bool {
+    pub fn is_leaderless(&self, now: Now) -> bool {
         let last = self.leader_contact_at.max(self.led_at);
         let had_leader_recently = last > 0 && now.mono_us < last + PEER_TIMEOUT_US;
         self.leader().is_none() && self.progress(self.replica).is_some() && !had_leader_recently
@@ -261,7 +261,7 @@ impl Group {
 
     /// Returns the time of the last message from the leader, in monotonic µs. A leader returns the
     /// current time, or the end of its lease if that is later.
-    pub fn heard_at(&self, now: Now) -> u64 {
+    pub fn last_leader_contact(&self, now: Now) -> u64 {
         if self.is_leader() {
             now.mono_us.max(self.lease_until())
         } else {
@@ -273,16 +273,16 @@ impl Group {
     /// committed, in monotonic µs. Returns 0 if that is unknown or a snapshot is being installed.
     ///
     /// A replica that was offline receives messages from its leader long before it has caught up.
-    pub fn fresh_at(&self, now: Now) -> u64 {
-        if self.is_installing() || !self.is_initialised() {
+    pub fn caught_up_at(&self, now: Now) -> u64 {
+        if self.is_installing() || !self.is_initialized() {
             return 0;
         }
         if self.is_leader() {
-            return self.heard_at(now);
+            return self.last_leader_contact(now);
         }
         match self.unapplied_commit {
             Some((index, at)) if index <= self.log().applied().0 => at,
-            _ => self.fresh_at,
+            _ => self.caught_up_at,
         }
     }
 
@@ -293,23 +293,23 @@ impl Group {
             .unapplied_commit
             .filter(|(commit, _)| *commit <= applied)
         {
-            (self.fresh_at, self.unapplied_commit) = (at, None);
+            (self.caught_up_at, self.unapplied_commit) = (at, None);
         }
         match index <= applied {
-            true => (self.fresh_at, self.unapplied_commit) = (now.mono_us, None),
+            true => (self.caught_up_at, self.unapplied_commit) = (now.mono_us, None),
             false => _ = self.unapplied_commit.get_or_insert((index, now.mono_us)),
         }
     }
 
     /// Whether the replica has a configuration, so that it can participate in Raft.
-    pub fn is_initialised(&self) -> bool {
+    pub fn is_initialized(&self) -> bool {
         let conf = self.log().conf_state();
         !conf.voters.is_empty() || !conf.learners.is_empty()
     }
 
     /// Whether the replica withholds its vote because promises from before a restart may still
     /// hold.
-    pub fn is_silent(&self, now: Now) -> bool {
+    pub fn withholds_vote(&self, now: Now) -> bool {
         now.mono_us < self.no_vote_until
     }
 
@@ -335,7 +335,7 @@ impl Group {
     /// Whether a leader's lease may depend on a promise of this replica, including one made before
     /// a restart.
     pub fn has_promised(&self, now: Now) -> bool {
-        self.leader_contact.0 > 0 || self.is_silent(now)
+        self.leader_contact.0 > 0 || self.withholds_vote(now)
     }
 
     /// Returns the hard state with a commit index that covers all applied entries. The caller must
@@ -362,7 +362,7 @@ impl Group {
 
     /// Returns the lowest match index among the voters and learners that are not excluded. Returns
     /// `None` if this replica is not the leader.
-    pub fn matched_by_all(&self, is_excluded: impl Fn(ReplicaId) -> bool) -> Option<u64> {
+    pub fn min_match_index(&self, is_excluded: impl Fn(ReplicaId) -> bool) -> Option<u64> {
         let all = self.raw.raft.prs().iter();
         let counted = all.filter(|(id, _)| !is_excluded(ReplicaId(**id)));
         let least = counted.map(|(_, progress)| progress.matched).min();
@@ -376,7 +376,7 @@ impl Group {
 
     /// Builds an append from entries that are applied and may have been truncated from the log.
     /// `kept` has one append per entry, with the index and term of the preceding entry.
-    pub fn append_kept(&self, to: ReplicaId, kept: Vec<Message>) -> Option<Message> {
+    pub fn catch_up_append(&self, to: ReplicaId, kept: Vec<Message>) -> Option<Message> {
         let merged = merge_appends(kept).into_iter().next()?;
         Some(Message {
             from: self.replica.0,
@@ -389,7 +389,7 @@ impl Group {
 
     /// Whether this replica is the leader, and `replica` is reachable and has almost all of the
     /// log.
-    pub fn is_close(&self, replica: ReplicaId, now: Now) -> bool {
+    pub fn is_caught_up(&self, replica: ReplicaId, now: Now) -> bool {
         if !self.is_leader() {
             return false;
         }
@@ -406,7 +406,7 @@ impl Group {
     }
 
     /// Whether a message from `replica` arrived recently, by the monotonic clock.
-    pub fn hears(&self, replica: ReplicaId, now: Now) -> bool {
+    pub fn is_reachable(&self, replica: ReplicaId, now: Now) -> bool {
         let at = self.peer_contact_at.get(&replica);
         at.is_some_and(|at| now.mono_us < at + PEER_TIMEOUT_US)
     }
@@ -414,8 +414,9 @@ impl Group {
     /// Whether this replica is the leader and has recently received messages from a majority of the
     /// voters (both majorities in a joint configuration). If so, it is unlikely to be deposed. The
     /// role alone is not enough: a leader that was paused keeps it until it learns of a later term.
-    pub fn hears_majority(&self, now: Now) -> bool {
-        let is_reachable = |id: &u64| *id == self.replica.0 || self.hears(ReplicaId(*id), now);
+    pub fn has_recent_quorum(&self, now: Now) -> bool {
+        let is_reachable =
+            |id: &u64| *id == self.replica.0 || self.is_reachable(ReplicaId(*id), now);
         let has_majority = |voters: &[u64]| {
             voters.is_empty()
                 || voters.iter().filter(|id| is_reachable(id)).count() * 2 > voters.len()
@@ -425,7 +426,7 @@ impl Group {
     }
 
     /// Whether a membership change is in progress.
-    pub fn is_changing(&self) -> bool {
+    pub fn is_changing_membership(&self) -> bool {
         self.raw.raft.has_pending_conf() || !self.log().conf_state().voters_outgoing.is_empty()
     }
 
@@ -477,7 +478,7 @@ impl Group {
 
     /// Whether a heartbeat shows that this replica has lost entries that it had acknowledged, which
     /// means that its disk was rolled back. raft-rs would panic on the message.
-    pub fn has_forgotten(&self, message: &Message) -> bool {
+    pub fn has_lost_entries(&self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeat
             && message.term >= self.term()
             && message.commit > self.last_index()
@@ -501,8 +502,8 @@ impl Group {
             return;
         }
         // A leader that transfers leadership has released the voters from their promises.
-        let is_promised = now.mono_us < self.promised_until() && !is_hand_over(&message);
-        if is_vote(kind) && (self.is_silent(now) || is_promised) {
+        let is_promised = now.mono_us < self.promised_until() && !is_leader_transfer(&message);
+        if is_vote(kind) && (self.withholds_vote(now) || is_promised) {
             return;
         }
         self.members.entry(peer).or_insert(from);
@@ -615,7 +616,7 @@ impl Group {
     }
 
     /// Starts a leader transfer, and revokes the lease for the rest of the term.
-    pub fn transfer(&mut self, to: ReplicaId) {
+    pub fn transfer_leader(&mut self, to: ReplicaId) {
         if self.may_propose() && to != self.replica && self.members.contains_key(&to) {
             self.revoke_follower_leases();
             self.quiesced_at = None;
@@ -642,13 +643,13 @@ impl Group {
 
     /// Takes the pending work. `append` is the number of the log append that will carry its writes,
     /// if it has any.
-    pub fn ready(&mut self, append: u64) -> Option<Work> {
+    pub fn ready(&mut self, append: u64) -> Option<Ready> {
         if self.installing || !self.raw.has_ready() {
             return None;
         }
         let mut ready = self.raw.ready();
         let number = ready.number();
-        let mut work = Work {
+        let mut work = Ready {
             messages: merge_appends(ready.take_messages()),
             entries: ready.take_entries(),
             hard_state: None,
@@ -665,7 +666,7 @@ impl Group {
                     ))
                 })
                 .collect(),
-            turned: ready.ss().is_some(),
+            role_changed: ready.ss().is_some(),
         };
         if let Some(state) = ready.hs() {
             self.raw.mut_store().set_hard_state(state.clone());
@@ -752,7 +753,7 @@ impl Group {
     }
 
     /// Whether [`Group::ready`] would return work.
-    pub fn has_work(&self) -> bool {
+    pub fn has_ready(&self) -> bool {
         !self.installing && self.raw.has_ready()
     }
 
@@ -775,8 +776,8 @@ impl Group {
     }
 
     /// Returns the reachable, caught-up voter in `among` that has the longest log.
-    pub fn best_of(&self, among: &[ReplicaId], now: Now) -> Option<ReplicaId> {
-        let caught_up = among.iter().filter(|id| self.is_close(**id, now));
+    pub fn best_successor_among(&self, among: &[ReplicaId], now: Now) -> Option<ReplicaId> {
+        let caught_up = among.iter().filter(|id| self.is_caught_up(**id, now));
         caught_up
             .max_by_key(|id| {
                 let matched = self.raw.raft.prs().get(id.0).map_or(0, |p| p.matched);
@@ -803,7 +804,7 @@ impl Group {
     }
 
     /// Returns the lease timestamps for an outgoing message: `sent_at` and `echo`.
-    pub fn stamps(&self, message: &Message, now: Now) -> (u64, u64) {
+    pub fn lease_timestamps(&self, message: &Message, now: Now) -> (u64, u64) {
         let (term, leader, at) = self.leader_contact;
         let echo = if term == self.term() && leader.0 == message.to && message.term == term {
             at

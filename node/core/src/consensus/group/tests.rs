@@ -36,7 +36,7 @@ fn lease_promise_survives_a_later_term() {
         wall_ms: 0,
     };
     let (id, replica) = (GroupId(5), ReplicaId(1));
-    let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap();
+    let mut group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap();
     let mut receive = |from: u64, kind, term, context: &'static [u8], mono_us| {
         let mut message = Message {
             from,
@@ -84,9 +84,9 @@ fn only_members_report_a_missing_leader_after_a_delay() {
             ..Default::default()
         };
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
-        Group::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap()
+        RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, at(0)).unwrap()
     };
-    let receive = |group: &mut Group, kind, term| {
+    let receive = |group: &mut RaftGroup, kind, term| {
         let mut message = Message {
             from: 2,
             to: 1,
@@ -103,17 +103,17 @@ fn only_members_report_a_missing_leader_after_a_delay() {
         };
         group.step(NodeId(2), incoming, at(1));
     };
-    assert!(!group_of(vec![]).misses_leader(at(1)), "uninitialized");
-    assert!(!group_of(vec![2, 3, 4]).misses_leader(at(1)), "removed");
+    assert!(!group_of(vec![]).is_leaderless(at(1)), "uninitialized");
+    assert!(!group_of(vec![2, 3, 4]).is_leaderless(at(1)), "removed");
     let (mut follower, mut leader) = (group_of(vec![1, 2, 3]), group_of(vec![1]));
-    assert!(follower.misses_leader(at(1)), "never had a leader");
+    assert!(follower.is_leaderless(at(1)), "never had a leader");
     receive(&mut follower, MessageType::MsgHeartbeat, 1);
     leader.campaign(at(0));
     for mut group in [follower, leader] {
         receive(&mut group, MessageType::MsgRequestVote, 2);
         assert_eq!((group.term(), group.leader()), (2, None));
-        assert!(!group.misses_leader(at(PEER_TIMEOUT_US)));
-        assert!(group.misses_leader(at(PEER_TIMEOUT_US + 1)));
+        assert!(!group.is_leaderless(at(PEER_TIMEOUT_US)));
+        assert!(group.is_leaderless(at(PEER_TIMEOUT_US + 1)));
     }
 }
 
@@ -125,7 +125,7 @@ fn drops_membership_changes_proposed_by_peers() {
     };
     let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
     let (id, replica, now) = (GroupId(5), ReplicaId(1), Now::default());
-    let mut group = Group::new(id, replica, log, BTreeMap::new(), 7, false, now).unwrap();
+    let mut group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, now).unwrap();
     group.campaign(now);
     assert!(group.is_leader());
     let mut propose = |kind| {
@@ -170,7 +170,7 @@ fn detects_lost_log_entries() {
     };
     let log = GroupLog::new((0, 0), vec![entry(1), entry(2)], state, conf, (0, 0));
     let (id, replica, now) = (GroupId(5), ReplicaId(1), Now::default());
-    let group = Group::new(id, replica, log, BTreeMap::new(), 7, true, now).unwrap();
+    let group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, true, now).unwrap();
     // The term and commit index of a heartbeat. A heartbeat of an earlier term proves nothing.
     for (term, commit, is_lost) in [(2, 2, false), (2, 3, true), (3, 3, true), (1, 3, false)] {
         let mut heartbeat = Message {
@@ -179,7 +179,7 @@ fn detects_lost_log_entries() {
             ..Default::default()
         };
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
-        assert_eq!(group.has_forgotten(&heartbeat), is_lost, "{heartbeat:?}");
+        assert_eq!(group.has_lost_entries(&heartbeat), is_lost, "{heartbeat:?}");
     }
 }
 

@@ -1,8 +1,8 @@
 use prost::Message as _;
 
 use super::*;
-use crate::meta::example::{attribute, single_node_cluster};
-use crate::meta::extras::{ExtrasChange, Tag};
+use crate::meta::fixtures::{attribute, single_node_cluster};
+use crate::meta::table_settings::{TableSettingsChange, Tag};
 use crate::meta::wire::{Change, CreateTable, MetaRequest, TableName};
 use crate::wire::RequestId;
 
@@ -37,7 +37,7 @@ impl Replica {
             },
             hash: attribute("pk"),
             partitions,
-            extras: Some(ExtrasChange {
+            settings: Some(TableSettingsChange {
                 tag: vec![tag],
                 ..Default::default()
             }),
@@ -105,7 +105,7 @@ fn snapshot_stays_consistent_while_metadata_changes() {
     let (mut replica, mut watcher) = (Replica::with_tables(100), Watcher::default());
     let pinned = replica.state.clone();
     while watcher.fetch(&mut replica).partial {
-        assert!(!watcher.state.is_known());
+        assert!(!watcher.state.is_loaded());
         replica.create_table(1);
     }
     assert_eq!(watcher.state, pinned);

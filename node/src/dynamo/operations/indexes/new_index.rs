@@ -96,7 +96,7 @@ fn check_parts(hashes: usize, ranges: usize, ordered: bool) -> Result<(), Error>
 
 /// Checks that each attribute has the same type in all keys of the table.
 pub(super) fn check_kinds(new: &NewIndex, table: &Table) -> Result<(), Error> {
-    let known = table.defined();
+    let known = table.attribute_definitions();
     let hash = new.hash.iter().map(|key| (key, "HASH"));
     for key in hash.chain(new.range.iter().map(|key| (key, "RANGE"))) {
         check_kind(key, &known)?;

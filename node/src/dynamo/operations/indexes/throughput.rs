@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, Index, NewIndex, Part, Table};
+use kv_core::tables::{Billing, Index, IndexSettings, NewIndex, Table};
 
 use super::super::create_table::Throughput;
 use super::super::table_checks;
@@ -18,7 +18,7 @@ use crate::dynamo::error::Error;
 pub fn settings_for_new<'d, 'a: 'd>(
     described: impl IntoIterator<Item = &'d Description<'a>>,
     created: &[NewIndex],
-) -> Result<Vec<Part>, Error> {
+) -> Result<Vec<IndexSettings>, Error> {
     let mut parts = Vec::new();
     for index in described {
         let new = created.iter().find(|new| *new.name == *index.index_name);
@@ -27,7 +27,7 @@ pub fn settings_for_new<'d, 'a: 'd>(
         let limits = index.on_demand_throughput;
         table_checks::check_on_demand(limits, new.billing, Some(&new.name), true)?;
         let warm = index.warm_throughput.as_ref();
-        parts.push(Part {
+        parts.push(IndexSettings {
             index: new.name.clone(),
             insights: None,
             warm: table_checks::validate_initial_warm(warm, new.billing, &of)?,
@@ -47,7 +47,7 @@ pub fn settings_for_updated(
     updates: &[Update<'_>],
     table: &Table,
     billing: Billing,
-) -> Result<Vec<Part>, Error> {
+) -> Result<Vec<IndexSettings>, Error> {
     let mut parts = Vec::new();
     for update in updates.iter().filter_map(|update| update.update.as_ref()) {
         let Some(index) = table.index(&update.index_name) else {
@@ -57,10 +57,10 @@ pub fn settings_for_updated(
         let of = format!("index {name}");
         let limits = update.on_demand_throughput;
         table_checks::check_on_demand(limits, billing, Some(name), false)?;
-        let old = table.extras.part(name);
+        let old = table.settings.index_settings(name);
         let current = effective_warm(index_billing(table, index), old.and_then(|old| old.warm));
         let warm = update.warm_throughput.as_ref();
-        parts.push(Part {
+        parts.push(IndexSettings {
             index: name.clone(),
             insights: None,
             warm: table_checks::validate_warm_update(warm, current, &of)?,
@@ -73,7 +73,7 @@ pub fn settings_for_updated(
     Ok(parts)
 }
 
-fn has_settings(part: &Part) -> bool {
+fn has_settings(part: &IndexSettings) -> bool {
     part.warm.is_some() || part.on_demand.is_some()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_core::api::LogState;
+use kv_core::api::ChangeLogState;
 use kv_core::tables::{Stream, Table, TableStatus};
 use serde::Deserialize;
 
@@ -38,16 +38,16 @@ struct ShardFilter<'a> {
 
 /// Returns the status of a stream. The latest stream is in transition while its table is being
 /// created or updated, unless the delay is due to an index and all partitions log for the stream.
-fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, LogState>) -> &'static str {
+fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, ChangeLogState>) -> &'static str {
     let is_latest = table.stream().is_some_and(|latest| latest.id == stream.id);
     let changes = matches!(table.status, TableStatus::Creating | TableStatus::Updating);
     let mut indexes = table.indexes.iter();
     let is_for_index = indexes.any(|index| index.status != TableStatus::Active);
-    let lacks_it = |log: &LogState| log.feeds.iter().all(|feed| feed.id != stream.id);
+    let lacks_it = |log: &ChangeLogState| log.consumers.iter().all(|feed| feed.id != stream.id);
     let is_lacking = stream.ended_ms.is_none() && logs.values().any(lacks_it);
     let changes = changes && is_latest && (is_lacking || !is_for_index);
-    let mut feeds = logs.values().flat_map(|log| &log.feeds);
-    let has_open_shards = feeds.any(|feed| feed.id == stream.id && feed.ended.is_empty());
+    let mut feeds = logs.values().flat_map(|log| &log.consumers);
+    let has_open_shards = feeds.any(|feed| feed.id == stream.id && feed.end_position.is_empty());
     match (stream.ended_ms, changes) {
         (None, true) => "ENABLING",
         (None, false) => "ENABLED",

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_core::api::{Consistency, LogState, Rows, RowsOf};
+use kv_core::api::{ChangeLogState, Consistency, RowSource, Rows};
 use kv_core::ids::GroupId;
-use kv_core::partition::command::Change;
-use kv_core::partition::feeds::{ITERATOR_MS, STREAM_MS, key_at};
-use kv_core::time::Hybrid;
+use kv_core::partition::command::ChangeRecord;
+use kv_core::partition::consumers::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
+use kv_core::time::HlcTimestamp;
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -173,8 +173,10 @@ async fn start<D: Database>(
                 .parse()
                 .map_err(|_| Error::validation("Invalid SequenceNumber"))?;
             let begin = number_of(&shard.began).unwrap_or(0);
-            let feed = log.feeds.iter().find(|feed| feed.id == found.stream.id);
-            let trimmed = feed.and_then(|feed| number_of(&feed.at)).unwrap_or(0);
+            let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
+            let trimmed = feed
+                .and_then(|feed| number_of(&feed.checkpoint))
+                .unwrap_or(0);
             let after = match kind {
                 "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
                 _ => number,
@@ -194,16 +196,16 @@ async fn at_time<D: Database>(
     context: &Context<'_, D>,
     found: &Found,
     shard: Shard,
-    log: &LogState,
+    log: &ChangeLogState,
     from_ms: u64,
 ) -> Result<Bytes, Error> {
     // The log retains more than is visible, because its oldest record can be trimmed at any time.
-    let from_ms = from_ms.max(context.database.now_ms().saturating_sub(STREAM_MS));
+    let from_ms = from_ms.max(context.database.now_ms().saturating_sub(STREAM_VISIBLE_MS));
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
     }
-    let feed = log.feeds.iter().find(|feed| feed.id == found.stream.id);
-    let trimmed = feed.map(|feed| feed.at.clone()).unwrap_or_default();
+    let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
+    let trimmed = feed.map(|feed| feed.checkpoint.clone()).unwrap_or_default();
     let ended = shard.ended.unwrap_or_else(|| log.applied.clone());
     let range = (shard.began.max(trimmed), ended.min(log.applied.clone()));
     seek(context, shard.id.group, range, from_ms).await
@@ -240,7 +242,7 @@ async fn seek<D: Database>(
         let middle = low + (high - low) / 2;
         let rows = Rows {
             group,
-            of: RowsOf::ChangeLog as i32,
+            source: RowSource::ChangeLog as i32,
             start: key_at(GroupId(group), &position_of(middle)),
             end: key_at(GroupId(group), &position_of(high)),
             max_rows: 1,
@@ -251,8 +253,8 @@ async fn seek<D: Database>(
         let (database, caller) = (context.database, &context.caller);
         let read = database.rows(caller, rows, context.deadline).await?;
         let older = read.rows.first().and_then(|row| {
-            let change = Change::decode(row.value.clone()).ok()?;
-            let is_older = Hybrid(change.stamp).wall_ms() < from_ms;
+            let change = ChangeRecord::decode(row.value.clone()).ok()?;
+            let is_older = HlcTimestamp(change.timestamp).wall_ms() < from_ms;
             number_of(&row.key[POSITION_AT..]).filter(|_| is_older)
         });
         match older {

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_core::api::{Caller, Consistency, LogState, Rows, RowsOf};
-use kv_core::partition::feeds::{Feed, position};
+use kv_core::api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
+use kv_core::partition::consumers::{Consumer, log_position};
 use kv_core::tables::{Stream, Table};
-use kv_core::time::Hybrid;
+use kv_core::time::HlcTimestamp;
 use tokio::task::JoinSet;
 
 use super::Context;
@@ -219,10 +219,10 @@ pub(super) async fn log_of<D: Database>(
     caller: &Caller,
     group: u64,
     deadline: Instant,
-) -> Result<LogState, Error> {
+) -> Result<ChangeLogState, Error> {
     let rows = Rows {
         group,
-        of: RowsOf::ChangeLog as i32,
+        source: RowSource::ChangeLog as i32,
         // The range is empty, because only the log state is needed.
         start: Bytes::from_static(b"\0"),
         end: Bytes::from_static(b"\0"),
@@ -243,8 +243,8 @@ pub(super) async fn log_of<D: Database>(
 async fn logs_of<D: Database>(
     context: &Context<'_, D>,
     table: u64,
-) -> Result<BTreeMap<u64, LogState>, Error> {
-    let mut logs: BTreeMap<u64, LogState> = BTreeMap::new();
+) -> Result<BTreeMap<u64, ChangeLogState>, Error> {
+    let mut logs: BTreeMap<u64, ChangeLogState> = BTreeMap::new();
     loop {
         let partitions = context.database.partitions(table);
         let mut unknown = partitions.clone();
@@ -278,34 +278,34 @@ async fn logs_of<D: Database>(
 }
 
 /// Returns the shards of one partition, oldest first.
-fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
-    let Some(feed) = log.feeds.iter().find(|feed| feed.id == stream.id) else {
+fn shards_of(group: u64, log: &ChangeLogState, stream: &Stream) -> Vec<Shard> {
+    let Some(feed) = log.consumers.iter().find(|feed| feed.id == stream.id) else {
         return Vec::new();
     };
     let created_ms = |born| match born {
         0 => stream.created_ms,
-        born => Hybrid(born).wall_ms(),
+        born => HlcTimestamp(born).wall_ms(),
     };
     let parent = (feed.parent_group > 0).then_some(ShardId {
-        created_ms: created_ms(feed.parent_born),
+        created_ms: created_ms(feed.parent_started_at),
         group: feed.parent_group,
         version: feed.parent_version,
     });
     let mut shards = Vec::new();
-    let mut born = feed.born;
-    let mut next = (feed.since, parent, begin_of(feed));
+    let mut born = feed.started_at;
+    let mut next = (feed.start_version, parent, begin_of(feed));
     for closed in &feed.closed {
         let version = closed.range_version;
         if version != next.0 {
             // The earlier shards have expired.
-            next = (version, None, position(version, 0, 0));
+            next = (version, None, log_position(version, 0, 0));
         }
         let id = ShardId {
             created_ms: created_ms(born),
             group,
             version,
         };
-        born = closed.stamp;
+        born = closed.timestamp;
         shards.push(Shard {
             id,
             parent: next.1,
@@ -322,21 +322,21 @@ fn shards_of(group: u64, log: &LogState, stream: &Stream) -> Vec<Shard> {
         },
         parent: next.1,
         began: next.2,
-        ended: Some(feed.ended.clone()).filter(|ended| !ended.is_empty()),
+        ended: Some(feed.end_position.clone()).filter(|ended| !ended.is_empty()),
     });
     shards
 }
 
-fn begin_of(feed: &Feed) -> Bytes {
-    match feed.began.is_empty() {
-        true => position(feed.since, 0, 0),
-        false => feed.began.clone(),
+fn begin_of(feed: &Consumer) -> Bytes {
+    match feed.start_position.is_empty() {
+        true => log_position(feed.start_version, 0, 0),
+        false => feed.start_position.clone(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use kv_core::partition::feeds::Closed;
+    use kv_core::partition::consumers::ClosedVersion;
 
     use super::*;
 
@@ -346,7 +346,7 @@ mod tests {
         for (version, index, ordinal) in
             [(1, 2, 0), (1, 2, 1), (1, 3, 0), (2, 1, 0), (9, 1 << 40, 7)]
         {
-            let position = position(version, index, ordinal);
+            let position = log_position(version, index, ordinal);
             let number = number_of(&position).unwrap();
             assert!(number > last);
             assert_eq!(position_of(number), position);
@@ -388,51 +388,51 @@ mod tests {
             created_ms: 1,
             ended_ms: None,
         };
-        let parent = Feed {
+        let parent = Consumer {
             id: 5,
-            since: 1,
-            began: position(1, 3, 0),
-            closed: vec![Closed {
+            start_version: 1,
+            start_position: log_position(1, 3, 0),
+            closed: vec![ClosedVersion {
                 range_version: 1,
-                end: position(1, 90, u32::MAX),
-                stamp: 7,
+                end: log_position(1, 90, u32::MAX),
+                timestamp: 7,
                 next: 2,
-                logged: 0,
+                logged_bytes: 0,
             }],
             ..Default::default()
         };
-        let log = LogState {
+        let log = ChangeLogState {
             range_version: 2,
-            feeds: vec![parent],
+            consumers: vec![parent],
             ..Default::default()
         };
         let shards = shards_of(10, &log, &stream);
         assert_eq!(shards.len(), 2);
         assert!(shards[0].ended.is_some() && shards[1].ended.is_none());
         assert_eq!(shards[1].parent, Some(shards[0].id));
-        let child = Feed {
+        let child = Consumer {
             id: 5,
-            since: 2,
+            start_version: 2,
             parent_group: 10,
             parent_version: 1,
             ..Default::default()
         };
-        let log = LogState {
+        let log = ChangeLogState {
             range_version: 2,
-            feeds: vec![child],
+            consumers: vec![child],
             ..Default::default()
         };
         let children = shards_of(11, &log, &stream);
         assert_eq!(children[0].parent, Some(shards[0].id));
     }
 
-    fn closed(version: u64, wall_ms: u64) -> Closed {
-        Closed {
+    fn closed(version: u64, wall_ms: u64) -> ClosedVersion {
+        ClosedVersion {
             range_version: version,
-            end: position(version, 90, u32::MAX),
-            stamp: Hybrid::from_wall(wall_ms).0,
+            end: log_position(version, 90, u32::MAX),
+            timestamp: HlcTimestamp::from_wall(wall_ms).0,
             next: version + 1,
-            logged: 0,
+            logged_bytes: 0,
         }
     }
 
@@ -445,18 +445,18 @@ mod tests {
         }
     }
 
-    fn log(closed: Vec<Closed>, ended: Bytes) -> LogState {
+    fn log(closed: Vec<ClosedVersion>, ended: Bytes) -> ChangeLogState {
         let first = closed.first().map_or(1, |first| first.range_version);
-        let feed = Feed {
+        let feed = Consumer {
             id: 5,
-            since: 1,
-            born: Hybrid::from_wall(first - 1).0,
+            start_version: 1,
+            started_at: HlcTimestamp::from_wall(first - 1).0,
             closed,
-            ended,
+            end_position: ended,
             ..Default::default()
         };
-        LogState {
-            feeds: vec![feed],
+        ChangeLogState {
+            consumers: vec![feed],
             ..Default::default()
         }
     }
@@ -480,7 +480,7 @@ mod tests {
             let ends = shards.into_iter().map(|shard| shard.ended);
             ends.collect::<Vec<_>>()
         };
-        let (first, last) = (position(1, 90, u32::MAX), position(2, 95, 0));
+        let (first, last) = (log_position(1, 90, u32::MAX), log_position(2, 95, 0));
         assert_eq!(ends(last.clone()), [Some(first.clone()), Some(last)]);
         assert_eq!(ends(Bytes::new()), [Some(first), None]);
     }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kv_core::ids::GroupId;
-use kv_core::partition::command::Change;
+use kv_core::partition::command::ChangeRecord;
 use kv_core::tables::StreamView;
-use kv_core::time::Hybrid;
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
 use sha2::{Digest, Sha256};
@@ -23,7 +23,7 @@ fn item_in(record: Option<&Bytes>) -> Option<&[u8]> {
 }
 
 /// Returns whether a change is visible to clients. Changes that leave the item as it was are not.
-pub fn is_visible(change: &Change) -> bool {
+pub fn is_visible(change: &ChangeRecord) -> bool {
     item_in(change.old.as_ref()) != item_in(change.new.as_ref())
 }
 
@@ -41,7 +41,7 @@ fn event_id(stream: u64, group: GroupId, position: &[u8], stamp: u64) -> String 
 pub fn write(
     group: GroupId,
     at: &[u8],
-    change: &Change,
+    change: &ChangeRecord,
     found: &Found,
     region: &str,
     out: &mut Vec<u8>,
@@ -59,7 +59,7 @@ pub fn write(
     let size =
         |item: Option<&[u8]>| item.and_then(|item| item::size(item).ok()).unwrap_or(0) as u64;
     let key = keys::write_key(&found.table.schema, &change.row).unwrap_or_else(|| b"{}".to_vec());
-    let id = event_id(found.stream.id, group, at, change.stamp);
+    let id = event_id(found.stream.id, group, at, change.timestamp);
     output::object(out, |o| {
         o.string("eventID", &id);
         o.string("eventName", name);
@@ -67,7 +67,7 @@ pub fn write(
         o.string("eventSource", "aws:dynamodb");
         o.string("awsRegion", region);
         o.object("dynamodb", |o| {
-            let seconds = Hybrid(change.stamp).wall_ms() / 1000;
+            let seconds = HlcTimestamp(change.timestamp).wall_ms() / 1000;
             o.number("ApproximateCreationDateTime", seconds);
             o.value("Keys", |out| out.extend_from_slice(&key));
             if let Some(new) = new {
@@ -90,7 +90,7 @@ pub fn write(
 }
 
 /// Returns the size of the key attributes by DynamoDB's rules, in bytes.
-fn key_size(change: &Change, found: &Found) -> u64 {
+fn key_size(change: &ChangeRecord, found: &Found) -> u64 {
     let image = item_in(change.new.as_ref()).or(item_in(change.old.as_ref()));
     let names = keys::names(&found.table.schema);
     let sizes = names.into_iter().filter_map(|name| {

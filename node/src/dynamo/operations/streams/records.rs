@@ -1,10 +1,10 @@
 //! `GetRecords`.
 
 use bytes::Bytes;
-use kv_core::api::{Consistency, Row, Rows, RowsOf};
+use kv_core::api::{Consistency, Row, RowSource, Rows};
 use kv_core::ids::GroupId;
-use kv_core::partition::command::Change;
-use kv_core::partition::feeds::{key_after, key_at, log_end, position};
+use kv_core::partition::command::ChangeRecord;
+use kv_core::partition::consumers::{key_after, key_at, log_end, log_position};
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -44,17 +44,17 @@ pub async fn run<D: Database>(
     let (group, version) = (GroupId(iterator.shard.group), iterator.shard.version);
     let limit = request.limit.and_then(|limit| u32::try_from(limit.0).ok());
     let from = match iterator.after.is_empty() {
-        true => key_at(group, &position(version, 0, 0)),
+        true => key_at(group, &log_position(version, 0, 0)),
         false => key_after(group, &iterator.after),
     };
     let end = match version.checked_add(1) {
-        Some(next) => key_at(group, &position(next, 0, 0)),
+        Some(next) => key_at(group, &log_position(next, 0, 0)),
         None => log_end(group),
     };
     let read_from = |from: Bytes| {
         let rows = Rows {
             group: group.0,
-            of: RowsOf::ChangeLog as i32,
+            source: RowSource::ChangeLog as i32,
             start: from.min(end.clone()),
             end: end.clone(),
             max_bytes: BYTES_MAX,
@@ -67,15 +67,15 @@ pub async fn run<D: Database>(
     };
     let mut read = read_from(from.clone()).await?;
     let log = read.log.take().unwrap_or_default();
-    let mut feeds = log.feeds.iter();
+    let mut feeds = log.consumers.iter();
     let feed = feeds.find(|feed| feed.id == found.stream.id);
     // The stream has just expired.
     let feed = feed.ok_or_else(|| no_stream(&found.arn))?;
     // The log can contain changes before the stream's start, kept for other consumers or not yet
     // trimmed.
-    let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.at[..];
+    let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.checkpoint[..];
     let from = match iterator.after.is_empty() && read.rows.first().is_some_and(is_before) {
-        true => key_after(group, &feed.at),
+        true => key_after(group, &feed.checkpoint),
         false => from,
     };
     let shards = shards_of(group.0, &log, &found.stream);
@@ -87,7 +87,10 @@ pub async fn run<D: Database>(
             false => iterator::invalid(),
         });
     };
-    if !iterator.after.is_empty() && iterator.after < feed.at && feed.at > feed.began {
+    if !iterator.after.is_empty()
+        && iterator.after < feed.checkpoint
+        && feed.checkpoint > feed.start_position
+    {
         return Err(iterator::trimmed());
     }
     let (began, ended) = (&shard.began, &shard.ended);
@@ -96,7 +99,7 @@ pub async fn run<D: Database>(
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
     }
-    let mut changes: Vec<(Bytes, Change)> = Vec::new();
+    let mut changes: Vec<(Bytes, ChangeRecord)> = Vec::new();
     let mut is_finished = read.last.is_none() && ended.is_some();
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
@@ -105,7 +108,7 @@ pub async fn run<D: Database>(
             is_finished = true;
             break;
         }
-        let Ok(change) = Change::decode(row.value.clone()) else {
+        let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
             continue;
         };
         if at >= *began && record::is_visible(&change) {

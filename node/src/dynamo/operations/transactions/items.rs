@@ -333,7 +333,7 @@ pub fn prepare_write<'a>(
             Kind::Check => Action::Check(true),
             Kind::Update => Action::Update(update.map(|(_, wire)| wire).unwrap_or_default()),
         }),
-        count_indexes: counts_indexes(table, report),
+        return_index_capacity: counts_indexes(table, report),
         ..Default::default()
     };
     Ok(PreparedWrite {

@@ -15,8 +15,8 @@ mod statements;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_core::api::{self, Got};
-use kv_core::shard::io::{TransactError, Transacted};
+use kv_core::api::{self, GetResponse};
+use kv_core::reactor::io::{TransactError, TransactResult};
 use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::value::{ITEM_SIZE_MAX, item_size};
@@ -125,9 +125,9 @@ async fn write_all<D: Database>(
         .await
         .map_err(|error| transaction_error(error, &all, context.region))?;
     let (written, sizes_before) = match done {
-        Transacted::Written(written) => (Some(written), Vec::new()),
-        Transacted::Before(sizes) => (None, sizes),
-        Transacted::Read(_) => {
+        TransactResult::Written(written) => (Some(written), Vec::new()),
+        TransactResult::AlreadyCommitted(sizes) => (None, sizes),
+        TransactResult::Read(_) => {
             return Err(Error::Internal("unexpected read in a write request".into()));
         }
     };
@@ -180,8 +180,8 @@ async fn write_all<D: Database>(
 async fn coordinate<D: Database>(
     context: &Context<'_, D>,
     items: usize,
-    transaction: impl Future<Output = Result<Transacted, TransactError>> + Send + 'static,
-) -> Result<Transacted, TransactError> {
+    transaction: impl Future<Output = Result<TransactResult, TransactError>> + Send + 'static,
+) -> Result<TransactResult, TransactError> {
     let memory = context.memory.clone();
     let reserved = memory.grow(items * ITEM_SIZE_MAX).await;
     reserved.map_err(|error| api::Error::Throttled(error.to_string()))?;
@@ -199,7 +199,7 @@ struct Usage<'u> {
     /// The first name or ARN that the request uses for the table. The response repeats it.
     name: &'u str,
     units: f64,
-    indexes: Vec<&'u [api::IndexUse]>,
+    indexes: Vec<&'u [api::IndexCapacity]>,
 }
 
 /// Returns the entry for a table, adding it if needed. Tables are reported in request order.
@@ -314,7 +314,7 @@ async fn get_all<D: Database>(
     let done = coordinate(context, 0, transaction)
         .await
         .map_err(|error| transaction_error(error, &all, context.region))?;
-    let Transacted::Read(found) = done else {
+    let TransactResult::Read(found) = done else {
         return Err(Error::Internal("unexpected write in a read request".into()));
     };
     // Until now, the coordinator's own limit has covered the items.
@@ -357,7 +357,10 @@ async fn get_all<D: Database>(
 /// Rejects a response above the transaction size limit. Each item counts with its projected size
 /// plus its member name. The formula and the message are from DynamoDB Local 2.6, and DynamoDB's
 /// reference confirms the limit.
-fn check_response_size(all: &[(PreparedRead<'_>, Arc<Table>)], found: &[Got]) -> Result<(), Error> {
+fn check_response_size(
+    all: &[(PreparedRead<'_>, Arc<Table>)],
+    found: &[GetResponse],
+) -> Result<(), Error> {
     let present = all.iter().zip(found);
     let present = present.filter_map(|((item, _), got)| Some((item, got.item.as_deref()?)));
     let member = "Item".len() as u64;
@@ -424,7 +427,7 @@ fn reason(error: api::Error, table: &Table, region: &str) -> Reason {
             Reason::new("TransactionConflict", "Transaction is ongoing for the item")
         }
         api::Error::Throttled(_) => Reason::new("ThrottlingError", Error::from(error).to_string()),
-        api::Error::Pressed(part) => {
+        api::Error::ThrottledBy(part) => {
             let throttle = Throttle::of(part, table, region);
             let code = match throttle.is_provisioned() {
                 true => "ProvisionedThroughputExceeded",

@@ -1,0 +1,776 @@
+//! The consumers of a partition's change log and their checkpoints. They are replicated state,
+//! changed by commands in the partition's Raft log.
+//!
+//! ```text
+//!   change log  ├── trimmed ──┼── sent, tombstones not yet purged ──┼── not sent ──►
+//!                   tombstone GC checkpoint                  index checkpoint
+//!
+//!   A stream's checkpoint covers the changes that are older than 24 hours.
+//! ```
+//! Invariants:
+//! - A checkpoint advances only after the changes up to it have reached the consumer. The log is
+//!   never trimmed past the lowest checkpoint.
+//! - A consumer starts where the command that registers it is applied. All later changes are logged
+//!   for it, except that an index may miss writes that change none of its entries
+//!   ([`RowWrite::unlogged`](super::command::RowWrite::unlogged)). A stream also ends with a
+//!   command, so it contains every write that was acknowledged before it was disabled, regardless
+//!   of clocks.
+//! - The stream of a deleted table contains every acknowledged write, because no write is applied
+//!   after the command that ends the stream.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
+use raft::eraftpb::Entry;
+
+use super::command::{Command, CommandKind, ReplicaState};
+use super::{Effects, Partition, TableDefinition};
+use crate::api::ChangeLogState;
+use crate::consensus::RaftGroup;
+use crate::ids::GroupId;
+use crate::meta::indexes::ConsumerRole;
+use crate::mutants::{Mutant, active};
+use crate::store::{KeyRange, Keyspace};
+use crate::time::{HlcTimestamp, Now};
+
+/// The size of an index's backlog, in bytes, above which writes are throttled.
+pub const BACKLOG_MAX: u64 = 64 << 20;
+/// The ID of the tombstone GC consumer, which trails all indexes.
+pub const TOMBSTONE_GC_ID: u64 = 0;
+/// How long a stream exposes a change, in milliseconds.
+pub const STREAM_VISIBLE_MS: u64 = 24 * 3600 * 1000;
+/// How long a stream iterator is valid, in milliseconds.
+pub const ITERATOR_MS: u64 = 15 * 60 * 1000;
+/// How long changes are retained for streams, in milliseconds. An iterator at the oldest visible
+/// change can still read the changes that follow it.
+pub const STREAM_RETENTION_MS: u64 = STREAM_VISIBLE_MS + ITERATOR_MS;
+
+/// The number of closed range versions that a consumer retains.
+const CLOSED_MAX: usize = 64;
+/// The number of closed range versions that a stream retains while their changes are not trimmed.
+/// Clients cannot find a shard that was dropped from the list. The list needs a bound because it is
+/// written with every change.
+const CLOSED_UNREAD_MAX: usize = 256;
+
+/// The kind of a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum ConsumerKind {
+    /// A global index.
+    Index = 0,
+    /// A DynamoDB stream.
+    Stream = 1,
+    /// Tombstone GC for the global indexes.
+    TombstoneGc = 2,
+}
+
+/// A consumer of the change log.
+#[derive(Clone, PartialEq, Message)]
+pub struct Consumer {
+    /// The index's keyspace or the stream's ID.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(enumeration = "ConsumerKind", tag = "2")]
+    pub kind: i32,
+    /// The checkpoint: the [`position`] of the last processed change.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub checkpoint: Bytes,
+    /// The `logged` byte offset of that change.
+    #[prost(uint64, tag = "4")]
+    pub logged_bytes: u64,
+    /// The backfill watermark: the first row that may be missing from the index. The backfill is
+    /// complete when it reaches the partition's end.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub backfill_watermark: Bytes,
+    /// The range version at which the consumer began to read this partition's log.
+    #[prost(uint64, tag = "6")]
+    pub start_version: u64,
+    /// The group of the parent shard, or 0 if there is none.
+    #[prost(uint64, tag = "7")]
+    pub parent_group: u64,
+    /// The range version of the parent shard.
+    #[prost(uint64, tag = "8")]
+    pub parent_version: u64,
+    /// The range versions that splits have closed, with their end positions.
+    #[prost(message, repeated, tag = "9")]
+    pub closed: Vec<ClosedVersion>,
+    /// The position at which the consumer started.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub start_position: Bytes,
+    /// The HLC time at which the oldest retained range version began, or 0 if it began with the
+    /// consumer.
+    #[prost(uint64, tag = "11")]
+    pub started_at: u64,
+    /// The HLC time at which the parent shard began, in the same terms.
+    #[prost(uint64, tag = "12")]
+    pub parent_started_at: u64,
+    /// The position at which a disabled stream ended. Empty otherwise.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub end_position: Bytes,
+}
+
+/// A range version of a partition that a split has closed.
+#[derive(Clone, PartialEq, Message)]
+pub struct ClosedVersion {
+    #[prost(uint64, tag = "1")]
+    pub range_version: u64,
+    /// The position of its last possible change.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    /// The HLC time of the split.
+    #[prost(uint64, tag = "3")]
+    pub timestamp: u64,
+    /// The range version that succeeded it.
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
+    /// The `logged` byte offset at its end.
+    #[prost(uint64, tag = "5")]
+    pub logged_bytes: u64,
+}
+
+/// Returns whether a parent partition has sent its indexes all changes up to the end of range
+/// version `version`, and whether its ancestors have too.
+pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
+    parent.consumers.iter().all(|feed| match feed.kind() {
+        // The index started after the split, so it has no earlier changes to send.
+        ConsumerKind::Index if feed.start_version > version => true,
+        ConsumerKind::Index => {
+            let mut closed = feed.closed.iter();
+            let end = closed.find(|closed| closed.range_version == version);
+            // A closed version is dropped only after many splits. The oldest retained one ends
+            // later, so it is a safe substitute.
+            let later = |closed: &&ClosedVersion| closed.range_version > version;
+            let end = end.or(feed.closed.first().filter(later));
+            end.is_some_and(|end| feed.logged_bytes >= end.logged_bytes)
+        }
+        ConsumerKind::TombstoneGc => feed.parent_group == 0,
+        ConsumerKind::Stream => true,
+    })
+}
+
+impl Consumer {
+    /// Returns whether the backfill is complete in a partition whose range ends at `end`.
+    pub fn is_backfilled(&self, end: &[u8]) -> bool {
+        self.kind() != ConsumerKind::Index || &self.backfill_watermark[..] >= end
+    }
+
+    /// Returns how many of the oldest closed range versions exceed the retention limits.
+    fn excess_closed(&self) -> usize {
+        let limit = match self.kind() {
+            ConsumerKind::Stream => CLOSED_UNREAD_MAX,
+            ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
+        };
+        let done = self
+            .closed
+            .iter()
+            .take_while(|closed| closed.end <= self.checkpoint);
+        let surplus = self.closed.len().saturating_sub(CLOSED_MAX);
+        let surplus_unread = self.closed.len().saturating_sub(limit);
+        done.count().min(surplus).max(surplus_unread)
+    }
+}
+
+/// An update to the consumers of the change log.
+#[derive(Clone, PartialEq, Message)]
+pub struct ConsumerUpdate {
+    /// New consumers (without a checkpoint), and new checkpoints of existing consumers.
+    #[prost(message, repeated, tag = "1")]
+    pub set: Vec<Consumer>,
+    /// The IDs of the consumers to remove.
+    #[prost(uint64, repeated, tag = "2")]
+    pub drop: Vec<u64>,
+    /// Whether to trim the log up to the lowest checkpoint.
+    #[prost(bool, tag = "3")]
+    pub trim: bool,
+    /// Whether this partition's ancestors have sent all changes that they logged before the split.
+    #[prost(bool, tag = "4")]
+    pub parents_drained: bool,
+    /// The IDs of the streams that end at this command.
+    #[prost(uint64, repeated, tag = "5")]
+    pub end: Vec<u64>,
+    /// Whether to delete all items, because the table was deleted. Its stream ends at the same
+    /// command. The whole update is skipped while an intent exists, because a committed intent must
+    /// appear in the stream.
+    #[prost(bool, tag = "6")]
+    pub empty: bool,
+}
+
+/// Encodes the position of a change in its partition's log. This is the change's key without the
+/// group prefix.
+pub fn log_position(range_version: u64, index: u64, ordinal: u32) -> Bytes {
+    let mut out = BytesMut::with_capacity(20);
+    out.put_u64(range_version);
+    out.put_u64(index);
+    out.put_u32(ordinal);
+    out.freeze()
+}
+
+/// Returns the change log key at `position`.
+pub fn key_at(group: GroupId, position: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(8 + position.len());
+    out.put_u64(group.0);
+    out.put_slice(position);
+    out.freeze()
+}
+
+/// Returns the first change log key after `position`.
+pub fn key_after(group: GroupId, position: &[u8]) -> Bytes {
+    let mut out = BytesMut::from(&key_at(group, position)[..]);
+    if !position.is_empty() {
+        out.put_u8(0);
+    }
+    out.freeze()
+}
+
+/// Returns the exclusive upper bound of a group's change log keys.
+pub fn log_end(group: GroupId) -> Bytes {
+    Bytes::copy_from_slice(&(group.0 + 1).to_be_bytes())
+}
+
+impl Partition {
+    /// Returns the number of bytes of changes that the slowest index has not yet received.
+    pub fn backlog(&self) -> u64 {
+        let indexes = self
+            .state
+            .consumers
+            .iter()
+            .filter(|f| f.kind() == ConsumerKind::Index);
+        let slowest = indexes.map(|feed| feed.logged_bytes).min();
+        slowest.map_or(0, |logged| self.state.logged_bytes.saturating_sub(logged))
+    }
+
+    /// Returns whether the leader has background work here: change log consumers, TTL expiry, or
+    /// the items of a deleted table.
+    pub fn has_background_work(&self) -> bool {
+        !self.state.consumers.is_empty()
+            || self.definition().is_some_and(|definition| {
+                let expiry = definition.record.ttl.as_ref();
+                definition.has_consumers()
+                    || expiry.is_some_and(|expiry| expiry.enabled)
+                    || self.needs_emptying(definition)
+            })
+    }
+
+    fn needs_emptying(&self, definition: &TableDefinition) -> bool {
+        definition.record.is_deleted() && !self.state.emptied
+    }
+
+    /// Returns whether the log holds changes that all consumers have processed.
+    pub fn needs_trim(&self) -> bool {
+        self.state.named_consumers.is_empty()
+            && self
+                .min_checkpoint()
+                .is_some_and(|at| *at > self.state.trimmed_to)
+    }
+
+    /// Returns the lowest checkpoint.
+    fn min_checkpoint(&self) -> Option<&Bytes> {
+        self.state
+            .consumers
+            .iter()
+            .map(|feed| &feed.checkpoint)
+            .min()
+    }
+
+    /// Returns the update that makes the consumers match the table definition, if one is needed.
+    /// Consumers with IDs from `next_id` onward are kept: the previous leader registered them from
+    /// newer metadata than this leader has.
+    pub fn consumer_update(
+        &self,
+        definition: &TableDefinition,
+        next_id: u64,
+    ) -> Option<ConsumerUpdate> {
+        let (record, feeds) = (&definition.record, &self.state.consumers);
+        let empty = self.needs_emptying(definition);
+        if empty && self.has_intents() {
+            return None;
+        }
+        let of_reader = |(id, reader)| match reader {
+            ConsumerRole::Index => (id, ConsumerKind::Index),
+            ConsumerRole::Stream => (id, ConsumerKind::Stream),
+        };
+        let mut wanted: Vec<(u64, ConsumerKind)> =
+            record.change_log_consumers().map(of_reader).collect();
+        // An ended stream remains readable.
+        let has_ended = |feed: &Consumer| {
+            let mut streams = record.streams.iter();
+            streams.any(|stream| stream.id == feed.id && stream.ended_ms > 0)
+        };
+        let others = feeds
+            .iter()
+            .filter(|feed| feed.id >= next_id || has_ended(feed));
+        wanted.extend(others.map(|feed| (feed.id, feed.kind())));
+        if wanted.iter().any(|(_, kind)| *kind == ConsumerKind::Index) {
+            wanted.push((TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc));
+        }
+        let is_new = |(id, _): &&(u64, ConsumerKind)| !feeds.iter().any(|feed| feed.id == *id);
+        let is_gone = |feed: &&Consumer| !wanted.iter().any(|(id, _)| *id == feed.id);
+        let ends = |feed: &&Consumer| feed.end_position.is_empty() && has_ended(feed);
+        let new = wanted.iter().filter(is_new).map(|(id, kind)| Consumer {
+            id: *id,
+            kind: *kind as i32,
+            ..Default::default()
+        });
+        let change = ConsumerUpdate {
+            set: new.collect(),
+            drop: feeds.iter().filter(is_gone).map(|feed| feed.id).collect(),
+            end: feeds.iter().filter(ends).map(|feed| feed.id).collect(),
+            empty,
+            ..Default::default()
+        };
+        (change != ConsumerUpdate::default()).then_some(change)
+    }
+
+    /// Proposes an update to the consumers. Returns `false` if it cannot be proposed now.
+    pub fn propose_consumer_update(
+        &mut self,
+        group: &mut RaftGroup,
+        change: ConsumerUpdate,
+        now: Now,
+    ) -> bool {
+        if !self.serving || !group.may_propose() || self.is_splitting() {
+            return false;
+        }
+        let stamp = self.next_timestamp(now);
+        let command = Command {
+            term: group.term(),
+            range_version: self.state.range_version,
+            timestamp: stamp.0,
+            kind: Some(CommandKind::UpdateConsumers(change)),
+            ..Default::default()
+        };
+        group.propose(command.encode_entry()).is_some()
+    }
+
+    pub(super) fn apply_consumer_update(
+        &mut self,
+        command: Command,
+        entry: &Entry,
+        fx: &mut Effects,
+    ) {
+        let Some(CommandKind::UpdateConsumers(change)) = command.kind else {
+            return;
+        };
+        if command.term != entry.term
+            || command.range_version != self.state.range_version
+            || change.empty && self.has_intents()
+        {
+            self.not_applied += 1;
+            return;
+        }
+        self.state.timestamp = self.state.timestamp.max(command.timestamp);
+        if change.empty {
+            self.empty(fx);
+        }
+        let here = log_position(self.state.range_version, entry.index, 0);
+        for mut feed in change.set {
+            let is_new = self.state.consumers.iter().all(|old| old.id != feed.id);
+            // The leader proposes the consumer again at each tick.
+            if is_new && !self.can_add_consumers() {
+                continue;
+            }
+            match self
+                .state
+                .consumers
+                .iter_mut()
+                .find(|old| old.id == feed.id)
+            {
+                Some(old) => {
+                    if feed.checkpoint > old.checkpoint {
+                        (old.checkpoint, old.logged_bytes) = (feed.checkpoint, feed.logged_bytes);
+                    }
+                    old.backfill_watermark =
+                        old.backfill_watermark.clone().max(feed.backfill_watermark);
+                }
+                None => {
+                    (feed.checkpoint, feed.start_position) = (here.clone(), here.clone());
+                    feed.logged_bytes = self.state.logged_bytes;
+                    feed.backfill_watermark = self.state.start.clone();
+                    feed.start_version = self.state.range_version;
+                    self.state.consumers.push(feed);
+                }
+            }
+        }
+        for feed in &mut self.state.consumers {
+            if change.end.contains(&feed.id) && feed.end_position.is_empty() {
+                feed.end_position = here.clone();
+            }
+        }
+        if change.parents_drained {
+            let sweeps = self
+                .state
+                .consumers
+                .iter_mut()
+                .filter(|feed| feed.id == TOMBSTONE_GC_ID);
+            sweeps.for_each(|feed| feed.parent_group = 0);
+        }
+        self.state
+            .consumers
+            .retain(|feed| !change.drop.contains(&feed.id));
+        if change.trim || !change.drop.is_empty() {
+            self.trim(fx);
+        }
+    }
+
+    fn empty(&mut self, fx: &mut Effects) {
+        self.state.emptied = true;
+        self.state.counts.clear();
+        fx.batch.delete_range(KeyRange {
+            keyspace: Keyspace::Data,
+            start: self.state.start.clone(),
+            end: self.state.end.clone(),
+        });
+    }
+
+    /// Returns whether the items were deleted together with the table.
+    pub fn is_emptied(&self) -> bool {
+        self.state.emptied && !active(Mutant::WritesAfterStreamEnd)
+    }
+
+    /// Trims the log up to the lowest checkpoint.
+    fn trim(&mut self, fx: &mut Effects) {
+        // Named consumers have no checkpoint, so they retain the whole log.
+        if !self.state.named_consumers.is_empty() {
+            return;
+        }
+        let group = self.state.group();
+        let min_checkpoint = self.min_checkpoint().cloned();
+        let end = min_checkpoint
+            .as_ref()
+            .map_or_else(|| log_end(group), |at| key_after(group, at));
+        self.state.trimmed_to = min_checkpoint.unwrap_or_default();
+        fx.batch.delete_range(KeyRange {
+            keyspace: Keyspace::ChangeLog,
+            start: key_at(group, &[]),
+            end,
+        });
+    }
+
+    /// Returns the greatest applied HLC timestamp, which is in the past for every reader of this
+    /// partition.
+    pub fn applied_timestamp(&self) -> HlcTimestamp {
+        HlcTimestamp(self.state.timestamp)
+    }
+}
+
+/// Updates the parent's consumers for a split and initializes the child's. Log entry `index`
+/// performs the split, and both partitions continue under `new_version`. The child gets its own
+/// change log, which continues the parent's.
+pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, new_version: u64) {
+    let old_version = parent.range_version;
+    child.logged_bytes = 0;
+    child.consumers = match active(Mutant::CheckpointsResetAtSplit) {
+        true => Vec::new(),
+        false => parent.consumers.clone(),
+    };
+    // An ended stream continues in neither partition.
+    child.consumers.retain(|feed| feed.end_position.is_empty());
+    for feed in &mut child.consumers {
+        feed.parent_started_at = feed
+            .closed
+            .last()
+            .map_or(feed.started_at, |last| last.timestamp);
+        feed.started_at = parent.timestamp;
+        feed.checkpoint = Bytes::new();
+        feed.start_position = Bytes::new();
+        feed.logged_bytes = 0;
+        feed.start_version = new_version;
+        (feed.parent_group, feed.parent_version) = (parent.group, old_version);
+        feed.closed.clear();
+        feed.backfill_watermark = feed.backfill_watermark.clone().max(child.start.clone());
+    }
+    let continuing = parent.consumers.iter_mut();
+    for feed in continuing.filter(|feed| feed.end_position.is_empty()) {
+        feed.closed.push(ClosedVersion {
+            range_version: old_version,
+            end: match active(Mutant::StreamShardClosedEarly) {
+                true => feed.checkpoint.clone(),
+                false => log_position(old_version, index, u32::MAX),
+            },
+            timestamp: parent.timestamp,
+            next: new_version,
+            logged_bytes: parent.logged_bytes,
+        });
+        let excess = feed.excess_closed();
+        if let Some(last) = feed.closed.drain(..excess).next_back() {
+            feed.started_at = last.timestamp;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::records::{Index, Stream, Table, TableState};
+    use crate::partition::intents::Intent;
+    use crate::store::Op;
+
+    fn feed(id: u64, kind: ConsumerKind) -> Consumer {
+        Consumer {
+            id,
+            kind: kind as i32,
+            checkpoint: log_position(1, 7, 0),
+            start_version: 1,
+            ..Default::default()
+        }
+    }
+
+    fn partition(feeds: Vec<Consumer>) -> Partition {
+        Partition::new(ReplicaState {
+            group: 4,
+            table: 1,
+            range_version: 1,
+            consumers: feeds,
+            ..Default::default()
+        })
+    }
+
+    /// Returns a table with the given global indexes and streams. A stream is its ID and end time.
+    fn definition(indexes: &[u64], streams: &[(u64, u64)]) -> TableDefinition {
+        let index = |id: &u64| Index {
+            id: *id,
+            ..Default::default()
+        };
+        let stream = |(id, ended_ms): &(u64, u64)| Stream {
+            id: *id,
+            ended_ms: *ended_ms,
+            ..Default::default()
+        };
+        TableDefinition::of(Table {
+            id: 1,
+            indexes: indexes.iter().map(index).collect(),
+            streams: streams.iter().map(stream).collect(),
+            ..Default::default()
+        })
+    }
+
+    /// Applies `change` as log entry `index`. Returns the number of range deletes.
+    fn apply(partition: &mut Partition, change: ConsumerUpdate, index: u64) -> usize {
+        let command = Command {
+            term: 1,
+            range_version: 1,
+            kind: Some(CommandKind::UpdateConsumers(change)),
+            ..Default::default()
+        };
+        let entry = Entry {
+            term: 1,
+            index,
+            ..Default::default()
+        };
+        let mut fx = Effects::default();
+        partition.apply_consumer_update(command, &entry, &mut fx);
+        let cuts = |op: &&Op| matches!(op, Op::DeleteRange(_));
+        fx.batch.ops.iter().filter(cuts).count()
+    }
+
+    #[test]
+    fn empties_deleted_table_after_intents_resolve() {
+        let mut partition = partition(vec![feed(9, ConsumerKind::Stream)]);
+        let mut deleted = definition(&[], &[(9, 5)]);
+        std::sync::Arc::make_mut(&mut deleted.record).set_state(TableState::Deleted);
+        let change = partition.consumer_update(&deleted, 10).unwrap();
+        assert_eq!((change.empty, &change.end[..]), (true, &[9][..]));
+
+        // A transaction prepares a row after the update is proposed and before it is applied.
+        let row = Bytes::from_static(b"row");
+        partition.intents.load(row, Default::default());
+        assert_eq!(partition.consumer_update(&deleted, 10), None);
+        assert_eq!(apply(&mut partition, change.clone(), 20), 0);
+        assert!(!partition.is_emptied() && partition.is_logged());
+
+        partition.intents = Default::default();
+        assert_eq!(apply(&mut partition, change, 21), 1);
+        assert!(partition.is_emptied() && !partition.is_logged());
+        assert_eq!(partition.consumer_update(&deleted, 10), None);
+    }
+
+    #[test]
+    fn new_consumer_waits_for_intents_without_old_item() {
+        for lacks_old in [false, true] {
+            let mut partition = partition(Vec::new());
+            let streamed = definition(&[], &[(9, 0)]);
+            let change = partition.consumer_update(&streamed, 10).unwrap();
+            let intent = Intent {
+                lacks_old,
+                ..Default::default()
+            };
+            partition.intents.load(Bytes::from_static(b"row"), intent);
+            apply(&mut partition, change.clone(), 20);
+            assert_eq!(partition.is_logged(), !lacks_old);
+            let again = partition.consumer_update(&streamed, 10);
+            assert_eq!(again, lacks_old.then(|| change.clone()));
+            partition.intents = Default::default();
+            apply(&mut partition, change, 21);
+            assert!(partition.is_logged());
+        }
+    }
+
+    #[test]
+    fn trims_to_lowest_checkpoint() {
+        let feeds = vec![feed(8, ConsumerKind::Index), feed(9, ConsumerKind::Stream)];
+        let mut partition = partition(feeds);
+        let trim = || ConsumerUpdate {
+            trim: true,
+            ..Default::default()
+        };
+        let moved = |id, index| ConsumerUpdate {
+            set: vec![Consumer {
+                id,
+                checkpoint: log_position(1, index, 0),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert!(partition.needs_trim());
+        assert_eq!(apply(&mut partition, trim(), 20), 1);
+        assert!(!partition.needs_trim());
+        apply(&mut partition, moved(8, 19), 21);
+        assert!(
+            !partition.needs_trim(),
+            "the stream still needs the changes"
+        );
+        assert_eq!(apply(&mut partition, moved(9, 15), 22), 0);
+        assert!(partition.needs_trim());
+        assert_eq!(apply(&mut partition, trim(), 23), 1);
+        assert!(!partition.needs_trim());
+    }
+
+    #[test]
+    fn keeps_consumer_unknown_to_stale_metadata() {
+        let feeds = vec![
+            feed(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
+            feed(9, ConsumerKind::Index),
+        ];
+        let partition = partition(feeds);
+        let without = definition(&[], &[]);
+        assert_eq!(partition.consumer_update(&without, 9), None);
+        let change = partition.consumer_update(&without, 10);
+        assert_eq!(
+            change.expect("the index is dropped").drop,
+            [TOMBSTONE_GC_ID, 9]
+        );
+        assert_eq!(partition.consumer_update(&definition(&[9], &[]), 10), None);
+    }
+
+    #[test]
+    fn disabled_stream_ends_and_is_not_inherited() {
+        let mut partition = partition(vec![feed(9, ConsumerKind::Stream)]);
+        let disabled = definition(&[], &[(9, 1)]);
+        let change = partition
+            .consumer_update(&disabled, 10)
+            .expect("the stream ends");
+        assert_eq!((&change.end[..], &change.drop[..]), (&[9][..], &[][..]));
+        assert!(partition.is_logged());
+        apply(&mut partition, change, 30);
+        assert_eq!(
+            partition.state.consumers[0].end_position,
+            log_position(1, 30, 0)
+        );
+        assert!(!partition.is_logged());
+        assert_eq!(partition.consumer_update(&disabled, 10), None);
+        let mut child = ReplicaState::default();
+        split(&mut partition.state, &mut child, 40, 2);
+        assert!(child.consumers.is_empty() && partition.state.consumers[0].closed.is_empty());
+        let change = partition.consumer_update(&definition(&[], &[]), 10);
+        assert_eq!(change.expect("the stream is dropped").drop, [9]);
+    }
+
+    #[test]
+    fn positions_sort_in_change_order() {
+        let all = [(1, 5, 0), (1, 5, 1), (1, 6, 0), (1, 300, 0), (2, 1, 0)];
+        let all = all.map(|(version, index, ordinal)| log_position(version, index, ordinal));
+        assert!(all.windows(2).all(|pair| pair[0] < pair[1]));
+        let group = GroupId(3);
+        assert!(key_at(group, &all[0]) < key_after(group, &all[0]));
+        assert!(key_after(group, &all[0]) < key_at(group, &all[1]));
+        assert!(key_at(group, &all[4]) < log_end(group));
+    }
+
+    #[test]
+    fn child_inherits_consumers() {
+        let feed = Consumer {
+            id: 9,
+            checkpoint: log_position(1, 7, 0),
+            logged_bytes: 70,
+            backfill_watermark: Bytes::from_static(b"m"),
+            start_version: 1,
+            started_at: 30,
+            ..Default::default()
+        };
+        let mut parent = ReplicaState {
+            group: 4,
+            range_version: 1,
+            timestamp: 900,
+            start: Bytes::from_static(b"a"),
+            end: Bytes::from_static(b"p"),
+            consumers: vec![feed],
+            logged_bytes: 100,
+            ..Default::default()
+        };
+        let mut child = ReplicaState {
+            group: 5,
+            start: Bytes::from_static(b"p"),
+            end: Bytes::from_static(b"z"),
+            ..Default::default()
+        };
+        split(&mut parent, &mut child, 20, 2);
+        assert!(
+            parent.consumers[0].is_backfilled(b"m") && !parent.consumers[0].is_backfilled(b"p")
+        );
+        assert_eq!(child.consumers[0].backfill_watermark, "p");
+        assert_eq!(
+            (
+                child.consumers[0].parent_group,
+                child.consumers[0].parent_version
+            ),
+            (4, 1)
+        );
+        assert!(child.consumers[0].checkpoint.is_empty() && child.logged_bytes == 0);
+        assert_eq!(
+            (
+                child.consumers[0].started_at,
+                child.consumers[0].parent_started_at
+            ),
+            (900, 30)
+        );
+        assert_eq!(parent.consumers[0].started_at, 30);
+        assert_eq!(
+            parent.consumers[0].closed[0].end,
+            log_position(1, 20, u32::MAX)
+        );
+        assert_eq!(parent.consumers[0].checkpoint, log_position(1, 7, 0));
+        let mut log = ChangeLogState {
+            consumers: parent.consumers.clone(),
+            ..Default::default()
+        };
+        assert!(!parent_is_drained(&log, 1));
+        log.consumers[0].logged_bytes = 100;
+        assert!(parent_is_drained(&log, 1));
+    }
+
+    #[test]
+    fn stream_drops_trimmed_versions_first() {
+        let mut parent = ReplicaState {
+            group: 4,
+            range_version: 1,
+            consumers: vec![feed(8, ConsumerKind::Index), feed(9, ConsumerKind::Stream)],
+            ..Default::default()
+        };
+        let mut split_all = |versions: std::ops::Range<u64>, trimmed: u64| {
+            for version in versions {
+                parent.range_version = version;
+                parent.consumers[1].checkpoint = log_position(trimmed, 7, 0);
+                let mut child = ReplicaState::default();
+                split(&mut parent, &mut child, 20, version + 1);
+            }
+            let oldest = parent
+                .consumers
+                .iter()
+                .map(|feed| feed.closed[0].range_version);
+            oldest.collect::<Vec<_>>()
+        };
+        assert_eq!(split_all(1..101, 1), [37, 1]);
+        assert_eq!(split_all(101..102, 31), [38, 31]);
+        assert_eq!(split_all(102..301, 31), [237, 45]);
+        assert_eq!(split_all(301..302, 301), [238, 238]);
+    }
+}

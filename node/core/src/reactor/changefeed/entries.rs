@@ -1,0 +1,76 @@
+//! Derives global index entries from changes and items, and builds the requests that carry them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kv_model::encoding::key::{ITEM_INDEX, RowKey};
+use kv_model::encoding::record::Record;
+use kv_model::index::IndexSchema;
+
+use crate::api::{Entries, Entry, Operation, Row};
+use crate::partition::TableDefinition;
+use crate::partition::command::ChangeRecord;
+
+/// By index row: the version and the projected item, or `None` if the entry is deleted.
+pub type ByRow = BTreeMap<Bytes, (u64, Option<Bytes>)>;
+
+pub fn entries_to(keyspace: u64, entries: Vec<Entry>) -> Operation {
+    Operation::Entries(Entries {
+        table: keyspace,
+        entries,
+    })
+}
+
+/// The item in a record. Returns `None` if the record is missing, a tombstone or an intent.
+fn item_in(record: Option<&Bytes>) -> Option<Bytes> {
+    let record = record?;
+    let parsed = Record::parse(record).ok()?;
+    (!parsed.tombstone && !parsed.intent).then(|| record.slice_ref(parsed.payload))
+}
+
+pub fn entries_of_changes(
+    definition: &TableDefinition,
+    index: &IndexSchema,
+    changes: &[ChangeRecord],
+) -> Option<ByRow> {
+    let mut rows = ByRow::new();
+    for change in changes {
+        let (old, new) = (item_in(change.old.as_ref()), item_in(change.new.as_ref()));
+        let entries = definition.entries(index, &change.row, old.as_ref(), new.as_ref());
+        let (before, after) = entries.ok()?;
+        if before == after {
+            continue;
+        }
+        if let Some(before) = before
+            && after.as_ref().is_none_or(|after| after.row != before.row)
+        {
+            rows.insert(before.row.into(), (change.timestamp, None));
+        }
+        if let Some(after) = after {
+            rows.insert(after.row.into(), (change.timestamp, Some(after.item)));
+        }
+    }
+    Some(rows)
+}
+
+pub fn entries_of_items(
+    definition: &TableDefinition,
+    index: &IndexSchema,
+    items: &[Row],
+) -> Option<ByRow> {
+    let mut rows = ByRow::new();
+    for Row { key, value } in items {
+        let base = RowKey::parse(key).ok()?;
+        let version = Record::parse(value).ok()?.clock;
+        if base.index != ITEM_INDEX {
+            continue;
+        }
+        let Some(item) = item_in(Some(value)) else {
+            continue;
+        };
+        if let Some(entry) = index.entry(&definition.schema, &base, &item).ok()? {
+            rows.insert(entry.row.into(), (version, Some(entry.item)));
+        }
+    }
+    Some(rows)
+}

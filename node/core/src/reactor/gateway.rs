@@ -1,0 +1,842 @@
+//! The gateway: accepts client requests on any node and forwards them to the partition's leader.
+//!
+//! ```text
+//!   Request ─► route of the row ─► Forward to the presumed leader ─► response ─► client
+//!                 ▲                                                     │
+//!                 ├── back-off ◄── not leader, stale route, not applied ┤
+//!                 └── another replica, same request id ◄── timeout ─────┘
+//! ```
+//!
+//! A request keeps its id across attempts, so a late, lost or repeated attempt is never applied
+//! twice. At the deadline, the client gets `OutcomeUnknown` if any attempt may have been proposed,
+//! and `Unavailable` otherwise.
+//!
+//! Invariant: all attempts that may still be applied have the same deadline, in the partition's
+//! HLC, and the partition remembers the id until then. A request therefore gets a new deadline only
+//! if every earlier attempt is known to have had no effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::io::Request;
+use super::partition_clocks::PartitionClocks;
+use super::route_cache::{CachedRoute, RouteCache, is_future_group};
+use crate::api::{Error, Operation, Response};
+use crate::ids::{GroupId, NodeId};
+use crate::meta::View;
+use crate::meta::records::GroupRecord;
+use crate::time::{HlcTimestamp, Now, TICK_US};
+use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
+
+/// The maximum number of requests in flight in one gateway.
+const REQUESTS_MAX: usize = 20_000;
+/// The timeout of one attempt, in µs.
+const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
+/// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
+const BACK_OFF_US: u64 = 10_000;
+const BACK_OFF_MAX_US: u64 = 200_000;
+
+#[derive(Debug)]
+struct Pending {
+    token: u64,
+    forward: Forward,
+    deadline_us: u64,
+    /// The HLC timestamp after which the request is not applied, regardless of its deadline.
+    expires: Option<HlcTimestamp>,
+    attempts: u32,
+    /// The number of back-offs so far.
+    pauses: u32,
+    /// The number of attempts that were sent.
+    sent: u32,
+    /// The node to which the current attempt was sent.
+    target: Option<NodeId>,
+    /// When the current attempt times out or the back-off ends, in monotonic µs.
+    until: u64,
+    /// The leader that the last response named.
+    leader_hint: Option<NodeId>,
+    /// Whether an attempt that may have been proposed got no definite response.
+    uncertain: bool,
+    /// The error message to return if the deadline passes.
+    last_error: &'static str,
+    /// By attempt: the partition boundary at which the requested page was truncated, if it was. The
+    /// response may be to any attempt.
+    page_limits: BTreeMap<u32, Bytes>,
+}
+
+/// An action that the reactor must execute for the gateway.
+#[derive(Debug)]
+pub enum GatewayAction {
+    Forward(NodeId, Forward),
+    Reply {
+        token: u64,
+        result: Result<Response, Error>,
+    },
+}
+
+/// Routes and retries the requests of one reactor.
+#[derive(Debug, Default)]
+pub struct Gateway {
+    pending: BTreeMap<RequestId, Pending>,
+    /// The requests, ordered by the time of their next timeout or retry.
+    timers: BTreeMap<(u64, RequestId), ()>,
+    /// Nodes that the first attempt avoids. The suspicion may be wrong, so later attempts ignore
+    /// it.
+    pub suspects: BTreeSet<NodeId>,
+    /// Routes that partitions have reported and that the view does not have yet.
+    routes: RouteCache,
+    clocks: PartitionClocks,
+}
+
+impl Gateway {
+    pub fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// The partition that serves a row, as far as this gateway knows.
+    pub fn group_of(&self, view: &View, table: u64, row: &[u8]) -> Option<GroupId> {
+        let route = self.routes.lookup(view, table, row, false)?;
+        Some(route.group.group())
+    }
+
+    /// The HLC timestamp of the partition that serves a row, as far as this gateway knows.
+    pub fn time_of(&self, view: &View, table: u64, row: &[u8], now: Now) -> HlcTimestamp {
+        match self.group_of(view, table, row) {
+            Some(group) => self.clocks.of(group, now),
+            None => HlcTimestamp::from_wall(now.wall_ms),
+        }
+    }
+
+    /// Starts a request. It is not applied after its deadline, nor after the HLC timestamp
+    /// `expires`.
+    pub fn start(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        expires: Option<HlcTimestamp>,
+        reply_reactor: u32,
+        view: &View,
+        now: Now,
+        actions: &mut Vec<GatewayAction>,
+    ) {
+        let Request {
+            token,
+            caller,
+            operation,
+            deadline_us,
+        } = request;
+        if self.pending.len() >= REQUESTS_MAX {
+            return actions.push(GatewayAction::Reply {
+                token,
+                result: Err(Error::Throttled(
+                    "too many requests are in progress on this node".into(),
+                )),
+            });
+        }
+        let forward = Forward {
+            id,
+            caller: Some(caller),
+            reply_reactor,
+            operation: Some(operation),
+            ..Default::default()
+        };
+        let last_error = "no leader of the partition responded";
+        self.pending.insert(
+            id,
+            Pending {
+                token,
+                forward,
+                deadline_us,
+                expires,
+                attempts: 0,
+                pauses: 0,
+                sent: 0,
+                target: None,
+                until: 0,
+                leader_hint: None,
+                uncertain: false,
+                last_error,
+                page_limits: BTreeMap::new(),
+            },
+        );
+        self.attempt(id, view, now, actions);
+    }
+
+    fn attempt(&mut self, id: RequestId, view: &View, now: Now, actions: &mut Vec<GatewayAction>) {
+        let Some(pending) = self.pending.get_mut(&id) else {
+            return;
+        };
+        if now.mono_us >= pending.deadline_us {
+            return self.expire(id, actions);
+        }
+        let (row, table, back) = match &pending.forward.operation {
+            Some(Operation::Write(w)) => (&w.row, w.table, false),
+            Some(Operation::Prepare(p)) => (&p.write.row, p.write.table, false),
+            Some(Operation::Finish(f)) => (&f.row, f.table, false),
+            Some(Operation::Get(g)) => (&g.row, g.table, false),
+            Some(Operation::Page(p)) if p.reverse => (&p.end, p.table, true),
+            Some(Operation::Page(p)) => (&p.start, p.table, false),
+            Some(Operation::Entries(e)) => match e.entries.first() {
+                Some(first) => (&first.row, e.table, false),
+                None => return,
+            },
+            Some(Operation::Rows(r)) => match view.group(GroupId(r.group)) {
+                Some(group) => (&group.start, group.table, false),
+                // The client has learned of the partition from another node.
+                None if is_future_group(r.group, view) => {
+                    pending.last_error = "the partition is not known to this node yet";
+                    return self.back_off(id, now);
+                }
+                None => {
+                    return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
+                }
+            },
+            None => return,
+        };
+        // Only the change logs of a deleted table remain readable.
+        let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
+        let is_deleted = is_of_items && view.state.is_deleted(table);
+        let route = self.routes.lookup(view, table, row, back);
+        let Some(CachedRoute { group, leader }) = route.filter(|_| !is_deleted) else {
+            let is_gone = is_deleted || view.state.table_of_keyspace(table).is_none();
+            if view.state.is_loaded() && is_gone && !pending.uncertain {
+                return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
+            }
+            pending.last_error = "the partition is not known to this node yet";
+            return self.back_off(id, now);
+        };
+        let members = &group.members;
+        if members.is_empty() {
+            return self.back_off(id, now);
+        }
+        let turn = NodeId(members[pending.attempts as usize % members.len()].node);
+        let known = leader.filter(|_| pending.attempts % 3 != 2);
+        let mut target = pending.leader_hint.take().or(known).unwrap_or(turn);
+        if pending.attempts == 0 && self.suspects.contains(&target) {
+            let mut others = members.iter().map(|member| NodeId(member.node));
+            if let Some(other) = others.find(|node| !self.suspects.contains(node)) {
+                target = other;
+            }
+        }
+        if !pending.uncertain {
+            let left_ms = (pending.deadline_us - now.mono_us) / 1000;
+            let time = self.clocks.of(group.group(), now);
+            let deadline = HlcTimestamp(time.0 + (left_ms << 16));
+            let expires = pending.expires.unwrap_or(deadline);
+            pending.forward.deadline = deadline.min(expires).0;
+        }
+        pending.attempts += 1;
+        pending.forward.group = group.id;
+        pending.forward.range_version = group.range_version;
+        pending.forward.attempt = pending.sent;
+        pending.sent += 1;
+        pending.target = Some(target);
+        self.timer(
+            id,
+            (now.mono_us + ATTEMPT_TIMEOUT_US).min(self.pending[&id].deadline_us),
+        );
+        let mut forward = self.pending[&id].forward.clone();
+        if let Some(cut) = truncate_page(&mut forward, &group)
+            && let Some(pending) = self.pending.get_mut(&id)
+        {
+            pending.page_limits.insert(forward.attempt, cut);
+        }
+        actions.push(GatewayAction::Forward(target, forward));
+    }
+
+    /// Forgets the requests with these tokens. They get no response and no further attempts. An
+    /// attempt that has been sent may still be applied.
+    pub fn cancel(&mut self, tokens: &BTreeSet<u64>) {
+        self.pending.retain(|id, pending| {
+            let is_cancelled = tokens.contains(&pending.token);
+            if is_cancelled {
+                self.timers.remove(&(pending.until, *id));
+            }
+            !is_cancelled
+        });
+    }
+
+    /// Called when the metadata view has changed.
+    pub fn on_view(&mut self, view: &View) {
+        self.routes.on_view(view);
+    }
+
+    fn timer(&mut self, id: RequestId, at: u64) {
+        if let Some(pending) = self.pending.get_mut(&id) {
+            self.timers.remove(&(pending.until, id));
+            pending.until = at;
+            self.timers.insert((at, id), ());
+        }
+    }
+
+    fn back_off(&mut self, id: RequestId, now: Now) {
+        let Some(pending) = self.pending.get_mut(&id) else {
+            return;
+        };
+        pending.target = None;
+        let wait = (BACK_OFF_US << pending.pauses.min(5)).min(BACK_OFF_MAX_US);
+        pending.pauses += 1;
+        let at = (now.mono_us + wait).min(pending.deadline_us);
+        self.timer(id, at);
+    }
+
+    pub fn on_reply(
+        &mut self,
+        from: NodeId,
+        reply: ForwardResponse,
+        view: &View,
+        now: Now,
+        actions: &mut Vec<GatewayAction>,
+    ) {
+        let id = reply.id;
+        let Some(pending) = self.pending.get_mut(&id) else {
+            return;
+        };
+        if let Some(mut answer) = reply.response {
+            if matches!(answer, Response::Write(_)) {
+                self.routes
+                    .set_leader(view, GroupId(reply.group), Some(from));
+            }
+            if let Response::Page(paged) = &mut answer
+                && paged.last.is_none()
+            {
+                paged.split_boundary = pending.page_limits.remove(&reply.attempt);
+            }
+            return self.complete(id, Ok(answer), actions);
+        }
+        let refusal = reply.rejection.and_then(|r| Rejection::try_from(r).ok());
+        // A later attempt is in flight and may still succeed. Only a rejection that the partition
+        // has made permanent counts then, as it does for every attempt but the first.
+        let is_late = reply.attempt.saturating_add(1) < pending.sent;
+        let is_final = reply.attempt > 0
+            && matches!(
+                refusal,
+                Some(
+                    Rejection::ConditionFailed
+                        | Rejection::Validation
+                        | Rejection::Conflict
+                        | Rejection::InProgress
+                )
+            );
+        if is_late && !is_final {
+            return;
+        }
+        if reply.time > 0 {
+            let (group, time) = (GroupId(reply.group), HlcTimestamp(reply.time));
+            return self.on_clock_skew(id, group, time, view, now, actions);
+        }
+        match refusal {
+            Some(Rejection::ConditionFailed) => self.complete(
+                id,
+                Err(Error::ConditionFailed { item: reply.item }),
+                actions,
+            ),
+            Some(Rejection::Validation) => {
+                self.complete(id, Err(Error::Validation(reply.message)), actions)
+            }
+            Some(why @ (Rejection::Conflict | Rejection::InProgress)) => {
+                let same_token = why == Rejection::InProgress;
+                self.complete(id, Err(Error::Conflict { same_token }), actions)
+            }
+            Some(Rejection::Throttled | Rejection::CollectionFull) if !pending.uncertain => {
+                self.complete(id, Err(reply.into_throttle_error()), actions)
+            }
+            Some(Rejection::Expired) => {
+                pending.target = None;
+                self.expire(id, actions);
+            }
+            _ if pending.target != Some(from) => {}
+            Some(Rejection::StaleRoute) if self.routes.learn(view, reply.records, from) => {
+                // The partition was split, and the response carried the new route.
+                if pending.attempts < 8 {
+                    self.attempt(id, view, now, actions);
+                } else {
+                    self.back_off(id, now);
+                }
+            }
+            Some(Rejection::NotLeader | Rejection::StaleRoute) => {
+                let leader = Some(NodeId(reply.leader)).filter(|n| n.0 > 0);
+                let group = GroupId(reply.group);
+                self.routes.set_leader(view, group, leader);
+                pending.last_error = "the partition has no leader yet";
+                // Try a newly named leader immediately, but only a limited number of times.
+                if leader.is_some_and(|leader| leader != from) && pending.attempts < 8 {
+                    pending.leader_hint = leader;
+                    self.attempt(id, view, now, actions);
+                } else {
+                    self.back_off(id, now);
+                }
+            }
+            Some(Rejection::Uncertain) => {
+                pending.uncertain = true;
+                self.back_off(id, now);
+            }
+            Some(
+                Rejection::NotApplied
+                | Rejection::Storage
+                | Rejection::Throttled
+                | Rejection::CollectionFull,
+            )
+            | None => {
+                pending.last_error = "the partition's leader could not serve the request";
+                self.back_off(id, now);
+            }
+        }
+    }
+
+    /// Handles an attempt that had no effect because its deadline did not fit the partition's HLC.
+    fn on_clock_skew(
+        &mut self,
+        id: RequestId,
+        group: GroupId,
+        time: HlcTimestamp,
+        view: &View,
+        now: Now,
+        actions: &mut Vec<GatewayAction>,
+    ) {
+        self.clocks.learn(group, time, now);
+        let Some(pending) = self.pending.get_mut(&id) else {
+            return;
+        };
+        pending.target = None;
+        pending.last_error = "the partition's clock is past the request's deadline";
+        let has_expired = pending.expires.is_some_and(|expires| expires < time);
+        let has_passed = time > HlcTimestamp(pending.forward.deadline);
+        // The partition remembers an attempt of unknown outcome only until the old deadline.
+        if has_expired || has_passed && pending.uncertain {
+            self.expire(id, actions);
+        } else if !pending.uncertain && pending.attempts < 8 {
+            self.attempt(id, view, now, actions);
+        } else {
+            self.back_off(id, now);
+        }
+    }
+
+    /// Retries the requests whose timers have expired. In most ticks there are none.
+    pub fn on_time(&mut self, view: &View, now: Now, actions: &mut Vec<GatewayAction>) {
+        while let Some(&(at, id)) = self
+            .timers
+            .keys()
+            .next()
+            .filter(|(at, _)| *at <= now.mono_us)
+        {
+            self.timers.remove(&(at, id));
+            if let Some(pending) = self.pending.get_mut(&id) {
+                if pending.target.take().is_some() {
+                    // The attempt timed out. It may have been proposed, and its leader may be down.
+                    let operation = pending.forward.operation.as_ref();
+                    pending.uncertain |= operation.is_some_and(Operation::is_mutation);
+                    let group = GroupId(pending.forward.group);
+                    self.routes.set_leader(view, group, None);
+                }
+                self.attempt(id, view, now, actions);
+            }
+        }
+    }
+
+    /// When [`Gateway::on_time`] must be called next, in monotonic µs.
+    pub fn next_time(&self) -> Option<u64> {
+        self.timers.keys().next().map(|(at, _)| *at)
+    }
+
+    fn expire(&mut self, id: RequestId, actions: &mut Vec<GatewayAction>) {
+        let Some(pending) = self.pending.get(&id) else {
+            return;
+        };
+        let operation = pending.forward.operation.as_ref();
+        let write = operation.is_some_and(Operation::is_mutation);
+        let error = if write && (pending.uncertain || pending.target.is_some()) {
+            Error::OutcomeUnknown("the deadline passed while the write was in progress".into())
+        } else {
+            Error::Unavailable(pending.last_error.into())
+        };
+        self.complete(id, Err(error), actions);
+    }
+
+    fn complete(
+        &mut self,
+        id: RequestId,
+        result: Result<Response, Error>,
+        actions: &mut Vec<GatewayAction>,
+    ) {
+        if let Some(pending) = self.pending.remove(&id) {
+            self.timers.remove(&(pending.until, id));
+            actions.push(GatewayAction::Reply {
+                token: pending.token,
+                result,
+            });
+        }
+    }
+}
+
+/// Truncates a page request at the boundary of its target partition. Returns the boundary if the
+/// request crossed it.
+fn truncate_page(forward: &mut Forward, group: &GroupRecord) -> Option<Bytes> {
+    let Some(Operation::Page(page)) = &mut forward.operation else {
+        return None;
+    };
+    if page.reverse && page.start < group.start {
+        page.start = group.start.clone();
+        return Some(page.start.clone());
+    }
+    if !page.reverse && page.end > group.end {
+        page.end = group.end.clone();
+        return Some(page.end.clone());
+    }
+    None
+}
+
+/// The resolution that the gateway's timers need, in µs.
+pub const GATEWAY_STEP_US: u64 = TICK_US / 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{PageResponse, Rows, Write, WriteResponse};
+    use crate::meta::MetaState;
+    use crate::meta::records::Member;
+
+    const ID: RequestId = RequestId {
+        origin: 1,
+        number: 7,
+    };
+
+    /// A gateway with one request that has had `sent` attempts, the last to node 2.
+    fn gateway(sent: u32) -> Gateway {
+        let pending = Pending {
+            token: 9,
+            forward: Forward {
+                id: ID,
+                ..Default::default()
+            },
+            deadline_us: 10_000_000,
+            expires: None,
+            attempts: sent,
+            pauses: 0,
+            sent,
+            target: Some(NodeId(2)),
+            until: 0,
+            leader_hint: None,
+            uncertain: sent > 1,
+            last_error: "",
+            page_limits: BTreeMap::new(),
+        };
+        let mut gateway = Gateway::default();
+        gateway.pending.insert(ID, pending);
+        gateway
+    }
+
+    fn responses_after(gateway: &mut Gateway, attempt: u32, refusal: Rejection) -> usize {
+        let reply = ForwardResponse {
+            id: ID,
+            attempt,
+            rejection: Some(refusal as i32),
+            ..Default::default()
+        };
+        let mut actions = Vec::new();
+        gateway.on_reply(
+            NodeId(2),
+            reply,
+            &View::default(),
+            Now::default(),
+            &mut actions,
+        );
+        actions.len()
+    }
+
+    #[test]
+    fn ignores_late_rejection_of_first_attempt() {
+        for refusal in [
+            Rejection::ConditionFailed,
+            Rejection::Validation,
+            Rejection::Throttled,
+            Rejection::Expired,
+            Rejection::NotLeader,
+        ] {
+            let mut gateway = gateway(2);
+            assert_eq!(responses_after(&mut gateway, 0, refusal), 0, "{refusal:?}");
+            assert_eq!(
+                gateway.pending[&ID].target,
+                Some(NodeId(2)),
+                "the second attempt is still in flight"
+            );
+        }
+        assert_eq!(
+            responses_after(&mut gateway(1), 0, Rejection::ConditionFailed),
+            1
+        );
+    }
+
+    #[test]
+    fn permanent_rejection_completes_request() {
+        assert_eq!(
+            responses_after(&mut gateway(3), 1, Rejection::ConditionFailed),
+            1
+        );
+        assert_eq!(responses_after(&mut gateway(3), 1, Rejection::Throttled), 0);
+    }
+
+    #[test]
+    fn back_off_doubles_up_to_maximum() {
+        let mut gateway = gateway(1);
+        let mut at = Now::default();
+        let mut pauses = Vec::new();
+        for _ in 0..7 {
+            gateway.back_off(ID, at);
+            let until = gateway.pending[&ID].until;
+            pauses.push((until - at.mono_us) / 1000);
+            at.mono_us = until;
+        }
+        assert_eq!(pauses, [10, 20, 40, 80, 160, 200, 200]);
+    }
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// A view with one partition, whose only replica is on node 3.
+    fn view() -> View {
+        let group = GroupRecord {
+            id: 5,
+            table: 1,
+            start: Bytes::from_static(b"a"),
+            end: Bytes::from_static(b"z"),
+            members: vec![Member {
+                node: 3,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let mut state = MetaState::default();
+        state.groups.insert(group.id, group);
+        View::default().next(state, None)
+    }
+
+    /// Starts a write with 4 s left, and returns its deadline in ms of the partition's HLC.
+    fn start_write(gateway: &mut Gateway, expires: Option<HlcTimestamp>, now: Now) -> u64 {
+        let write = Write {
+            table: 1,
+            row: Bytes::from_static(b"c"),
+            ..Default::default()
+        };
+        let request = Request {
+            token: 9,
+            caller: Default::default(),
+            operation: Operation::Write(write),
+            deadline_us: now.mono_us + 4_000_000,
+        };
+        let mut actions = Vec::new();
+        gateway.start(ID, request, expires, 0, &view(), now, &mut actions);
+        deadline(&actions)
+    }
+
+    fn deadline(actions: &[GatewayAction]) -> u64 {
+        match actions {
+            [GatewayAction::Forward(NodeId(3), forward)] => {
+                HlcTimestamp(forward.deadline).wall_ms()
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Makes the partition reject the last attempt and report its time, unless `time_ms` is 0.
+    fn reject(
+        gateway: &mut Gateway,
+        refusal: Rejection,
+        time_ms: u64,
+        now: Now,
+    ) -> Vec<GatewayAction> {
+        let reply = ForwardResponse {
+            id: ID,
+            group: 5,
+            attempt: gateway.pending[&ID].sent - 1,
+            rejection: Some(refusal as i32),
+            time: HlcTimestamp::from_wall(time_ms).0,
+            ..Default::default()
+        };
+        let mut actions = Vec::new();
+        gateway.on_reply(NodeId(3), reply, &view(), now, &mut actions);
+        actions
+    }
+
+    fn now(mono_us: u64, wall_ms: u64) -> Now {
+        Now { mono_us, wall_ms }
+    }
+
+    #[test]
+    fn deadline_uses_partition_time_once_known() {
+        let mut gateway = Gateway::default();
+        assert_eq!(start_write(&mut gateway, None, now(0, 7_000)), 11_000);
+        // The partition's HLC is an hour ahead, because the wall clock was set back.
+        let ahead = 7_000 + HOUR_MS;
+        let again = reject(
+            &mut gateway,
+            Rejection::Expired,
+            ahead,
+            now(1_000_000, 8_000),
+        );
+        assert_eq!(deadline(&again), ahead + 3_000);
+        // The next request uses the partition's time from the start.
+        gateway.pending.clear();
+        assert_eq!(
+            start_write(&mut gateway, None, now(1_000_000, 8_000)),
+            ahead + 4_000
+        );
+    }
+
+    #[test]
+    fn deadline_ignores_wall_clock_far_ahead() {
+        let mut gateway = Gateway::default();
+        start_write(&mut gateway, None, now(0, HOUR_MS));
+        let again = reject(&mut gateway, Rejection::Throttled, 7_000, now(0, HOUR_MS));
+        assert_eq!(deadline(&again), 11_000);
+    }
+
+    #[test]
+    fn uncertain_write_keeps_its_deadline() {
+        let mut gateway = Gateway::default();
+        start_write(&mut gateway, None, now(0, 7_000));
+        let mut actions = Vec::new();
+        let late = now(ATTEMPT_TIMEOUT_US, 8_000);
+        gateway
+            .clocks
+            .learn(GroupId(5), HlcTimestamp::from_wall(HOUR_MS), late);
+        gateway.on_time(&view(), late, &mut actions);
+        assert_eq!(deadline(&actions), 11_000);
+        let ended = reject(&mut gateway, Rejection::Expired, HOUR_MS, late);
+        assert!(matches!(
+            ended[..],
+            [GatewayAction::Reply {
+                result: Err(Error::OutcomeUnknown(_)),
+                ..
+            }]
+        ));
+    }
+
+    #[test]
+    fn expired_write_returns_unavailable() {
+        let is_unavailable = |actions: Vec<GatewayAction>| {
+            matches!(
+                actions[..],
+                [GatewayAction::Reply {
+                    result: Err(Error::Unavailable(_)),
+                    ..
+                }]
+            )
+        };
+        // A leader of an older version does not report its time.
+        let mut gateway = Gateway::default();
+        start_write(&mut gateway, None, now(0, 7_000));
+        let ended = reject(&mut gateway, Rejection::Expired, 0, now(0, 7_000));
+        assert!(is_unavailable(ended));
+        // The request has passed `expires`, so no new deadline can help.
+        let expires = Some(HlcTimestamp::from_wall(9_000));
+        assert_eq!(start_write(&mut gateway, expires, now(0, 7_000)), 9_000);
+        let ended = reject(&mut gateway, Rejection::Expired, HOUR_MS, now(0, 7_000));
+        assert!(is_unavailable(ended));
+    }
+
+    #[test]
+    fn retries_at_new_leader_immediately() {
+        let (mut gateway, view) = (Gateway::default(), view());
+        // The first response tells the gateway who leads, so the later ones bring no news. Every
+        // third attempt would normally try the replicas in turn.
+        for attempts in 1..=3 {
+            start_write(&mut gateway, None, now(0, 7_000));
+            gateway
+                .pending
+                .get_mut(&ID)
+                .expect("the request is pending")
+                .attempts = attempts;
+            let reply = ForwardResponse {
+                id: ID,
+                group: 5,
+                rejection: Some(Rejection::NotLeader as i32),
+                leader: 4,
+                ..Default::default()
+            };
+            let mut actions = Vec::new();
+            gateway.on_reply(NodeId(3), reply, &view, now(0, 7_000), &mut actions);
+            assert!(
+                matches!(actions[..], [GatewayAction::Forward(NodeId(4), _)]),
+                "{attempts}: {actions:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn accepts_late_success() {
+        let mut gateway = gateway(2);
+        let reply = ForwardResponse {
+            id: ID,
+            response: Some(Response::Write(WriteResponse::default())),
+            ..Default::default()
+        };
+        let mut actions = Vec::new();
+        gateway.on_reply(
+            NodeId(1),
+            reply,
+            &View::default(),
+            Now::default(),
+            &mut actions,
+        );
+        assert!(matches!(
+            actions[..],
+            [GatewayAction::Reply {
+                token: 9,
+                result: Ok(_)
+            }]
+        ));
+    }
+
+    #[test]
+    fn late_page_uses_boundary_of_its_attempt() {
+        // The partition was split between the two attempts.
+        let reached = |attempt| {
+            let mut gateway = gateway(2);
+            let pending = gateway
+                .pending
+                .get_mut(&ID)
+                .expect("the request is pending");
+            pending.page_limits.insert(1, Bytes::from_static(b"m"));
+            let reply = ForwardResponse {
+                id: ID,
+                attempt,
+                response: Some(Response::Page(PageResponse::default())),
+                ..Default::default()
+            };
+            let mut actions = Vec::new();
+            let (view, now) = (View::default(), Now::default());
+            gateway.on_reply(NodeId(1), reply, &view, now, &mut actions);
+            match actions.pop() {
+                Some(GatewayAction::Reply {
+                    result: Ok(Response::Page(paged)),
+                    ..
+                }) => paged.split_boundary,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(reached(0), None);
+        assert_eq!(reached(1), Some(Bytes::from_static(b"m")));
+    }
+
+    #[test]
+    fn waits_for_unknown_future_partition() {
+        let mut state = MetaState::default();
+        state.cluster.next_group = 6;
+        let view = View::default().next(state, None);
+        let ends = |group| {
+            let request = Request {
+                token: 9,
+                caller: Default::default(),
+                operation: Operation::Rows(Rows {
+                    group,
+                    ..Default::default()
+                }),
+                deadline_us: 4_000_000,
+            };
+            let (mut gateway, mut actions) = (Gateway::default(), Vec::new());
+            gateway.start(ID, request, None, 0, &view, now(0, 0), &mut actions);
+            actions.len()
+        };
+        assert_eq!((ends(5), ends(6)), (1, 0));
+    }
+}

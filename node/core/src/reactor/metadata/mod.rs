@@ -1,0 +1,541 @@
+//! The replica of the metadata group. The commands in its log change the [`MetaState`]. Its leader
+//! responds to requests and notifies watchers.
+//!
+//! # Modules
+//! - `schedule`: the leader's scheduling loop, for nodes, replicas and load.
+//! - `housekeeping`: the lifecycle of tables, indexes and streams.
+//! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
+
+mod blocked_splits;
+mod builds;
+mod housekeeping;
+mod schedule;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use prost::Message;
+use raft::eraftpb::{Entry, EntryType};
+
+pub use self::blocked_splits::BlockedSplits;
+use self::blocked_splits::RejectedSplits;
+use self::builds::Builds;
+pub use self::builds::IndexBuild;
+pub use self::housekeeping::{IndexPhases, Timing};
+use crate::consensus::RaftGroup;
+use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::meta::MetaState;
+use crate::meta::watch::Source;
+use crate::meta::wire::{
+    ApplyReports, Change, Heat, MetaEvents, MetaRejection, MetaRequest, MetaResponse, MetaWatch,
+    NodeEvent, NodeReport, Outcome, ReleaseRestartLock,
+};
+use crate::mutants::{Mutant, active};
+use crate::partition::ReplyTo;
+use crate::partition::command::{Command, CommandKind, ReplicaState, replica_key};
+use crate::scheduler::balance::{Balancer, PendingBalance};
+use crate::scheduler::load::LoadScheduler;
+use crate::scheduler::progress::Progress;
+use crate::scheduler::reports::{Health, Reports};
+use crate::scheduler::restart_lock;
+use crate::store::{Batch, Keyspace};
+use crate::time::Now;
+use crate::wire::{PeerMessage, RequestId};
+
+/// A watcher is dropped if it has not renewed its watch for this long, in µs.
+const WATCH_US: u64 = 5_000_000;
+/// The maximum number of requests that wait for their outcome.
+const REQUESTS_MAX: usize = 4096;
+/// The origin in the ids of the leader's own requests.
+const OWN_ORIGIN: u64 = u64::MAX;
+
+#[derive(Debug)]
+struct Watcher {
+    reactor: u32,
+    revision: u64,
+    until: u64,
+}
+
+/// Messages to send.
+pub type Sends = Vec<(ReplyTo, PeerMessage)>;
+
+/// The state of the cluster that the metadata leader derives from the reports of all partition
+/// leaders.
+#[derive(Clone, Debug, Default)]
+pub struct SchedulerStatus {
+    pub health: Health,
+    /// By node: the number of partitions that it leads.
+    pub leaders: BTreeMap<u64, u64>,
+    /// The nodes without which a group would lose its quorum, or for which that is unknown.
+    pub quorum_critical: BTreeSet<u64>,
+    /// The nodes that are too low on disk space for new replicas.
+    pub low_space: BTreeSet<u64>,
+    /// The replicas that are alive and nearly caught up.
+    pub caught_up: BTreeSet<u64>,
+    /// The nodes that hold a replica according to its leader, which may be ahead of the records.
+    pub with_replicas: BTreeSet<u64>,
+    /// By group: the leader's node, the load, and the size in bytes.
+    pub heats: BTreeMap<u64, (u64, Heat, u64)>,
+    /// By group: the bytes that learners have received in running transfers, and the group's size.
+    pub moving: BTreeMap<u64, (u64, u64)>,
+    /// The bytes that moves have sent since the last time that no move was pending.
+    pub moved_bytes: u64,
+    /// The rate of moves, in bytes per second.
+    pub moved_rate: f64,
+    /// By node: the CPU time per second, in µs.
+    pub cpu_us: BTreeMap<u64, u64>,
+    /// By group: the hot key, whose load no split can divide.
+    pub hot_keys: BTreeMap<u64, Bytes>,
+    pub blocked_splits: BlockedSplits,
+    pub index_builds: Vec<IndexBuild>,
+    /// The balancing that has been planned but not begun.
+    pub balance_due: PendingBalance,
+    /// Replicas have just moved, and their leaders are still being spread.
+    pub leaders_due: bool,
+}
+
+impl SchedulerStatus {
+    /// The number of partitions that have yet to move, given that `misplaced` are not where the
+    /// ring wants them. It is 0 only if no balancing is due either.
+    pub fn moves_left(&self, state: &MetaState, misplaced: u64) -> u64 {
+        let due = self.balance_due.partitions(state);
+        misplaced.max(due).max(u64::from(self.leaders_due))
+    }
+}
+
+/// The state machine of a metadata replica, with the in-memory state of its leader.
+#[derive(Debug)]
+pub struct Metadata {
+    pub replica: ReplicaState,
+    pub state: MetaState,
+    source: Source,
+    rejected_splits: RejectedSplits,
+    serving: bool,
+    /// By log index: the request, where to send the response, and the term of the proposal.
+    proposed: BTreeMap<u64, (RequestId, ReplyTo, u64)>,
+    waiting: Vec<(MetaRequest, ReplyTo)>,
+    watchers: BTreeMap<NodeId, Watcher>,
+    /// Partitions reported to have a leader.
+    led: BTreeSet<u64>,
+    /// The pairs of partition and consumer (an index or a stream) that were reported ready.
+    ready_consumers: BTreeSet<(u64, u64)>,
+    /// By new index: whether it is in the allocation phase, and when this leader first saw the
+    /// current phase, in monotonic µs.
+    phases: BTreeMap<u64, (bool, u64)>,
+    /// By table: the log index of the proposed `TableReady`, until it is applied. A second proposal
+    /// could be applied after a later update, and wrongly mark that update complete.
+    proposed_ready: BTreeMap<u64, u64>,
+    own_requests: u64,
+    /// The number of applied commands that name their proposer.
+    #[cfg(feature = "next")]
+    pub next_commands: u64,
+    pub reports: Reports,
+    load_balancer: LoadScheduler,
+    /// The revision and the time of the last load check, in monotonic µs.
+    load_checked_at: (u64, u64),
+    balance: Balancer,
+    progress: Progress,
+    builds: Builds,
+    /// When this replica began to serve as leader, in monotonic µs.
+    served_from: u64,
+    /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
+    /// in monotonic µs.
+    has_leader_from: u64,
+    /// When the metadata was last known to have a leader, in monotonic µs.
+    has_leader_at: u64,
+    /// The revision at which no table needed a lifecycle change, and the wall-clock time at which
+    /// the next ended stream is dropped, in ms.
+    housekept_at: Option<(u64, u64)>,
+    /// The revision and the time at which target replicas were last planned, in monotonic µs.
+    planned_at: (u64, u64),
+}
+
+impl Metadata {
+    /// Whether no request is waiting.
+    pub fn is_idle(&self) -> bool {
+        self.proposed.is_empty() && self.waiting.is_empty()
+    }
+
+    pub fn new(replica: ReplicaState, state: MetaState) -> Metadata {
+        Metadata {
+            replica,
+            state,
+            source: Source::default(),
+            rejected_splits: RejectedSplits::default(),
+            serving: false,
+            proposed: BTreeMap::new(),
+            waiting: Vec::new(),
+            watchers: BTreeMap::new(),
+            led: BTreeSet::new(),
+            ready_consumers: BTreeSet::new(),
+            phases: BTreeMap::new(),
+            proposed_ready: BTreeMap::new(),
+            own_requests: 0,
+            #[cfg(feature = "next")]
+            next_commands: 0,
+            reports: Reports::default(),
+            load_balancer: LoadScheduler::default(),
+            load_checked_at: (0, 0),
+            balance: Balancer::default(),
+            progress: Progress::default(),
+            builds: Builds::default(),
+            served_from: 0,
+            has_leader_from: 0,
+            has_leader_at: 0,
+            housekept_at: None,
+            planned_at: (0, 0),
+        }
+    }
+
+    /// Sets the size of the pages that watchers get, in bytes.
+    pub fn with_page_bytes(mut self, page_bytes: usize) -> Metadata {
+        self.source = Source::new(page_bytes);
+        self
+    }
+
+    /// Drops what has timed out. Called at each tick on every replica.
+    pub fn expire(&mut self, now: Now) {
+        self.source.release_idle(now.mono_us);
+        self.rejected_splits.expire(now.mono_us);
+    }
+
+    pub fn on_request(
+        &mut self,
+        group: &mut RaftGroup,
+        mut request: MetaRequest,
+        to: ReplyTo,
+        now: Now,
+        sends: &mut Sends,
+    ) {
+        let leader = group.leader().map_or(0, |(_, n)| n.0);
+        if !group.may_propose() {
+            return sends.push((to, rejection(request.id, MetaRejection::NotLeader, leader)));
+        }
+        if self.proposed.len() + self.waiting.len() >= REQUESTS_MAX {
+            return sends.push((to, rejection(request.id, MetaRejection::Limit, leader)));
+        }
+        if !self.serving {
+            self.waiting.push((request, to));
+            return;
+        }
+        let id = request.id;
+        // A serving leader has applied every change that was acknowledged, and its lease rules out
+        // another leader. Without a lease, the barrier goes through the log.
+        if matches!(request.change, Some(Change::Barrier(_))) && now.mono_us < group.lease_until() {
+            let outcome = Outcome {
+                revision: self.state.revision(),
+                ..Default::default()
+            };
+            let reply = MetaResponse {
+                id,
+                outcome,
+                leader: 0,
+            };
+            return sends.push((to, PeerMessage::MetaResponse(reply)));
+        }
+        if let Some(Change::AcquireRestartLock(ask)) = &mut request.change {
+            ask.now_ms = now.wall_ms;
+            if let Err(why) = self.check_restart_lock(ask, now) {
+                return sends.push((
+                    to,
+                    rejection_with_message(id, MetaRejection::FailedPrecondition, why),
+                ));
+            }
+        }
+        if let Some(Change::NodeChange(change)) = request.change
+            && change.event() == NodeEvent::Remove
+            && let Err(why) = restart_lock::check_no_replicas(
+                &self.state,
+                &self.reports,
+                change.node,
+                now.mono_us,
+            )
+        {
+            return sends.push((
+                to,
+                rejection_with_message(id, MetaRejection::FailedPrecondition, why.to_string()),
+            ));
+        }
+        if let Some(Change::BeginSplit(split)) = request.change {
+            request.change = Some(Change::BeginSplit(split.with_default_placement()));
+        }
+        #[cfg(feature = "next")]
+        self.sign(group, &mut request);
+        match propose(group, request) {
+            Some((index, term)) => drop(self.proposed.insert(index, (id, to, term))),
+            None => sends.push((to, rejection(id, MetaRejection::NotLeader, leader))),
+        }
+    }
+
+    pub fn on_role_change(&mut self, group: &RaftGroup, sends: &mut Sends) {
+        if group.is_leader() {
+            return;
+        }
+        self.serving = false;
+        self.watchers.clear();
+        self.housekept_at = None;
+        self.led.clear();
+        self.ready_consumers.clear();
+        self.phases.clear();
+        self.proposed_ready.clear();
+        self.reports.clear();
+        self.load_balancer.clear();
+        self.balance.clear();
+        self.progress = Progress::default();
+        self.builds = Builds::default();
+        let leader = group.leader().map_or(0, |(_, n)| n.0);
+        let proposed = std::mem::take(&mut self.proposed)
+            .into_values()
+            .map(|(id, to, _)| (id, to));
+        let waiting = std::mem::take(&mut self.waiting)
+            .into_iter()
+            .map(|(request, to)| (request.id, to));
+        for (id, to) in proposed.chain(waiting) {
+            sends.push((to, rejection(id, MetaRejection::NotLeader, leader)));
+        }
+    }
+
+    /// Applies committed entries. Returns whether the state has changed.
+    pub fn apply(
+        &mut self,
+        group: &mut RaftGroup,
+        entries: &[Entry],
+        batch: &mut Batch,
+        now: Now,
+        sends: &mut Sends,
+    ) -> bool {
+        let Some(last) = entries.last() else {
+            return false;
+        };
+        let before = self.state.revision();
+        for entry in entries {
+            if !crate::scheduler::membership::apply(&mut self.replica, group, entry) {
+                self.apply_entry(entry, batch, now, sends);
+            }
+            self.replica.applied_index = entry.index;
+            self.replica.applied_term = entry.term;
+        }
+        batch.put(
+            Keyspace::State,
+            replica_key(GroupId::META, ReplicaId(self.replica.replica)),
+            self.replica.encode_to_vec(),
+        );
+        group.applied(last.index, last.term);
+        if group.is_leader() && last.term == group.term() && !self.serving {
+            self.serving = true;
+            self.served_from = now.mono_us;
+            self.planned_at = (0, 0);
+            if active(Mutant::RestartLockForgotten)
+                && let Some(out) = self.state.cluster.restart_lock.clone()
+            {
+                let (node, incarnation) = (out.node, out.incarnation);
+                self.propose_own(
+                    group,
+                    Change::ReleaseRestartLock(ReleaseRestartLock { node, incarnation }),
+                );
+            }
+            for (request, to) in std::mem::take(&mut self.waiting) {
+                self.on_request(group, request, to, now, sends);
+            }
+        }
+        let changed = self.state.revision() != before;
+        if changed && self.serving {
+            self.notify_watchers(group, now, sends);
+        }
+        changed
+    }
+
+    fn apply_entry(&mut self, entry: &Entry, batch: &mut Batch, now: Now, sends: &mut Sends) {
+        if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
+            return;
+        }
+        let proposed = self.proposed.remove(&entry.index);
+        let Some(Command {
+            kind: Some(CommandKind::Meta(request)),
+            term,
+            ..
+        }) = Command::decode_entry(&entry.data)
+        else {
+            return;
+        };
+        let outcome = if term == entry.term {
+            #[cfg(feature = "next")]
+            {
+                self.next_commands += u64::from(request.proposed_by > 0);
+            }
+            let (outcome, rows) = self.state.apply(&request);
+            self.rejected_splits
+                .record(request.change.as_ref(), &outcome, now.mono_us);
+            for row in &rows {
+                match &row.value {
+                    Some(value) => batch.put(Keyspace::Meta, row.key.clone(), value.clone()),
+                    None => batch.delete(Keyspace::Meta, row.key.clone()),
+                }
+            }
+            if !rows.is_empty() {
+                self.source.push(self.state.revision(), rows);
+            }
+            Some(outcome)
+        } else {
+            None
+        };
+        if let Some((id, to, proposed_term)) = proposed {
+            let reply = match outcome {
+                Some(outcome) if proposed_term == entry.term && id == request.id => {
+                    PeerMessage::MetaResponse(MetaResponse {
+                        id,
+                        outcome,
+                        leader: 0,
+                    })
+                }
+                _ => rejection(id, MetaRejection::NotLeader, 0),
+            };
+            sends.push((to, reply));
+        }
+    }
+
+    /// Handles a watch request. Any replica that has the state responds. The leader also pushes
+    /// later changes.
+    pub fn on_watch(
+        &mut self,
+        group: &RaftGroup,
+        from: NodeId,
+        reactor: u32,
+        watch: &MetaWatch,
+        now: Now,
+        sends: &mut Sends,
+    ) {
+        if !self.state.is_loaded() {
+            return;
+        }
+        let leader = group.leader().map_or(0, |(_, n)| n.0);
+        let events = MetaEvents {
+            leader,
+            ..self.source.page(watch, &self.state, now.mono_us)
+        };
+        // A watcher that is still behind after this page asks for the next one itself.
+        if self.serving && is_caught_up(&events) {
+            let watcher = Watcher {
+                reactor,
+                revision: events.revision,
+                until: now.mono_us + WATCH_US,
+            };
+            self.watchers.insert(from, watcher);
+        } else {
+            self.watchers.remove(&from);
+        }
+        sends.push((
+            ReplyTo {
+                node: from,
+                reactor,
+                attempt: 0,
+            },
+            PeerMessage::MetaEvents(events),
+        ));
+    }
+
+    fn notify_watchers(&mut self, group: &RaftGroup, now: Now, sends: &mut Sends) {
+        let leader = group.leader().map_or(0, |(_, n)| n.0);
+        self.watchers.retain(|node, watcher| {
+            if watcher.until <= now.mono_us {
+                return false;
+            }
+            let watch = MetaWatch {
+                revision: watcher.revision,
+                cursor: None,
+            };
+            let events = MetaEvents {
+                leader,
+                ..self.source.page(&watch, &self.state, now.mono_us)
+            };
+            watcher.revision = events.revision;
+            let keep = is_caught_up(&events);
+            let to = ReplyTo {
+                node: *node,
+                reactor: watcher.reactor,
+                attempt: 0,
+            };
+            sends.push((to, PeerMessage::MetaEvents(events)));
+            keep
+        });
+    }
+
+    /// Handles a node's report, which shows that it is alive and describes the groups that it
+    /// leads.
+    pub fn on_report(&mut self, group: &mut RaftGroup, report: NodeReport, now: Now) {
+        if !self.serving {
+            return;
+        }
+        if report.low_space && !self.reports.low_space(report.node) {
+            self.housekept_at = None;
+        }
+        for group in &report.leads {
+            if self.state.groups.contains_key(group) {
+                self.housekept_at = None;
+                self.led.insert(*group);
+            }
+        }
+        let groups = report
+            .groups
+            .iter()
+            .filter(|report| self.state.is_newer_report(report))
+            .cloned()
+            .collect::<Vec<_>>();
+        self.reports.record(report, &self.state, now.mono_us);
+        if !groups.is_empty() {
+            self.propose_own(group, Change::ApplyReports(ApplyReports { groups }));
+        }
+    }
+
+    /// Records the proposer in a command, if the cluster version allows that.
+    #[cfg(feature = "next")]
+    fn sign(&self, group: &RaftGroup, request: &mut MetaRequest) {
+        if self.state.may_write(crate::version::Feature::ProposedBy) {
+            request.proposed_by = group.leader().map_or(0, |(_, node)| node.0);
+        }
+    }
+
+    pub fn restored(&mut self, replica: ReplicaState, state: MetaState) {
+        self.replica = replica;
+        self.state = state;
+        self.source.clear();
+        self.serving = false;
+    }
+}
+
+/// Whether a watcher has the sender's current revision once it has received this page.
+fn is_caught_up(page: &MetaEvents) -> bool {
+    !page.partial && page.revision >= page.latest
+}
+
+fn rejection_with_message(id: RequestId, refusal: MetaRejection, message: String) -> PeerMessage {
+    PeerMessage::MetaResponse(MetaResponse {
+        id,
+        outcome: Outcome {
+            rejection: refusal as i32,
+            message,
+            ..Default::default()
+        },
+        leader: 0,
+    })
+}
+
+fn rejection(id: RequestId, refusal: MetaRejection, leader: u64) -> PeerMessage {
+    PeerMessage::MetaResponse(MetaResponse {
+        id,
+        outcome: Outcome {
+            rejection: refusal as i32,
+            ..Default::default()
+        },
+        leader,
+    })
+}
+
+fn propose(group: &mut RaftGroup, request: MetaRequest) -> Option<(u64, u64)> {
+    let command = Command {
+        term: group.term(),
+        kind: Some(CommandKind::Meta(request)),
+        ..Default::default()
+    };
+    group.propose(command.encode_entry())
+}

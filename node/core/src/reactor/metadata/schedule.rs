@@ -1,0 +1,540 @@
+//! The scheduling loop of the metadata leader. It marks nodes down or failed, sets the target
+//! replicas of groups, and starts leader transfers and splits.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::consensus::RaftGroup;
+use crate::ids::NodeId;
+use crate::meta::records::{Node, NodeState};
+use crate::meta::wire::{
+    AcquireRestartLock, BeginSplit, Change, ChangeRing, GroupTarget, MetaRequest, NodeChange,
+    NodeEvent, PlacementChange, ReleaseRestartLock, SetTargets,
+};
+use crate::scheduler::load::Step;
+use crate::scheduler::reports::{DOWN_US, health};
+use crate::scheduler::{plan, restart_lock};
+use crate::time::Now;
+use crate::wire::{RequestId, TransferLeader};
+
+/// An election takes seconds, so the metadata lacks a leader for this long only if nodes are down,
+/// in µs.
+const LEADERLESS_US: u64 = 60_000_000;
+/// Membership and load are checked at this interval even if nothing has changed, in µs.
+const RECHECK_US: u64 = 5_000_000;
+/// The interval between load checks, in µs. A check is a pass over all partitions, so the interval
+/// grows by this much for every `GROUPS_PER_LOAD_INTERVAL` partitions.
+const LOAD_INTERVAL_US: u64 = 500_000;
+const GROUPS_PER_LOAD_INTERVAL: u64 = 20_000;
+
+impl Metadata {
+    /// The scheduler's status of all groups, or `None` unless this replica is the serving leader.
+    pub fn scheduler_status(&self, now: Now) -> Option<SchedulerStatus> {
+        if !self.serving {
+            return None;
+        }
+        let mut status = SchedulerStatus {
+            health: health(&self.state, &self.reports, now.mono_us),
+            leaders: self.reports.leaders(),
+            quorum_critical: restart_lock::unstoppable_nodes(
+                &self.state,
+                &self.reports,
+                now.mono_us,
+            ),
+            low_space: { self.state.nodes.keys().copied() }
+                .filter(|node| self.reports.low_space(*node))
+                .collect(),
+            moved_bytes: self.progress.done,
+            moved_rate: self.progress.rate,
+            cpu_us: self.reports.cpu_us(),
+            blocked_splits: self.rejected_splits.blocked(&self.state),
+            hot_keys: self.load_balancer.hot_keys.clone(),
+            index_builds: self.index_builds(),
+            balance_due: self.balance.due.clone(),
+            leaders_due: self.load_balancer.is_following_moves(),
+            ..Default::default()
+        };
+        for group in self.state.groups.keys() {
+            let Some((node, report)) = self.reports.fresh(*group, now.mono_us) else {
+                continue;
+            };
+            status.caught_up.extend(&report.healthy);
+            status
+                .with_replicas
+                .extend(report.members.iter().map(|m| m.node));
+            let moving = (report.moving_bytes, report.bytes);
+            status.moving.insert(*group, moving);
+            if let Some(heat) = &report.heat {
+                let heat = (node, heat.clone(), report.bytes);
+                status.heats.insert(*group, heat);
+            }
+        }
+        Some(status)
+    }
+
+    /// The progress of all index builds. The list is empty unless this replica is the leader.
+    pub fn index_builds(&self) -> Vec<IndexBuild> {
+        self.builds.list(&self.state)
+    }
+
+    /// Records that the metadata has a leader, on this node or another.
+    fn note_leader_present(&mut self, now: Now) {
+        if now.mono_us > self.has_leader_at + LEADERLESS_US {
+            self.has_leader_from = now.mono_us;
+        }
+        self.has_leader_at = now.mono_us;
+    }
+
+    /// Updates node states and target replicas. Call it in every tick, also on followers that hear
+    /// from a leader.
+    pub fn schedule(&mut self, group: &mut RaftGroup, now: Now) {
+        self.note_leader_present(now);
+        if !self.serving || !group.may_propose() {
+            return;
+        }
+        self.builds.update(&self.state, &self.reports, now.mono_us);
+        for change in self.node_changes(now) {
+            self.propose_own(group, Change::NodeChange(change));
+        }
+        if let Some(back) = self.finished_restart_lock(now) {
+            self.propose_own(group, Change::ReleaseRestartLock(back));
+        }
+        // Planning takes a pass over all groups. Repeat it only after a change, or periodically for
+        // conditions that depend on time.
+        let (revision, at_us) = self.planned_at;
+        if revision == self.state.revision() && now.mono_us < at_us + RECHECK_US {
+            return;
+        }
+        self.planned_at = (self.state.revision(), now.mono_us);
+        self.reports.retain(&self.state);
+        let Ok(ring) = self.state.ring() else {
+            return;
+        };
+        let aims: Vec<GroupTarget> = plan::next_targets(&self.state, &ring, &self.reports, now)
+            .into_iter()
+            .filter(|aim| !self.balance.holds(&self.state, aim.group))
+            .map(|aim| GroupTarget {
+                group: aim.group,
+                nodes: aim.nodes,
+                member_version: aim.member_version,
+            })
+            .collect();
+        let targets = || self.state.groups.values().any(|g| !g.target.is_empty());
+        if aims.is_empty() && !targets() {
+            self.progress.reset();
+        }
+        if !aims.is_empty() {
+            self.propose_own(group, Change::SetTargets(SetTargets { targets: aims }));
+        }
+    }
+
+    /// Balances load: proposes splits, and returns the leader transfers to request. A partition
+    /// with fewer than `hot` requests per second is not split.
+    pub fn balance_load(
+        &mut self,
+        group: &mut RaftGroup,
+        hot: f64,
+        now: Now,
+    ) -> Vec<(NodeId, TransferLeader)> {
+        // Wait until all partition leaders have had time to report.
+        let begins = self.served_from + DOWN_US;
+        let (revision, at_us) = self.load_checked_at;
+        let is_steady = revision == self.state.revision()
+            && now.mono_us > self.reports.last_activity_us() + RECHECK_US;
+        let pause = match is_steady {
+            true => RECHECK_US,
+            false => {
+                LOAD_INTERVAL_US * (1 + self.state.groups.len() as u64 / GROUPS_PER_LOAD_INTERVAL)
+            }
+        };
+        if !self.serving || !group.may_propose() || now.mono_us < begins.max(at_us + pause) {
+            return Vec::new();
+        }
+        self.load_checked_at = (self.state.revision(), now.mono_us);
+        let reports = &self.reports;
+        self.progress.update(&self.state, reports, now.mono_us);
+        let mut leads = Vec::new();
+        let steps = self
+            .load_balancer
+            .steps(&self.state, &self.reports, hot, now.mono_us);
+        for step in steps {
+            match step {
+                Step::TransferLeader {
+                    group,
+                    from,
+                    term,
+                    to,
+                } => leads.push((
+                    NodeId(from),
+                    TransferLeader {
+                        group: group.0,
+                        term,
+                        replica: to.0,
+                    },
+                )),
+                Step::Split {
+                    group: id,
+                    at,
+                    placement_token: position,
+                } => {
+                    let Some(record) = self.state.groups.get(&id.0) else {
+                        continue;
+                    };
+                    let split = BeginSplit {
+                        group: id.0,
+                        at,
+                        placement_token: position.map_or_else(Bytes::new, |token| {
+                            Bytes::copy_from_slice(&token.0.to_be_bytes())
+                        }),
+                        range_version: record.range_version,
+                        member_version: record.member_version,
+                        manual: false,
+                    };
+                    self.propose_own(group, Change::BeginSplit(split.with_default_placement()));
+                }
+            }
+        }
+        leads
+    }
+
+    /// Gives partitions new placement tokens if the nodes are uneven, and returns how many. Call it
+    /// before [`Self::schedule`], whose moves it may hold back.
+    pub fn rebalance_tokens(
+        &mut self,
+        group: &mut RaftGroup,
+        balance_delay_us: u64,
+        now: Now,
+    ) -> u64 {
+        if !self.serving || !group.may_propose() {
+            return 0;
+        }
+        let (state, reports) = (&self.state, &self.reports);
+        let was_holding = self.balance.is_holding();
+        let positions = self
+            .balance
+            .new_placement_tokens(state, reports, balance_delay_us, now.mono_us)
+            .into_iter()
+            .map(|(group, position)| PlacementChange {
+                group,
+                placement_token: Bytes::copy_from_slice(&position.0.to_be_bytes()),
+            })
+            .collect::<Vec<_>>();
+        if was_holding && !self.balance.is_holding() {
+            self.planned_at = (0, 0);
+        }
+        let count = positions.len() as u64;
+        if count > 0 {
+            let change = ChangeRing {
+                expected_epoch: self.state.cluster.ring_epoch,
+                nodes: Vec::new(),
+                placements: positions,
+            };
+            self.propose_own(group, Change::ChangeRing(change));
+        }
+        count
+    }
+
+    /// Finds the nodes that have gone down, have come back, or have been down for too long.
+    fn node_changes(&self, now: Now) -> Vec<NodeChange> {
+        if now.mono_us < self.served_from + DOWN_US {
+            return Vec::new();
+        }
+        let cluster = &self.state.cluster;
+        let repair_after = cluster.repair_after_ms();
+        let is_late = |node: &Node| now.wall_ms > node.down_since_ms.saturating_add(repair_after);
+        // The whole cluster may have been off. A node that was down before gets as long to return
+        // as one that goes down now.
+        let waited_us = repair_after.saturating_mul(1000);
+        let begins = self.has_leader_from.saturating_add(waited_us);
+        // A node that holds the restart lock may stay down until the lock expires.
+        let restarts = |node: &Node| {
+            let mut restart_lock = cluster.restart_lock.iter();
+            restart_lock.any(|restart_lock| {
+                restart_lock.node == node.id && now.wall_ms < restart_lock.expires_ms
+            })
+        };
+        let is_overdue = |node: &Node| {
+            node.down_since_ms > 0 && is_late(node) && now.mono_us > begins && !restarts(node)
+        };
+        let mut changes = Vec::new();
+        for node in self.state.nodes.values() {
+            let heard = self.reports.node(node.id).is_some_and(|h| {
+                now.mono_us < h.at_us + DOWN_US && h.incarnation == node.incarnation
+            });
+            let event = match node.state() {
+                NodeState::Up | NodeState::Draining if !heard && node.down_since_ms == 0 => {
+                    NodeEvent::Unreachable
+                }
+                NodeState::Down | NodeState::Draining
+                    if heard && node.down_since_ms > 0 && !node.failed =>
+                {
+                    NodeEvent::Reachable
+                }
+                NodeState::Down if is_overdue(node) && self.state.can_mark_failed(node) => {
+                    NodeEvent::MarkFailed
+                }
+                // If no other node can take over its replicas, the node stays until more nodes
+                // join.
+                NodeState::Down | NodeState::Draining
+                    if is_overdue(node) && !node.overdue && !node.failed =>
+                {
+                    NodeEvent::Overdue
+                }
+                // An administrator has raised the repair delay.
+                NodeState::Down | NodeState::Draining
+                    if node.overdue && !is_late(node) && !node.failed =>
+                {
+                    NodeEvent::Unreachable
+                }
+                _ => continue,
+            };
+            changes.push(NodeChange {
+                node: node.id,
+                event: event as i32,
+                at_ms: now.wall_ms,
+                leaves_zone: false,
+            });
+        }
+        changes
+    }
+
+    /// Checks whether a node may take the restart lock. The error is the reason for the rejection.
+    pub(super) fn check_restart_lock(
+        &self,
+        ask: &AcquireRestartLock,
+        now: Now,
+    ) -> Result<(), String> {
+        let node = ask.restart_lock.node;
+        if let Some(out) = &self.state.cluster.restart_lock {
+            if out.node != node {
+                restart_lock::check_caught_up(&self.state, &self.reports, out.node, now.mono_us)
+                    .map_err(|why| format!("node {} has restarted: {why}", out.node))?;
+            }
+        }
+        if ask.allow_unavailable {
+            return Ok(());
+        }
+        restart_lock::check_can_stop(&self.state, &self.reports, node, now.mono_us)
+            .map_err(|why| why.to_string())
+    }
+
+    /// The restart lock to release, if its node has restarted and caught up, or was removed.
+    fn finished_restart_lock(&self, now: Now) -> Option<ReleaseRestartLock> {
+        let out = self.state.cluster.restart_lock.as_ref()?;
+        let back = ReleaseRestartLock {
+            node: out.node,
+            incarnation: out.incarnation,
+        };
+        let again = match self.state.nodes.get(&out.node) {
+            Some(node) if node.state() == NodeState::Removed => return Some(back),
+            Some(node) => {
+                let is_up = match node.state() {
+                    NodeState::Up => true,
+                    // A drained node restarts like any other.
+                    NodeState::Draining => node.down_since_ms == 0,
+                    _ => false,
+                };
+                is_up && node.incarnation > out.incarnation
+            }
+            None => true,
+        };
+        let done = again
+            && restart_lock::check_caught_up(&self.state, &self.reports, out.node, now.mono_us)
+                .is_ok()
+            && self
+                .reports
+                .node(out.node)
+                .is_none_or(|h| h.incarnation > out.incarnation);
+        done.then_some(back)
+    }
+
+    /// Proposes a change that the leader itself has decided on. If the proposal is dropped, a later
+    /// check proposes it again.
+    pub(super) fn propose_own(&mut self, group: &mut RaftGroup, change: Change) {
+        self.own_requests += 1;
+        // The id is unique across leaders, because a term has only one.
+        let number = group.term() << 32 | self.own_requests & 0xffff_ffff;
+        let id = RequestId {
+            origin: OWN_ORIGIN,
+            number,
+        };
+        let request = MetaRequest {
+            id,
+            change: Some(change),
+            ..Default::default()
+        };
+        #[cfg(feature = "next")]
+        let request = {
+            let mut request = request;
+            self.sign(group, &mut request);
+            request
+        };
+        let _ = propose(group, request);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::records::{REPAIR_AFTER_MS, RestartLock, Settings};
+    use crate::meta::wire::GroupReport;
+    use crate::scheduler::fixtures::{cluster, with_partitions};
+
+    #[test]
+    fn marks_node_failed_once_others_can_take_over() {
+        let changes = |nodes, mono_us| -> Vec<(u64, NodeEvent)> {
+            let now = Now {
+                mono_us,
+                wall_ms: REPAIR_AFTER_MS + 2,
+            };
+            let mut state = cluster(nodes);
+            let away = state.nodes.get_mut(&3).unwrap();
+            away.set_state(NodeState::Down);
+            away.down_since_ms = 1;
+            let mut metadata = Metadata::new(ReplicaState::default(), state);
+            for node in (1..=nodes).filter(|node| *node != 3) {
+                let report = NodeReport {
+                    node,
+                    ..Default::default()
+                };
+                let state = &metadata.state;
+                metadata.reports.record(report, state, now.mono_us);
+            }
+            let changes = metadata.node_changes(now).into_iter();
+            changes
+                .map(|change| (change.node, change.event()))
+                .collect()
+        };
+        let late = 2 * REPAIR_AFTER_MS * 1000;
+        assert_eq!(changes(3, late), [(3, NodeEvent::Overdue)]);
+        let shared = changes(5, late);
+        assert_eq!(
+            shared,
+            [(3, NodeEvent::Overdue)],
+            "no other node of the zone can take over"
+        );
+        assert_eq!(changes(6, late), [(3, NodeEvent::MarkFailed)]);
+        assert_eq!(changes(6, 2 * DOWN_US), [], "the whole cluster was down");
+    }
+
+    #[test]
+    fn repair_delay_restarts_only_after_leaderless_gap() {
+        let day_ms = 86_400_000;
+        let mut state = cluster(6);
+        state.cluster.settings = Some(Settings {
+            repair_after_ms: day_ms,
+            ..Default::default()
+        });
+        let away = state.nodes.get_mut(&3).unwrap();
+        away.set_state(NodeState::Down);
+        away.down_since_ms = 1;
+        let at = |mono_us| Now {
+            mono_us,
+            wall_ms: day_ms + 2,
+        };
+        let (start, day_us) = (2 * LEADERLESS_US, 1000 * day_ms);
+        // Whether a newly elected leader marks the node failed, if there was no leader for `gap_us`
+        // at noon.
+        let is_lost_after = |state: &MetaState, gap_us: u64, end_us: u64| {
+            let mut metadata = Metadata::new(ReplicaState::default(), state.clone());
+            let noon = start + day_us / 2;
+            let heard = |from, to| (from..=to).step_by(10_000_000);
+            for mono_us in heard(start, noon).chain(heard(noon + gap_us, end_us)) {
+                metadata.note_leader_present(at(mono_us));
+            }
+            metadata.served_from = end_us - DOWN_US;
+            let lost =
+                |change: &NodeChange| (change.node, change.event()) == (3, NodeEvent::MarkFailed);
+            metadata.node_changes(at(end_us)).iter().any(lost)
+        };
+        let end = start + day_us + 1;
+        assert!(!is_lost_after(&state, 1, end - 1));
+        assert!(is_lost_after(&state, LEADERLESS_US / 2, end));
+        assert!(!is_lost_after(&state, 2 * LEADERLESS_US, end));
+        assert!(is_lost_after(&state, 2 * LEADERLESS_US, end + day_us));
+        let is_lost = |state: &MetaState| is_lost_after(state, 1, end);
+        let restart_lock = |expires_ms| RestartLock {
+            node: 3,
+            expires_ms,
+            ..Default::default()
+        };
+        state.cluster.restart_lock = Some(restart_lock(day_ms + 3));
+        assert!(!is_lost(&state), "the node holds the restart lock");
+        state.cluster.restart_lock = Some(restart_lock(day_ms + 2));
+        assert!(is_lost(&state));
+    }
+
+    #[test]
+    fn raising_repair_delay_clears_overdue() {
+        let mut state = cluster(3);
+        let away = state.nodes.get_mut(&3).unwrap();
+        away.set_state(NodeState::Down);
+        (away.down_since_ms, away.overdue) = (1, true);
+        let now = Now {
+            mono_us: 2 * REPAIR_AFTER_MS * 1000,
+            wall_ms: REPAIR_AFTER_MS + 2,
+        };
+        let waits = |state: &MetaState| {
+            let metadata = Metadata::new(ReplicaState::default(), state.clone());
+            let changes = metadata.node_changes(now).into_iter();
+            changes
+                .filter(|change| change.node == 3)
+                .map(|change| change.event())
+                .next()
+        };
+        assert_eq!(waits(&state), None);
+        state.cluster.settings = Some(Settings {
+            repair_after_ms: 2 * REPAIR_AFTER_MS,
+            ..Default::default()
+        });
+        assert_eq!(waits(&state), Some(NodeEvent::Unreachable));
+    }
+
+    #[test]
+    fn releases_restart_lock_once_node_caught_up() {
+        let ends = |node_state: NodeState, incarnation: u64, is_close: bool| {
+            let mut state = with_partitions(cluster(3), 1);
+            let node = state.nodes.get_mut(&1).unwrap();
+            node.set_state(node_state);
+            node.incarnation = incarnation;
+            state.cluster.restart_lock = Some(RestartLock {
+                node: 1,
+                incarnation: 1,
+                ..Default::default()
+            });
+            let groups = state.groups.values().map(|group| {
+                let close = { group.members.iter() }.filter(|m| is_close || m.node != 1);
+                GroupReport {
+                    group: group.id,
+                    healthy: close.map(|m| m.replica).collect(),
+                    ..Default::default()
+                }
+            });
+            let report = NodeReport {
+                node: 2,
+                groups: groups.collect(),
+                ..Default::default()
+            };
+            let mut metadata = Metadata::new(ReplicaState::default(), state);
+            let state = &metadata.state;
+            metadata.reports.record(report, state, 1);
+            let now = Now {
+                mono_us: 1,
+                ..Default::default()
+            };
+            metadata.finished_restart_lock(now).is_some()
+        };
+        assert!(ends(NodeState::Up, 2, true));
+        assert!(ends(NodeState::Draining, 2, true));
+        assert!(!ends(NodeState::Up, 2, false), "the node lags behind");
+        assert!(
+            !ends(NodeState::Up, 1, true),
+            "the node has not restarted yet"
+        );
+        assert!(!ends(NodeState::Down, 2, true), "the node is down again");
+        assert!(
+            ends(NodeState::Removed, 1, false),
+            "a removed node never returns"
+        );
+    }
+}

@@ -1,0 +1,54 @@
+//! Snapshot transfer, in chunks of bounded size. A few chunks are in flight at a time, and they are
+//! acknowledged in order.
+//!
+//! ```text
+//!   leader (send)                                   follower (receive)
+//!   MsgSnapshot ─► OpenSnapshot (the engine now,
+//!      with its applied index, term and members)
+//!   ReadSnapshot ─► piece ─► SnapshotChunk n ─────► Stage ─► SnapshotAck n+1
+//!   last chunk, with the Raft message and state ──► Raft accepts? ─► Install ─► Appended
+//! ```
+//!
+//! Invariant: the index, term and members in the message are those of the moment at which the
+//! engine snapshot was opened, so the data always matches the index.
+//!
+//! # Modules
+//! - `send`, `receive`: the two sides of a transfer.
+//! - `snapshot_bandwidth`: the node's bandwidth limit, shared by its reactors.
+
+mod receive;
+mod send;
+mod snapshot_bandwidth;
+
+use crate::store::Keyspace;
+
+pub use receive::{Received, Receivers};
+pub use send::{SenderAction, Senders};
+pub use snapshot_bandwidth::SnapshotBandwidth;
+
+/// The size of a chunk, in bytes.
+const CHUNK_BYTES: usize = 512 << 10;
+/// The number of chunks in flight per transfer. A receiver buffers those that arrive out of order.
+const WINDOW: usize = 2;
+/// The maximum number of transfers that a reactor sends at a time, and that it receives. Metadata
+/// snapshots are exempt.
+const TRANSFERS_MAX: usize = 4;
+/// The maximum number of outgoing transfers of one kind: for moves, or for lagging replicas. A
+/// lagging replica thus never waits for slow moves, and moves never wait for replicas on a full
+/// disk, which accept nothing.
+const TRANSFERS_PER_KIND_MAX: usize = TRANSFERS_MAX - 1;
+/// A transfer fails if the peer is silent for this long, in µs.
+const TIMEOUT_US: u64 = 10_000_000;
+
+fn keyspace_number(keyspace: Keyspace) -> u32 {
+    match keyspace {
+        Keyspace::Data => 0,
+        Keyspace::ChangeLog => 1,
+        Keyspace::State => 2,
+        Keyspace::Meta => 3,
+    }
+}
+
+fn keyspace_of(number: u32) -> Option<Keyspace> {
+    Keyspace::ALL.get(number as usize).copied()
+}

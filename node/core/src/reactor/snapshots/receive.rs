@@ -1,0 +1,273 @@
+//! The follower's side of a snapshot transfer.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft::eraftpb;
+
+use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW, keyspace_of};
+use crate::ids::{GroupId, NodeId};
+use crate::meta::MetaState;
+use crate::partition::command::ReplicaState;
+use crate::reactor::io::Output;
+use crate::store::Keyspace;
+use crate::time::Now;
+use crate::wire::{SnapshotAck, SnapshotChunk};
+
+/// An incoming snapshot.
+#[derive(Debug)]
+pub struct IncomingSnapshot {
+    transfer: u64,
+    from: NodeId,
+    next: u64,
+    /// Chunks that arrived out of order, by number. There are fewer than the window size.
+    early: BTreeMap<u64, SnapshotChunk>,
+    pub stage: u64,
+    heard_at: u64,
+    /// The rows that the core also keeps in memory: the dedup table and the intents.
+    pub kept: Vec<(Keyspace, Bytes, Bytes)>,
+    /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
+    pub metadata: MetaState,
+    pub state: Option<ReplicaState>,
+}
+
+/// The error for a chunk that no correct sender produces.
+struct Malformed;
+
+impl IncomingSnapshot {
+    /// Stages the next chunk in order. Returns the Raft message if it is the last one.
+    fn stage(
+        &mut self,
+        chunk: SnapshotChunk,
+        out: &mut Vec<Output>,
+    ) -> Result<Option<eraftpb::Message>, Malformed> {
+        self.next += 1;
+        let mut pairs = Vec::with_capacity(chunk.pairs.len());
+        for pair in chunk.pairs {
+            let keyspace = keyspace_of(pair.column_family).ok_or(Malformed)?;
+            if keyspace == Keyspace::State {
+                let row = (keyspace, pair.key.clone(), pair.value.clone());
+                self.kept.push(row);
+            } else if keyspace == Keyspace::Meta {
+                // The sender is an authenticated voter, so an unreadable row is from a newer
+                // version.
+                let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
+            }
+            pairs.push((keyspace, pair.key, pair.value));
+        }
+        if !pairs.is_empty() {
+            let stage = self.stage;
+            out.push(Output::Stage { stage, pairs });
+        }
+        let Some(message) = chunk.message else {
+            return Ok(None);
+        };
+        let state = chunk.state.ok_or(Malformed)?;
+        // Decode from a slice, so that the replica's range does not pin the whole frame in memory.
+        self.state = Some(prost::Message::decode(&state[..]).map_err(|_| Malformed)?);
+        let message = crate::wire::codec::message(&message);
+        message.map(Some).map_err(|_| Malformed)
+    }
+}
+
+/// A reactor's incoming snapshots, at most one per group.
+#[derive(Debug, Default)]
+pub struct Receivers {
+    receiving: BTreeMap<GroupId, IncomingSnapshot>,
+    next_stage: u64,
+}
+
+/// The result of receiving a chunk.
+#[derive(Debug)]
+pub enum Received {
+    /// The chunk was staged. Holds the Raft message if it was the last one.
+    Staged(SnapshotAck, Option<eraftpb::Message>),
+    /// The chunk was rejected, and the transfer has failed.
+    Rejected(SnapshotAck),
+    Ignored,
+}
+
+impl Receivers {
+    pub fn on_chunk(
+        &mut self,
+        from: NodeId,
+        chunk: SnapshotChunk,
+        origin: u64,
+        now: Now,
+        out: &mut Vec<Output>,
+    ) -> Received {
+        let group = GroupId(chunk.group);
+        let rejection = SnapshotAck {
+            group: chunk.group,
+            transfer: chunk.transfer,
+            next: 0,
+            rejected: true,
+        };
+        let known = self
+            .receiving
+            .get(&group)
+            .is_some_and(|r| r.transfer == chunk.transfer && r.from == from);
+        if !known {
+            // A new transfer replaces the group's previous one.
+            let mut others: Vec<GroupId> = self.receiving.keys().copied().collect();
+            others.retain(|other| *other != group && *other != GroupId::META);
+            let is_taken = group != GroupId::META && others.len() >= TRANSFERS_MAX;
+            if chunk.number != 0 || is_taken {
+                return Received::Rejected(rejection);
+            }
+            self.forget(group, out);
+            self.next_stage += 1;
+            let stage = origin << 32 | self.next_stage;
+            let fresh = IncomingSnapshot {
+                transfer: chunk.transfer,
+                from,
+                next: 0,
+                early: BTreeMap::new(),
+                stage,
+                heard_at: now.mono_us,
+                kept: Vec::new(),
+                metadata: MetaState::default(),
+                state: None,
+            };
+            self.receiving.insert(group, fresh);
+        }
+        let Some(receiving) = self.receiving.get_mut(&group) else {
+            return Received::Ignored;
+        };
+        receiving.heard_at = now.mono_us;
+        if chunk.number > receiving.next {
+            if chunk.number < receiving.next + WINDOW as u64 {
+                receiving.early.insert(chunk.number, chunk);
+            }
+            return Received::Ignored;
+        }
+        let mut message = None;
+        let mut due = (chunk.number == receiving.next).then_some(chunk);
+        while let Some(chunk) = due {
+            match receiving.stage(chunk, out) {
+                Ok(last) => message = last,
+                Err(Malformed) => {
+                    self.forget(group, out);
+                    return Received::Rejected(rejection);
+                }
+            }
+            due = receiving.early.remove(&receiving.next);
+        }
+        let ack = SnapshotAck {
+            next: receiving.next,
+            rejected: false,
+            ..rejection
+        };
+        Received::Staged(ack, message)
+    }
+
+    /// The replica state of a fully received snapshot.
+    pub fn state_of(&self, group: GroupId) -> Option<&ReplicaState> {
+        self.receiving.get(&group)?.state.as_ref()
+    }
+
+    /// Removes and returns a fully received snapshot.
+    pub fn take(&mut self, group: GroupId) -> Option<IncomingSnapshot> {
+        self.receiving.remove(&group)
+    }
+
+    pub fn forget(&mut self, group: GroupId, out: &mut Vec<Output>) {
+        if let Some(old) = self.receiving.remove(&group) {
+            out.push(Output::Unstage(old.stage));
+        }
+    }
+
+    pub fn tick(&mut self, now: Now, out: &mut Vec<Output>) {
+        let late: Vec<GroupId> = self
+            .receiving
+            .iter()
+            .filter(|(_, r)| now.mono_us > r.heard_at + TIMEOUT_US)
+            .map(|(g, _)| *g)
+            .collect();
+        for group in late {
+            self.forget(group, out);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Pair;
+
+    fn chunk(number: u64, last: bool) -> SnapshotChunk {
+        let pair = Pair {
+            column_family: 0,
+            key: vec![number as u8].into(),
+            value: Bytes::new(),
+        };
+        SnapshotChunk {
+            group: 3,
+            transfer: 1,
+            number,
+            pairs: vec![pair],
+            message: last.then(Bytes::new),
+            state: last.then(Bytes::new),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn stages_reordered_chunks_in_order() {
+        let (mut receivers, mut out) = (Receivers::default(), Vec::new());
+        let now = Now {
+            mono_us: 0,
+            wall_ms: 0,
+        };
+        let mut take = |chunk| receivers.on_chunk(NodeId(2), chunk, 1, now, &mut out);
+        let next = |received| match received {
+            Received::Staged(ack, message) => Some((ack.next, message.is_some())),
+            Received::Ignored => None,
+            Received::Rejected(_) => panic!("the chunk was rejected"),
+        };
+        assert_eq!(next(take(chunk(0, false))), Some((1, false)));
+        let beyond = 1 + WINDOW as u64;
+        for early in [beyond, 2, 2] {
+            assert_eq!(next(take(chunk(early, early == 2))), None);
+        }
+        assert_eq!(next(take(chunk(0, false))), Some((1, false)), "a duplicate");
+        assert_eq!(next(take(chunk(1, false))), Some((3, true)));
+        let staged = out.iter().map(|output| match output {
+            Output::Stage { pairs, .. } => pairs[0].1[0],
+            _ => panic!("{output:?}"),
+        });
+        assert_eq!(Vec::from_iter(staged), [0, 1, 2]);
+    }
+
+    #[test]
+    fn metadata_snapshot_ignores_transfer_limit() {
+        let (mut receivers, mut out) = (Receivers::default(), Vec::new());
+        let now = Now {
+            mono_us: 0,
+            wall_ms: 0,
+        };
+        let mut begins = |group| {
+            let chunk = SnapshotChunk {
+                group,
+                ..chunk(0, false)
+            };
+            let received = receivers.on_chunk(NodeId(2), chunk, 1, now, &mut out);
+            matches!(received, Received::Staged(..))
+        };
+        let first = GroupId::META.0 + 1;
+        let begun = (first..first + 9).filter(|group| begins(*group)).count();
+        assert_eq!(begun, TRANSFERS_MAX);
+        assert!(begins(GroupId::META.0));
+    }
+
+    #[test]
+    fn rejects_chunk_of_unknown_transfer() {
+        let now = Now {
+            mono_us: 0,
+            wall_ms: 0,
+        };
+        let received =
+            Receivers::default().on_chunk(NodeId(2), chunk(1, false), 1, now, &mut Vec::new());
+        assert!(matches!(received, Received::Rejected(ack) if ack.rejected && ack.transfer == 1));
+    }
+}

@@ -1,0 +1,271 @@
+//! The coordinator for the transactions that this reactor receives. It also queries transaction
+//! records for partitions that encounter intents.
+//!
+//! ```text
+//!   prepare ─► all prepared ─► commit ─► committed ─► finish ─► respond, close the record
+//!      │                         ├ outcome unknown ─► try to abort ─► committed or aborted
+//!      └ rejected ─► read record ┴─► already committed? ─► finish as aborted ─► respond
+//! ```
+//!
+//! After the first rejection the attempt can never commit, so prepared items are released without
+//! waiting for the other responses.
+//!
+//! The coordinator keeps nothing on disk. If it fails, the record determines the outcome. The
+//! leaders of the items' partitions resolve their intents from it, and the leader of the record's
+//! partition completes a committed transaction.
+//!
+//! # Modules
+//! - `writes`, `reads`: write transactions and read transactions.
+//! - `record_queries`: queries of a record on behalf of an intent.
+//! - `closing`: closes the records of completed transactions.
+//! - `orphans`: completes the transactions of failed coordinators.
+
+mod closing;
+mod orphans;
+mod reads;
+mod record_queries;
+#[cfg(test)]
+mod tests;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use self::closing::Closing;
+use super::Reactor;
+use super::io::{Request, TransactError, TransactResult};
+use crate::api::{Attempt, Caller, Error, Get, GetResponse, Operation, Response, WriteResponse};
+use crate::ids::GroupId;
+use crate::meta::records::TableState;
+use crate::time::HlcTimestamp;
+use crate::transactions::record::{ItemLocation, Record};
+use crate::transactions::{ACCOUNT, ATTEMPT_TIMEOUT_MS, TABLE};
+
+/// The maximum number of transactions in flight in one coordinator.
+const RUNNING_MAX: usize = 4_000;
+/// The timeout of the prepare phase, in µs.
+const PREPARE_TIMEOUT_US: u64 = 4_000_000;
+/// The maximum number of rounds that a read transaction runs to find two with the same versions.
+const READ_ROUNDS: u32 = 8;
+/// The items that all running reads may hold, in bytes. One read of 100 items of 400 KB fits.
+const READ_BYTES_MAX: usize = 48 << 20;
+/// The delay before a throttled request is retried, in µs.
+const RETRY_US: u64 = 50_000;
+/// The timeout of a query for a record, in µs.
+const QUERY_TIMEOUT_US: u64 = 2_000_000;
+/// The timeout of cleanup requests that no client waits for, in µs.
+const CLEANUP_TIMEOUT_US: u64 = 10_000_000;
+/// Ticks between scans for orphaned records.
+const ORPHAN_SCAN_TICKS: u64 = 50;
+/// The bit that distinguishes the coordinator's request tokens from those of the runtime and the
+/// changefeed worker.
+const TOKEN: u64 = 1 << 62;
+
+/// The purpose of a request that the coordinator has sent. The numbers identify the transaction and
+/// the item.
+#[derive(Clone, Debug)]
+enum Purpose {
+    Prepare(u64, usize),
+    Commit(u64),
+    /// Aborts the attempt, unless the record says that it has committed.
+    Abort(u64),
+    ReadRecord(u64),
+    Finish(u64, usize),
+    /// Closes records. No client waits for this. Holds the records that may be retried.
+    Close(Vec<Closing>),
+    Read(u64, usize),
+    Query(RecordQuery),
+    Touch(RecordQuery),
+    ScanOrphans(GroupId),
+}
+
+/// A partition's query for the transaction record of an intent.
+#[derive(Clone, Debug)]
+struct RecordQuery {
+    group: GroupId,
+    row: Bytes,
+    number: u64,
+    attempt: Attempt,
+    abort: bool,
+}
+
+#[derive(Debug)]
+struct WriteTransaction {
+    /// The client's request token, or `None` if the transaction is completed without a client.
+    token: Option<u64>,
+    caller: Caller,
+    has_client_token: bool,
+    digest: Bytes,
+    attempt: Attempt,
+    places: Vec<ItemLocation>,
+    /// The start time, in monotonic µs.
+    started: u64,
+    deadline_us: u64,
+    /// Whether the transaction commits, once that is decided.
+    commit: bool,
+    /// The result of each item's prepare.
+    prepared: Vec<Option<Result<WriteResponse, Error>>>,
+    /// The number of prepares without a response.
+    left: usize,
+    /// The items that were told to abort.
+    aborted: BTreeSet<usize>,
+    /// The number of finish requests without a response.
+    finishing: usize,
+    /// Whether all finish requests have been sent.
+    ending: bool,
+    /// Whether an item could not be finished in time.
+    unfinished: bool,
+    committed: HlcTimestamp,
+    /// The version of the record that the commit wrote, if it is known.
+    version: Option<u64>,
+    /// The record of another attempt with the same client token. That attempt is completed after
+    /// this one has aborted.
+    earlier_commit: Option<Record>,
+    /// See [`Record::sizes`].
+    sizes: Vec<u64>,
+    /// The final response to the client.
+    result: Option<Result<TransactResult, TransactError>>,
+}
+
+#[derive(Debug)]
+struct ReadTransaction {
+    token: u64,
+    caller: Caller,
+    gets: Vec<Get>,
+    deadline_us: u64,
+    left: usize,
+    rounds: u32,
+    /// The versions found by the previous round.
+    before: Option<Vec<u64>>,
+    /// The versions found by the current round.
+    versions: Vec<Result<u64, Error>>,
+    /// The items as they were read, except those that have changed since.
+    items: Vec<Option<GetResponse>>,
+    bytes: usize,
+}
+
+/// The transactions of one reactor.
+#[derive(Debug, Default)]
+pub(super) struct Coordinator {
+    next: u64,
+    next_token: u64,
+    running: BTreeMap<u64, WriteTransaction>,
+    reading: BTreeMap<u64, ReadTransaction>,
+    /// The bytes of the items that all read transactions hold.
+    read_bytes: usize,
+    sends: BTreeMap<u64, Purpose>,
+    /// The requests to retry, ordered by their due time in monotonic µs.
+    retries: BTreeMap<(u64, u64), (Purpose, Operation, u64)>,
+    orphan_cursors: BTreeMap<GroupId, Bytes>,
+    /// Records that are closed at the next tick.
+    closing: Vec<Closing>,
+}
+
+impl Coordinator {
+    pub fn is_token(token: u64) -> bool {
+        token & TOKEN != 0
+    }
+
+    /// The number of transactions in flight.
+    pub fn len(&self) -> usize {
+        self.running.len() + self.reading.len()
+    }
+}
+
+impl Reactor {
+    /// The id of the table of transaction records, if that table exists and is active.
+    pub(super) fn records_table(&self) -> Option<u64> {
+        let table = self.view.state.table_named(ACCOUNT, TABLE)?;
+        (table.state() == TableState::Active).then_some(table.id)
+    }
+
+    fn send_transaction(
+        &mut self,
+        purpose: Purpose,
+        caller: Caller,
+        operation: Operation,
+        deadline_us: u64,
+        expires: Option<HlcTimestamp>,
+    ) {
+        self.coordinator.next_token += 1;
+        let token = TOKEN | self.coordinator.next_token;
+        self.coordinator.sends.insert(token, purpose);
+        let request = Request {
+            token,
+            caller,
+            operation,
+            deadline_us,
+        };
+        let id = self.request_id();
+        let mut actions = Vec::new();
+        let view = self.view.clone();
+        let (reactor, now) = (self.config.reactor, self.now);
+        self.gateway
+            .start(id, request, expires, reactor, &view, now, &mut actions);
+        self.execute_gateway_actions(actions);
+    }
+
+    fn attempt_id(&mut self) -> Bytes {
+        self.coordinator.next += 1;
+        let mut id = BytesMut::with_capacity(32);
+        id.put_u64(HlcTimestamp::from_wall(self.now.wall_ms).0);
+        id.put_u64(self.config.node.0);
+        id.put_u64(u64::from(self.config.reactor) << 32 | self.config.incarnation & 0xffff_ffff);
+        id.put_u64(self.coordinator.next);
+        id.freeze()
+    }
+
+    pub(super) fn tick_transactions(&mut self) {
+        while let Some(entry) = self.coordinator.retries.first_entry() {
+            if entry.key().0 > self.now.mono_us {
+                break;
+            }
+            let (purpose, operation, deadline_us) = entry.remove();
+            self.send_transaction(purpose, Caller::default(), operation, deadline_us, None);
+        }
+        self.close_records();
+        for id in self.tick_sets.intents.clone() {
+            self.with_partition(id, |partition, _, now, fx| {
+                partition.abort_expired_intents(now, fx)
+            });
+        }
+        if self.ticks.is_multiple_of(ORPHAN_SCAN_TICKS) {
+            self.scan_orphans();
+        }
+    }
+
+    pub(super) fn on_transaction_response(&mut self, token: u64, result: Result<Response, Error>) {
+        let Some(purpose) = self.coordinator.sends.remove(&token) else {
+            return;
+        };
+        let written = |result: Result<Response, Error>| match result {
+            Ok(Response::Write(written)) => Ok(written),
+            Ok(_) => Err(unexpected()),
+            Err(error) => Err(error),
+        };
+        let got = |result: Result<Response, Error>| match result {
+            Ok(Response::Get(got)) => Ok(got),
+            Ok(_) => Err(unexpected()),
+            Err(error) => Err(error),
+        };
+        match purpose {
+            Purpose::Prepare(number, at) => self.on_prepared(number, at, written(result)),
+            Purpose::Commit(number) => self.on_committed(number, written(result)),
+            Purpose::Abort(number) => self.on_abort_response(number, written(result)),
+            Purpose::ReadRecord(number) => {
+                self.on_record_read(number, got(result).map(|got| got.item))
+            }
+            Purpose::Finish(number, at) => self.on_finished(number, at, written(result)),
+            Purpose::Read(number, at) => self.on_transaction_read(number, at, got(result)),
+            Purpose::Query(query) => self.on_record_queried(query, result),
+            Purpose::Touch(query) => self.on_touched(query, result),
+            Purpose::ScanOrphans(group) => self.on_orphans_scanned(group, result),
+            Purpose::Close(closing) => self.on_closed(closing, &result),
+        }
+    }
+}
+
+fn unexpected() -> Error {
+    Error::OutcomeUnknown("the partition returned an unexpected response".into())
+}

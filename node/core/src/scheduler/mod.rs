@@ -1,0 +1,37 @@
+//! The scheduler: it moves replicas and leaders toward their desired placement and decides when
+//! partitions split. See "A move" in this crate's `DESIGN.md`. The planners do no I/O.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`balance`] | Decides when partitions get new placement tokens to even out the nodes. |
+//! | `fixtures` | Builds clusters for tests. |
+//! | [`fallback`] | Chooses fallback nodes for nodes that are low on space. |
+//! | [`leaders`] | Evens out the number of leaders per node. |
+//! | [`membership`] | Applies membership changes to a replica's state. |
+//! | [`split_cooldown`] | Enforces cooldowns between load-based splits. |
+//! | [`restart_lock`] | Checks whether a node can be restarted or removed safely. |
+//! | [`split_placement`] | Chooses the placement token for the child of a load-based split. |
+//! | [`plan`] | Sets the next target replicas of each group. |
+//! | [`progress`] | Tracks the bytes that replica moves have sent. |
+//! | [`load`] | Transfers leaders and splits partitions to even out load. |
+//! | [`reports`] | Holds the latest reports of the nodes and group leaders. |
+//! | [`split_size`] | Computes the size at which a partition splits. |
+//! | [`step`] | Computes a group leader's next membership change. |
+//! | [`voters`] | Chooses the voters of the metadata group. |
+
+pub mod balance;
+pub mod fallback;
+#[cfg(test)]
+pub mod fixtures;
+pub mod leaders;
+pub mod load;
+pub mod membership;
+pub mod plan;
+pub mod progress;
+pub mod reports;
+pub mod restart_lock;
+pub mod split_cooldown;
+pub mod split_placement;
+pub mod split_size;
+pub mod step;
+pub mod voters;

@@ -1,0 +1,227 @@
+//! The latest reports that the metadata leader has received. They are kept only in memory, are lost
+//! with the leadership, and are bounded by the number of nodes and groups.
+
+use std::collections::BTreeMap;
+
+use super::load::request_load;
+use crate::meta::MetaState;
+use crate::meta::records::Role;
+use crate::meta::wire::{GroupReport, NodeReport};
+
+/// A node that has not reported for this long is down, in microseconds.
+pub const DOWN_US: u64 = 5_000_000;
+/// A report older than this is stale, in microseconds.
+pub const FRESH_US: u64 = 3_500_000;
+
+/// The time and contents of a node's latest report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeStatus {
+    pub at_us: u64,
+    pub incarnation: u64,
+    /// Whether the node is transferring its leaders away and rejects new ones.
+    pub evicts_leaders: bool,
+    /// Whether the node is low on disk space and rejects new replicas, except for repairs.
+    pub low_space: bool,
+    /// Whether the node has no space even for repairs.
+    pub full: bool,
+    /// CPU time used per second, in microseconds.
+    pub cpu_us: u64,
+}
+
+/// The latest report of each node and each group.
+#[derive(Debug, Default)]
+pub struct Reports {
+    nodes: BTreeMap<u64, NodeStatus>,
+    /// For each group, the time of its report in microseconds, the leader's node and the report.
+    groups: BTreeMap<u64, (u64, u64, GroupReport)>,
+    /// The time of the last report that may justify a leader transfer or a split, in microseconds.
+    last_activity_us: u64,
+}
+
+impl Reports {
+    pub fn clear(&mut self) {
+        *self = Reports::default();
+    }
+
+    /// Stores a node's report. A group's report is ignored if one from a later term is known.
+    pub fn record(&mut self, report: NodeReport, state: &MetaState, now_us: u64) {
+        let node = report.node;
+        if state.nodes.contains_key(&node) {
+            self.nodes.insert(
+                node,
+                NodeStatus {
+                    at_us: now_us,
+                    incarnation: report.incarnation,
+                    evicts_leaders: report.evicts_leaders,
+                    low_space: report.low_space,
+                    full: report.full,
+                    cpu_us: report.cpu_us,
+                },
+            );
+        }
+        for mut group in report.groups {
+            let known = self.groups.get(&group.group).map(|(_, _, known)| known);
+            let later = known.is_none_or(|known| known.term <= group.term);
+            // Keep the previous size until a new leader has measured it. An older build reports a
+            // size without setting `measured`.
+            let is_unknown = !group.measured && group.bytes == 0;
+            if let Some(known) = known.filter(|known| known.range_version == group.range_version)
+                && is_unknown
+            {
+                (group.bytes, group.measured) = (known.bytes, known.measured);
+            }
+            if later && state.groups.contains_key(&group.group) {
+                let before = self.groups.get(&group.group);
+                let before = before.map(|(_, node, known)| (*node, known.moved_bytes));
+                if request_load(&group).1 >= 1.0 || before != Some((node, group.moved_bytes)) {
+                    self.last_activity_us = now_us;
+                }
+                self.groups.insert(group.group, (now_us, node, group));
+            }
+        }
+    }
+
+    /// Drops the reports of groups and nodes that no longer exist.
+    pub fn retain(&mut self, state: &MetaState) {
+        self.nodes.retain(|id, _| state.nodes.contains_key(id));
+        self.groups.retain(|id, _| state.groups.contains_key(id));
+    }
+
+    /// Returns when a group last reported load, move progress or a new leader, in microseconds.
+    pub fn last_activity_us(&self) -> u64 {
+        self.last_activity_us
+    }
+
+    pub fn node(&self, node: u64) -> Option<NodeStatus> {
+        self.nodes.get(&node).copied()
+    }
+
+    /// Returns whether a node rejects leaders. A node that has not reported does.
+    pub fn evicts_leaders(&self, node: u64) -> bool {
+        self.node(node).is_none_or(|heard| heard.evicts_leaders)
+    }
+
+    /// Returns whether a node is low on space and accepts new replicas only for repairs.
+    pub fn low_space(&self, node: u64) -> bool {
+        self.node(node).is_some_and(|heard| heard.low_space)
+    }
+
+    pub fn any_low_space(&self) -> bool {
+        self.nodes.values().any(|heard| heard.low_space)
+    }
+
+    /// Returns whether a node accepts no new replicas at all.
+    pub fn full(&self, node: u64) -> bool {
+        self.node(node).is_some_and(|heard| heard.full)
+    }
+
+    /// Returns the node that leads a group and its report, regardless of the report's age.
+    pub fn group(&self, group: u64) -> Option<(u64, &GroupReport)> {
+        self.groups
+            .get(&group)
+            .map(|(_, node, report)| (*node, report))
+    }
+
+    /// Returns the node that leads a group and its report, if the report is recent.
+    pub fn fresh(&self, group: u64, now_us: u64) -> Option<(u64, &GroupReport)> {
+        self.groups
+            .get(&group)
+            .filter(|(at, _, _)| now_us < at + FRESH_US)
+            .map(|(_, node, report)| (*node, report))
+    }
+
+    /// Returns each node's CPU time per second, in microseconds.
+    pub fn cpu_us(&self) -> BTreeMap<u64, u64> {
+        let nodes = self.nodes.iter();
+        nodes.map(|(node, heard)| (*node, heard.cpu_us)).collect()
+    }
+
+    /// Returns the number of partition leaders on each node.
+    pub fn leaders(&self) -> BTreeMap<u64, u64> {
+        let mut leaders = BTreeMap::new();
+        for (_, node, report) in self.groups.values() {
+            if report.group != crate::ids::GroupId::META.0 {
+                *leaders.entry(*node).or_default() += 1;
+            }
+        }
+        leaders
+    }
+}
+
+/// A summary of the groups' health, according to their leaders.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The number of under-replicated groups, in which a voter is down or far behind.
+    pub under_replicated: u64,
+    /// The number of groups whose leader has not reported recently.
+    pub without_quorum: u64,
+    /// Whether every group has reported at least once.
+    pub has_all_reports: bool,
+}
+
+/// Summarizes the health of all groups.
+pub fn health(state: &MetaState, reports: &Reports, now_us: u64) -> Health {
+    let mut health = Health {
+        has_all_reports: true,
+        ..Health::default()
+    };
+    for group in state.groups.values() {
+        health.has_all_reports &= reports.group(group.id).is_some();
+        let Some((_, report)) = reports.fresh(group.id, now_us) else {
+            health.without_quorum += 1;
+            continue;
+        };
+        let is_under_replicated = report
+            .members
+            .iter()
+            .filter(|m| m.role() == Role::Voter)
+            .any(|m| !report.healthy.contains(&m.replica));
+        health.under_replicated += u64::from(is_under_replicated);
+    }
+    health
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::records::GroupRecord;
+
+    #[test]
+    fn keeps_size_until_new_leader_measures() {
+        let mut state = MetaState::default();
+        state.groups.insert(7, GroupRecord::default());
+        let mut reports = Reports::default();
+        let mut size_after = |term, range_version, bytes, measured| {
+            let group = GroupReport {
+                group: 7,
+                term,
+                range_version,
+                bytes,
+                measured,
+                ..Default::default()
+            };
+            let report = NodeReport {
+                groups: vec![group],
+                ..Default::default()
+            };
+            reports.record(report, &state, 1);
+            let known = reports
+                .group(7)
+                .map(|(_, known)| (known.bytes, known.measured));
+            known.unwrap_or_default()
+        };
+        assert_eq!(size_after(1, 1, 0, false), (0, false));
+        assert_eq!(size_after(1, 1, 50, true), (50, true));
+        assert_eq!(size_after(2, 1, 0, false), (50, true));
+        assert_eq!(size_after(2, 1, 60, true), (60, true));
+        assert_eq!(
+            size_after(2, 2, 0, false),
+            (0, false),
+            "a split invalidates the size"
+        );
+        for bytes in [70, 80] {
+            let of_older_build = size_after(2, 2, bytes, false);
+            assert_eq!(of_older_build, (bytes, false));
+        }
+    }
+}

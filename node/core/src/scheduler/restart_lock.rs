@@ -1,0 +1,251 @@
+//! Checks whether a node can be restarted under the restart lock, or removed permanently, without
+//! costing any group its quorum.
+
+use std::collections::BTreeSet;
+
+use super::reports::Reports;
+use crate::ids::GroupId;
+use crate::meta::MetaState;
+use crate::meta::records::{GroupRecord, Member, Role};
+use crate::meta::wire::GroupReport;
+use crate::mutants::{Mutant, active};
+
+/// The reason why a node cannot be restarted or removed. The messages are shown to users.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("the leader of {} has not reported recently", describe(*.0))]
+    Unknown(u64),
+    #[error("{} would have {left} of the {quorum} replicas that a quorum requires", describe(*.group))]
+    Quorum {
+        group: u64,
+        left: usize,
+        quorum: usize,
+    },
+    #[error("the replica of {} on node {node} is down or has not caught up", describe(*.group))]
+    Behind { group: u64, node: u64 },
+    #[error("replicas of {} are being moved", describe(*.0))]
+    Changing(u64),
+    #[error("node {node} still holds a replica of {}", describe(*.group))]
+    Holds { group: u64, node: u64 },
+}
+
+/// Describes a group in an error message.
+fn describe(group: u64) -> String {
+    match GroupId(group) {
+        GroupId::META => "the cluster metadata".to_owned(),
+        GroupId(id) => format!("partition {id}"),
+    }
+}
+
+/// Checks that every group with a current or target replica on `node` keeps a quorum of healthy
+/// voters without it.
+///
+/// # Errors
+/// Returns the reason for the first group that would lose its quorum, is in a joint configuration,
+/// or has no recent report.
+pub fn check_can_stop(
+    state: &MetaState,
+    reports: &Reports,
+    node: u64,
+    now_us: u64,
+) -> Result<(), Error> {
+    let has_replica = |group: &&GroupRecord| members_and_target(group).any(|m| m.node == node);
+    let mut groups = state.groups.values().filter(has_replica);
+    groups.try_for_each(|group| {
+        let report = reports.fresh(group.id, now_us);
+        let (_, report) = report.ok_or(Error::Unknown(group.id))?;
+        check_stop(group, report, node)
+    })
+}
+
+/// Returns the nodes that cannot be stopped safely.
+pub fn unstoppable_nodes(state: &MetaState, reports: &Reports, now_us: u64) -> BTreeSet<u64> {
+    let mut needed = BTreeSet::new();
+    for group in state.groups.values() {
+        let report = reports.fresh(group.id, now_us).map(|(_, report)| report);
+        for node in members_and_target(group).map(|m| m.node) {
+            let can_stop = report.is_some_and(|r| check_stop(group, r, node).is_ok());
+            if !can_stop {
+                needed.insert(node);
+            }
+        }
+    }
+    needed
+}
+
+fn members_and_target(group: &GroupRecord) -> impl Iterator<Item = &Member> {
+    group.members.iter().chain(&group.target)
+}
+
+/// Checks that a group keeps a quorum of healthy voters without `node`, both with its current
+/// members and with its target, because a move may complete at any moment.
+fn check_stop(group: &GroupRecord, report: &GroupReport, node: u64) -> Result<(), Error> {
+    if report.joint {
+        return Err(Error::Changing(group.id));
+    }
+    let votes = |replica| {
+        let mut members = report.members.iter();
+        members.any(|m| m.replica == replica && m.role() == Role::Voter)
+    };
+    let is_healthy = |m: &Member| report.healthy.contains(&m.replica);
+    // A learner is promoted only once it has caught up.
+    let will_be = |m: &Member| is_healthy(m) || !votes(m.replica);
+    keeps_quorum(group.id, &report.members, node, is_healthy)?;
+    keeps_quorum(group.id, &group.target, node, will_be)
+}
+
+fn keeps_quorum(
+    group: u64,
+    members: &[Member],
+    node: u64,
+    is_healthy: impl Fn(&Member) -> bool,
+) -> Result<(), Error> {
+    let voters = || members.iter().filter(|m| m.role() == Role::Voter);
+    let quorum = voters().count() / 2 + 1;
+    let left = voters().filter(|m| m.node != node && is_healthy(m)).count();
+    match members.is_empty() || left >= quorum || active(Mutant::RestartLockBelowQuorum) {
+        true => Ok(()),
+        false => Err(Error::Quorum {
+            group,
+            left,
+            quorum,
+        }),
+    }
+}
+
+/// Checks that all replicas on `node` are alive and caught up, according to their leaders.
+///
+/// # Errors
+/// Returns the reason for the first group whose replica lags or that has no recent report.
+pub fn check_caught_up(
+    state: &MetaState,
+    reports: &Reports,
+    node: u64,
+    now_us: u64,
+) -> Result<(), Error> {
+    for group in state.groups.values() {
+        for member in group.members.iter().filter(|m| m.node == node) {
+            let (_, report) = reports
+                .fresh(group.id, now_us)
+                .ok_or(Error::Unknown(group.id))?;
+            if !report.healthy.contains(&member.replica) {
+                let group = group.id;
+                return Err(Error::Behind { group, node });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the leaders of all groups have recently reported no replica on `node`. The metadata
+/// may lag behind the groups' logs, because a cancelled move to the node may have started anyway. A
+/// node that has never started holds no replicas.
+///
+/// # Errors
+/// Returns the reason for the first group that has a replica there or has no recent report.
+pub fn check_no_replicas(
+    state: &MetaState,
+    reports: &Reports,
+    node: u64,
+    now_us: u64,
+) -> Result<(), Error> {
+    if state.nodes.get(&node).is_none_or(|n| n.incarnation == 0) {
+        return Ok(());
+    }
+    for group in state.groups.values().map(|group| group.id) {
+        let (_, report) = reports.fresh(group, now_us).ok_or(Error::Unknown(group))?;
+        if report.members.iter().any(|m| m.node == node) {
+            return Err(Error::Holds { group, node });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::wire::NodeReport;
+    use crate::scheduler::fixtures::{cluster, with_partitions};
+
+    #[test]
+    fn checks_quorum_of_move_target() {
+        let mut state = with_partitions(cluster(5), 1);
+        let member = |node: u64, replica| Member {
+            node,
+            replica,
+            ..Default::default()
+        };
+        let report = |group: &GroupRecord, healthy: &[u64]| GroupReport {
+            group: group.id,
+            members: group.members.clone(),
+            healthy: healthy.to_vec(),
+            ..Default::default()
+        };
+        let group = state.groups.values_mut().last().unwrap();
+        group.members = vec![member(1, 11), member(3, 13), member(5, 15)];
+        group.target = vec![member(1, 11), member(3, 13), member(2, 12)];
+        let can_stop =
+            |healthy: &[u64], node| check_stop(group, &report(group, healthy), node).is_ok();
+        let all = [11, 13, 15];
+        assert!([1, 2, 3, 5].iter().all(|node| can_stop(&all, *node)));
+        // Node 1 is down. Two of three voters remain, both now and after node 2 replaces node 5.
+        let rest = [13, 15];
+        assert!(!can_stop(&rest, 2), "node 2 may be a voter by then");
+        assert!(!can_stop(&rest, 3) && !can_stop(&rest, 5));
+        assert!(can_stop(&rest, 1));
+    }
+
+    #[test]
+    fn error_messages_name_the_group() {
+        let few = |group| Error::Quorum {
+            group,
+            left: 1,
+            quorum: 2,
+        };
+        assert_eq!(
+            few(1).to_string(),
+            "the cluster metadata would have 1 of the 2 replicas that a quorum requires"
+        );
+        assert_eq!(
+            few(7).to_string(),
+            "partition 7 would have 1 of the 2 replicas that a quorum requires"
+        );
+    }
+
+    #[test]
+    fn removal_requires_reports_without_replicas() {
+        let mut state = cluster(4);
+        let check = |state: &MetaState, on: &[u64]| {
+            let members = on.iter().map(|&node| Member {
+                node,
+                replica: node,
+                ..Default::default()
+            });
+            // The metadata group is the only group.
+            let report = GroupReport {
+                group: 1,
+                members: members.collect(),
+                ..Default::default()
+            };
+            let mut reports = Reports::default();
+            let report = NodeReport {
+                node: 1,
+                groups: vec![report],
+                ..Default::default()
+            };
+            reports.record(report, state, 1);
+            check_no_replicas(state, &reports, 4, 1)
+        };
+        assert_eq!(
+            check(&state, &[1, 2, 4]),
+            Ok(()),
+            "the node has never started"
+        );
+        state.nodes.get_mut(&4).unwrap().incarnation = 1;
+        let holds = Error::Holds { group: 1, node: 4 };
+        assert_eq!(check(&state, &[1, 2, 4]), Err(holds));
+        assert_eq!(check(&state, &[1, 2, 3]), Ok(()));
+        let unreported = check_no_replicas(&state, &Reports::default(), 4, 1);
+        assert_eq!(unreported, Err(Error::Unknown(1)));
+    }
+}

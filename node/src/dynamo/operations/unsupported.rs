@@ -1,0 +1,263 @@
+//! Unsupported features: backups, point-in-time recovery, exports, imports, bulk operations, global
+//! tables and Kinesis.
+//!
+//! The input is validated as in DynamoDB. Requests that list, read, change or delete such resources
+//! get DynamoDB's response for a disabled feature or a missing resource. Requests that would create
+//! one get [`Error::Unsupported`], so no response falsely reports success.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::{Context, Operation, arns, export_import, recovery};
+use crate::database::Database;
+use crate::dynamo::error::Error;
+use crate::dynamo::input::{self, Text, of_generated, table_name_of};
+use crate::dynamo::output;
+
+/// The members that affect the responses. The rest of the input is validated and then ignored.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Request<'a> {
+    #[serde(borrow)]
+    table_name: Option<Text<'a>>,
+    #[serde(borrow)]
+    global_table_name: Option<Text<'a>>,
+    #[serde(borrow)]
+    backup_arn: Option<Text<'a>>,
+    #[serde(borrow)]
+    export_arn: Option<Text<'a>>,
+    #[serde(borrow)]
+    import_arn: Option<Text<'a>>,
+    #[serde(borrow)]
+    bulk_operation_arn: Option<Text<'a>>,
+    #[serde(borrow)]
+    next_token: Option<Text<'a>>,
+    replica_updates: Option<Vec<ReplicaUpdate>>,
+    /// The time range of `ListBackups`, in seconds since 1970.
+    time_range_lower_bound: Option<f64>,
+    time_range_upper_bound: Option<f64>,
+    #[serde(borrow)]
+    exclusive_start_backup_arn: Option<Text<'a>>,
+    /// The encryption setting of a restored table.
+    #[serde(rename = "SSESpecificationOverride")]
+    encryption: Option<IgnoredAny>,
+    /// The ARN of a Kinesis stream.
+    #[serde(borrow)]
+    stream_arn: Option<Text<'a>>,
+    enable_kinesis_streaming_configuration: Option<Streaming>,
+    update_kinesis_streaming_configuration: Option<Streaming>,
+}
+
+/// A replica update of a legacy (2017.11.29) global table.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ReplicaUpdate {
+    create: Option<IgnoredAny>,
+    delete: Option<IgnoredAny>,
+}
+
+/// The configuration of a Kinesis streaming destination.
+#[derive(Deserialize)]
+struct Streaming {
+    #[serde(rename = "ApproximateCreationDateTimePrecision")]
+    precision: Option<IgnoredAny>,
+}
+
+pub async fn run<D: Database>(
+    operation: Operation,
+    context: &Context<'_, D>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    input::check(of_generated(operation.name())?, body)?;
+    let request: Request<'_> =
+        serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
+    let table = text(&request.table_name);
+    match operation {
+        Operation::ListExports | Operation::ListImports if request.next_token.is_some() => {
+            return Err(Error::validation(format!(
+                "Invalid Request: Provided nextToken is invalid: {}",
+                text(&request.next_token)
+            )));
+        }
+        Operation::ListExports => return empty_list("ExportSummaries", out),
+        Operation::ListImports => return empty_list("ImportSummaryList", out),
+        Operation::ListGlobalTables => return empty_list("GlobalTables", out),
+        Operation::ListBulkOperations => return empty_list("BulkOperationsSummaryList", out),
+        Operation::UpdateContinuousBackups => {
+            return recovery::update(context, body, out).await;
+        }
+        Operation::RestoreTableToPointInTime => {
+            return Err(recovery::restore(context, body).await?);
+        }
+        Operation::ExportTableToPointInTime => {
+            return Err(export_import::export(context, body).await?);
+        }
+        Operation::ListBackups => return list_backups(context.region, &request, out),
+        Operation::DescribeKinesisStreamingDestination => {
+            // DynamoDB's response for a table that never had one (ack-api-quirks, DDB-TABLE-299).
+            let table = context.table(table).await?;
+            output::object(out, |o| {
+                o.string("TableName", &table.name);
+                o.array("KinesisDataStreamDestinations", [(); 0], |(), _| {});
+            });
+            return Ok(());
+        }
+        Operation::DisableKinesisStreamingDestination
+        | Operation::UpdateKinesisStreamingDestination => {
+            return Err(kinesis_destination_error(operation, context, &request).await?);
+        }
+        Operation::CreateBackup => drop(recovery::find_table(context, table).await?),
+        Operation::ImportTable => export_import::import(context, body).await?,
+        Operation::EnableKinesisStreamingDestination | Operation::StartBulkPutItems => {
+            context.table(table).await?;
+        }
+        _ => return Err(resource_not_found(operation, context, &request)),
+    }
+    Err(Error::Unsupported(operation.name()))
+}
+
+/// Returns a string member, or `""`. Validation has checked that required members are present.
+fn text<'r>(member: &'r Option<Text<'_>>) -> &'r str {
+    member.as_deref().unwrap_or_default()
+}
+
+fn empty_list(member: &str, out: &mut Vec<u8>) -> Result<(), Error> {
+    output::object(out, |o| o.array(member, [(); 0], |(), _| {}));
+    Ok(())
+}
+
+/// Returns an empty list, whether or not the table exists (ack-api-quirks, DDB-BACKUP-014,
+/// DDB-TABLE-014, -442).
+fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+    let times = request
+        .time_range_lower_bound
+        .zip(request.time_range_upper_bound);
+    if times.is_some_and(|(lower, upper)| lower > upper) {
+        return Err(Error::invalid(
+            "Time range lower bound must be less than or equal to upper bound",
+        ));
+    }
+    if let Some(start) = &request.exclusive_start_backup_arn {
+        arns::check_start(region, start)?;
+    }
+    empty_list("BackupSummaries", out)
+}
+
+/// Returns the error for disabling or updating a Kinesis destination: either the request is
+/// invalid, or the table has no destination (ack-api-quirks, DDB-TABLE-300, -301, -302).
+async fn kinesis_destination_error<D: Database>(
+    operation: Operation,
+    context: &Context<'_, D>,
+    request: &Request<'_>,
+) -> Result<Error, Error> {
+    let disables = operation == Operation::DisableKinesisStreamingDestination;
+    let given = match disables {
+        true => &request.enable_kinesis_streaming_configuration,
+        false => &request.update_kinesis_streaming_configuration,
+    };
+    let is_set = given.as_ref().and_then(|one| one.precision).is_some();
+    if disables && is_set {
+        return Err(Error::validation(
+            "Stream cannot be disabled using EnableKinesisStreamingConfiguration parameters",
+        ));
+    }
+    if !disables && !is_set {
+        return Err(Error::validation(
+            "Streaming destination cannot be updated with given parameters: UpdateKinesisStreamingConfiguration cannot be null \
+             or contain only null values",
+        ));
+    }
+    context.table(text(&request.table_name)).await?;
+    let state = "Table is not in a valid state to enable Kinesis Streaming Destination";
+    let arn = text(&request.stream_arn);
+    Ok(Error::validation(match disables {
+        true => format!(
+            "{state}: KinesisStreamingDestination must be ACTIVE to perform DISABLE operation."
+        ),
+        // The recorded message is truncated within the ARN.
+        false => format!("{state}: No streaming destination with streamArn: {arn}"),
+    }))
+}
+
+/// Returns the error for a resource of a kind that cannot exist in ringkv.
+fn resource_not_found<D: Database>(
+    operation: Operation,
+    context: &Context<'_, D>,
+    request: &Request<'_>,
+) -> Error {
+    match operation {
+        Operation::DescribeBackup | Operation::DeleteBackup | Operation::RestoreTableFromBackup => {
+            backup_not_found(operation, context, request)
+        }
+        Operation::DescribeExport => arns::export_not_found(context, text(&request.export_arn)),
+        Operation::DescribeImport => arns::import_not_found(context, text(&request.import_arn)),
+        Operation::DescribeBulkOperation | Operation::CancelBulkOperation => {
+            Error::ResourceNotFound(format!(
+                "Requested resource not found: Bulk operation: {} not found",
+                text(&request.bulk_operation_arn)
+            ))
+        }
+        // DynamoDB's error for a table that has no replicas or does not exist (ack-api-quirks,
+        // DDB-TABLE-187, -254, -446).
+        Operation::DescribeTableReplicaAutoScaling | Operation::UpdateTableReplicaAutoScaling => {
+            Error::ResourceNotFound(missing_global_table_message(table_name_of(text(
+                &request.table_name,
+            ))))
+        }
+        _ => global_table_not_found(operation, request),
+    }
+}
+
+/// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
+/// DDB-BACKUP-005, DDB-TABLE-273, -274).
+fn backup_not_found<D: Database>(
+    operation: Operation,
+    context: &Context<'_, D>,
+    request: &Request<'_>,
+) -> Error {
+    let backup = text(&request.backup_arn);
+    let restores = operation == Operation::RestoreTableFromBackup;
+    match arns::check_backup(context, backup) {
+        Err(error) => error,
+        Ok(arn)
+            if restores && request.encryption.is_none() && !arn.is_in_region(context.region) =>
+        {
+            recovery::missing_encryption_error()
+        }
+        Ok(_) => Error::Named(
+            "BackupNotFoundException",
+            format!("Backup not found: {backup}"),
+        ),
+    }
+}
+
+fn missing_global_table_message(name: &str) -> String {
+    format!("Global table with name: '{name}' does not exist.")
+}
+
+/// Returns the error for an operation on a legacy global table, which can neither exist nor be
+/// created (ack-api-quirks, DDB-GLOBALTABLE-002, -004, DDB-TABLE-457).
+fn global_table_not_found(operation: Operation, request: &Request<'_>) -> Error {
+    let updates = request.replica_updates.as_deref().unwrap_or_default();
+    let creates = updates.iter().any(|update| update.create.is_some());
+    let deletes = updates.iter().any(|update| update.delete.is_some());
+    let message = missing_global_table_message(text(&request.global_table_name));
+    let message = match operation {
+        Operation::CreateGlobalTable => return legacy_version_error(),
+        Operation::UpdateGlobalTable if creates => return legacy_version_error(),
+        Operation::UpdateGlobalTable if !deletes => {
+            return Error::validation("One or more parameter values were invalid");
+        }
+        Operation::DescribeGlobalTable => format!("Global table not found: {message}"),
+        _ => message,
+    };
+    Error::Named("GlobalTableNotFoundException", message)
+}
+
+fn legacy_version_error() -> Error {
+    Error::invalid(
+        "DynamoDB global tables version 2017.11.29 is not supported. We recommend using DynamoDB global tables version \
+         2019.11.21, instead of version 2017.11.29 (Legacy).",
+    )
+}

@@ -1,0 +1,371 @@
+//! The gRPC methods. Each identifies its caller, applies the deadline and the concurrency limit,
+//! and runs the equivalent DynamoDB operation.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use kv_core::api::{Caller, RequestClass};
+use kv_proto::kv::server::kv_server::Kv;
+use kv_proto::kv::server::{BatchResponse, GetResponse, Page, TransactGetResponse, WriteResponse};
+use kv_proto::kv::{
+    BatchRequest, DeleteRequest, GetRequest, Item, PutRequest, QueryRequest, ScanRequest,
+    TransactGetRequest, TransactWriteRequest, TransactWriteResponse, UpdateRequest,
+};
+use prost::Message as _;
+use tokio::sync::Semaphore;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Response, Status};
+
+use super::auth::Principal;
+use super::status::{CallError, REQUEST_ID};
+use super::{Config, reply, request};
+use crate::database::Database;
+use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
+use crate::frontend::{Charge, Client, Reservation};
+use crate::telemetry::trace;
+
+/// An extension of the response to a call that changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OnlyReads;
+
+#[derive(Debug)]
+pub(super) struct Service<D> {
+    shared: Arc<Shared<D>>,
+}
+
+#[derive(Debug)]
+struct Shared<D> {
+    database: Arc<D>,
+    deadline: Duration,
+    metrics: Arc<Metrics>,
+    in_flight: Semaphore,
+    ids: Ids,
+}
+
+/// An authenticated call. Its metrics and trace are recorded when it is dropped.
+struct Call<D> {
+    shared: Arc<Shared<D>>,
+    id: RequestId,
+    operation: Operation,
+    caller: Caller,
+    memory: Arc<Reservation>,
+    started: Instant,
+    /// The client's `grpc-timeout`.
+    timeout: Option<Duration>,
+    /// The name of the exception, if the call failed.
+    error_name: OnceLock<&'static str>,
+}
+
+impl<D: Database> Service<D> {
+    pub(super) fn new(database: Arc<D>, config: &Config, metrics: Arc<Metrics>) -> Self {
+        Service {
+            shared: Arc::new(Shared {
+                database,
+                deadline: config.deadline,
+                metrics,
+                in_flight: Semaphore::new(config.in_flight_max),
+                ids: Ids::new(),
+            }),
+        }
+    }
+
+    fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call<D>, Status> {
+        let principal = request.extensions().get::<Principal>().cloned();
+        let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
+        let memory = request.extensions().get::<Arc<Reservation>>().cloned();
+        let memory = memory.ok_or_else(|| Status::internal("the call has no reservation"))?;
+        let (id, metadata) = (self.shared.ids.next(), request.metadata());
+        Ok(Call {
+            shared: self.shared.clone(),
+            id,
+            operation,
+            caller: Caller {
+                principal: principal.access_key,
+                account: principal.account,
+                class: RequestClass::Foreground.into(),
+                trace: trace::trace_of(id.as_str(), traceparent(metadata)),
+            },
+            memory,
+            started: Instant::now(),
+            timeout: timeout(metadata),
+            error_name: OnceLock::new(),
+        })
+    }
+}
+
+impl<D> Drop for Call<D> {
+    fn drop(&mut self) {
+        let took = self.started.elapsed();
+        self.shared.metrics.served(self.operation, took);
+        if trace::is_exported() {
+            let error = self.error_name.get().copied();
+            trace::request(
+                &self.caller.trace,
+                "grpc",
+                self.operation.name(),
+                took,
+                error,
+            );
+        }
+    }
+}
+
+impl<D: Database> Call<D> {
+    /// Runs the operation on `body`, subject to the concurrency limit.
+    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
+        let shared = &self.shared;
+        let Ok(_permit) = shared.in_flight.try_acquire() else {
+            return Err(Error::throttled().into());
+        };
+        let _serving = shared.metrics.serving();
+        let deadline = match self.timeout {
+            Some(timeout) => self.started + timeout,
+            None => Instant::now() + shared.deadline,
+        };
+        let (operation, caller) = (self.operation, self.caller.clone());
+        let response = run(
+            &shared.database,
+            operation,
+            caller,
+            deadline,
+            &self.memory,
+            body,
+        );
+        Ok(response.await?)
+    }
+
+    fn fail(&self, call_error: CallError) -> Status {
+        self.shared
+            .metrics
+            .failed(Some(self.operation), call_error.name());
+        let _ = self.error_name.set(call_error.name());
+        let id = self.id.as_str();
+        tracing::debug!(request = id, error = call_error.name(), "call rejected");
+        let late = self
+            .timeout
+            .is_some_and(|timeout| self.started.elapsed() >= timeout);
+        call_error.status(id, late)
+    }
+
+    fn respond<A>(&self, output: A) -> Response<A> {
+        let mut response = Response::new(output);
+        if let Ok(id) = MetadataValue::try_from(self.id.as_str()) {
+            response.metadata_mut().insert(REQUEST_ID, id);
+        }
+        if self.operation.only_reads_items() {
+            response.extensions_mut().insert(OnlyReads);
+        }
+        response
+    }
+
+    /// Completes a unary call. Its request message must have been dropped.
+    async fn unary<A>(
+        &self,
+        body: Result<Vec<u8>, CallError>,
+        reply: impl FnOnce(&[u8]) -> Result<A, CallError>,
+    ) -> Result<Response<A>, Status> {
+        let response = async { reply(&self.run(&body?).await?) }.await;
+        match response {
+            Ok(response) => Ok(self.respond(response)),
+            Err(call_error) => Err(self.fail(call_error)),
+        }
+    }
+}
+
+/// The state of a streaming scan between pages.
+struct ScanState<D> {
+    call: Call<D>,
+    request: ScanRequest,
+    /// The client decides how long the request is kept, so its memory is evictable.
+    _charge: Charge,
+}
+
+impl<D: Database> ScanState<D> {
+    /// Streams pages until the end or an error. A page is read only after the previous one has been
+    /// taken, so a client that stops reading does not block other calls.
+    fn pages(self) -> BoxStream<'static, Result<Page, Status>> {
+        let next = |state: Option<Self>| async move {
+            match state {
+                Some(state) => state.page().await.map(Some),
+                None => Ok(None),
+            }
+        };
+        stream::try_unfold(Some(self), next).boxed()
+    }
+
+    /// Returns the next page, and the remaining scan unless that page is the last.
+    async fn page(mut self) -> Result<(Page, Option<Self>), Status> {
+        // Yield so that the previous page is sent, and a disconnect is noticed, before reading
+        // more.
+        tokio::task::yield_now().await;
+        let page = async {
+            let body = request::scan(&self.request)?;
+            reply::page(&self.call.run(&body).await?)
+        };
+        let page = page
+            .await
+            .map_err(|call_error| self.call.fail(call_error))?;
+        self.call.memory.shrink_to(0);
+        let scanned = u32::try_from(page.scanned).unwrap_or(u32::MAX);
+        let limit = &mut self.request.limit;
+        let is_enough = *limit > 0 && scanned >= *limit;
+        *limit = limit.saturating_sub(scanned);
+        let last_key = page.last_key.clone().map(Item::decode).transpose();
+        self.request.start_key = last_key.map_err(|error| Status::internal(error.to_string()))?;
+        let is_last = is_enough || page.last_key.is_none();
+        Ok((page, (!is_last).then_some(self)))
+    }
+}
+
+#[tonic::async_trait]
+impl<D: Database> Kv for Service<D> {
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let call = self.begin(Operation::GetItem, &request)?;
+        let body = request::get(&request.into_inner());
+        call.unary(body, reply::get).await
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteResponse>, Status> {
+        let call = self.begin(Operation::PutItem, &request)?;
+        let body = request::put(&request.into_inner());
+        call.unary(body, reply::write).await
+    }
+
+    async fn update(
+        &self,
+        request: Request<UpdateRequest>,
+    ) -> Result<Response<WriteResponse>, Status> {
+        let call = self.begin(Operation::UpdateItem, &request)?;
+        let body = request::update(&request.into_inner());
+        call.unary(body, reply::write).await
+    }
+
+    async fn delete(
+        &self,
+        request: Request<DeleteRequest>,
+    ) -> Result<Response<WriteResponse>, Status> {
+        let call = self.begin(Operation::DeleteItem, &request)?;
+        let body = request::delete(&request.into_inner());
+        call.unary(body, reply::write).await
+    }
+
+    async fn batch(
+        &self,
+        request: Request<BatchRequest>,
+    ) -> Result<Response<BatchResponse>, Status> {
+        let sent = request.get_ref();
+        let writes = !sent.writes.is_empty();
+        let operation = match writes {
+            true => Operation::BatchWriteItem,
+            false => Operation::BatchGetItem,
+        };
+        let call = self.begin(operation, &request)?;
+        let body = match (sent.reads.is_empty(), writes) {
+            (false, true) => Err(CallError::invalid(
+                "A batch cannot contain both reads and writes",
+            )),
+            (_, true) => request::batch_writes(sent),
+            (_, false) => request::batch_reads(sent),
+        };
+        // The reply repeats the parameters of reads whose keys are unprocessed.
+        let mut reads = request.into_inner().reads;
+        reads.values_mut().for_each(|reads| reads.keys = Vec::new());
+        call.unary(body, |text| reply::batch(text, &reads)).await
+    }
+
+    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Page>, Status> {
+        let call = self.begin(Operation::Query, &request)?;
+        let body = request::query(&request.into_inner());
+        call.unary(body, reply::page).await
+    }
+
+    type ScanStream = BoxStream<'static, Result<Page, Status>>;
+
+    async fn scan(
+        &self,
+        request: Request<ScanRequest>,
+    ) -> Result<Response<Self::ScanStream>, Status> {
+        let call = self.begin(Operation::Scan, &request)?;
+        let (metadata, (), extensions) = call.respond(()).into_parts();
+        let client = request.extensions().get::<Arc<Client>>();
+        let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
+        let mut charge = client.response_charge();
+        let charged = charge.try_grow(call.memory.bytes());
+        charged.map_err(|_| call.fail(Error::throttled().into()))?;
+        let request = request.into_inner();
+        let pages = ScanState {
+            call,
+            request,
+            _charge: charge,
+        }
+        .pages();
+        Ok(Response::from_parts(metadata, pages, extensions))
+    }
+
+    async fn transact_write(
+        &self,
+        request: Request<TransactWriteRequest>,
+    ) -> Result<Response<TransactWriteResponse>, Status> {
+        let operation = Operation::TransactWriteItems;
+        let call = self.begin(operation, &request)?;
+        let body = request::transact_write(&request.into_inner());
+        call.unary(Ok(body), reply::transact_write).await
+    }
+
+    async fn transact_get(
+        &self,
+        request: Request<TransactGetRequest>,
+    ) -> Result<Response<TransactGetResponse>, Status> {
+        let operation = Operation::TransactGetItems;
+        let call = self.begin(operation, &request)?;
+        let body = request::transact_get(&request.into_inner());
+        call.unary(Ok(body), reply::transact_get).await
+    }
+}
+
+/// Returns the client's `traceparent` metadata (W3C Trace Context).
+fn traceparent(metadata: &MetadataMap) -> Option<&str> {
+    metadata.get("traceparent")?.to_str().ok()
+}
+
+/// Parses `grpc-timeout`: up to eight digits and a unit (see "gRPC over HTTP/2").
+fn timeout(metadata: &MetadataMap) -> Option<Duration> {
+    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    if digits.is_empty() || digits.len() > 8 {
+        return None;
+    }
+    let count: u64 = digits.parse().ok()?;
+    match unit {
+        "H" => Some(Duration::from_secs(count * 3600)),
+        "M" => Some(Duration::from_secs(count * 60)),
+        "S" => Some(Duration::from_secs(count)),
+        "m" => Some(Duration::from_millis(count)),
+        "u" => Some(Duration::from_micros(count)),
+        "n" => Some(Duration::from_nanos(count)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_grpc_timeouts() {
+        let read = |text: &str| {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("grpc-timeout", text.parse().expect("ASCII"));
+            timeout(&metadata)
+        };
+        assert_eq!(read("250m"), Some(Duration::from_millis(250)));
+        assert_eq!(read("2S"), Some(Duration::from_secs(2)));
+        assert_eq!(read("1H"), Some(Duration::from_secs(3600)));
+        assert_eq!(read("99999999n"), Some(Duration::from_nanos(99_999_999)));
+        for bad in ["", "S", "1", "-1S", "999999999S", "1 S", "1x"] {
+            assert_eq!(read(bad), None, "{bad:?}");
+        }
+    }
+}

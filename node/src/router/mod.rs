@@ -1,0 +1,685 @@
+//! The [`Database`] of a running node. It serves reads from the local engine when that is safe, and
+//! sends all other requests to the reactors.
+//!
+//! - `tables`: converts between the API's table types and metadata records.
+//! - `transactions`: submits transactions to a coordinator.
+
+mod tables;
+mod transactions;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kv_core::api::{
+    Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
+    RowsResponse, Write, WriteResponse,
+};
+use kv_core::ids::GroupId;
+use kv_core::meta::records::TableState;
+use kv_core::meta::view::Route;
+use kv_core::meta::wire::{Change, MetaRejection, Outcome};
+use kv_core::read;
+use kv_core::store::{self, Store};
+use kv_core::tables::{Index, NewTable, Table, TableChange, TableStatus};
+use parking_lot::RwLock;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::block_in_place;
+
+use crate::database::Database;
+use crate::dynamo::WallClock;
+use crate::runtime::OnFatal;
+use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
+use crate::runtime::reads::InlineReader;
+
+/// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
+/// they reject deadlines that are two minutes away. The difference allows for clock skew.
+pub const DEADLINE_MAX: Duration = Duration::from_secs(100);
+/// How long to wait for a reactor's response after the deadline. The reactor itself responds at the
+/// deadline.
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
+/// How long the response to a table change waits for the change to complete.
+const TABLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an index read waits for earlier writes to reach the index.
+const INDEX_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Routes the requests of the front ends to the local engine or to a reactor.
+pub struct Client {
+    mailboxes: Arc<Mailboxes>,
+    store: Arc<dyn Store>,
+    clock: Arc<WallClock>,
+    fatal: OnFatal,
+    waits_for_indexes: bool,
+    /// When the last successful request for the latest revision began, and its result. Callers that
+    /// were already waiting at that time share the result.
+    barrier: Mutex<Option<(Instant, u64)>>,
+    table_cache: RwLock<TableCache>,
+}
+
+/// Caches the API form of tables for one metadata revision. Every request looks up its table, and
+/// converting one takes a dozen allocations. The number of tables in the metadata bounds the size.
+#[derive(Debug, Default)]
+struct TableCache {
+    revision: u64,
+    /// Tables by account and name.
+    tables: HashMap<String, HashMap<String, Arc<Table>>>,
+}
+
+impl TableCache {
+    fn find(&self, revision: u64, account: &str, name: &str) -> Option<Arc<Table>> {
+        if self.revision != revision {
+            return None;
+        }
+        self.tables.get(account)?.get(name).cloned()
+    }
+
+    fn insert(&mut self, revision: u64, table: &Arc<Table>) {
+        if self.revision > revision {
+            return;
+        }
+        if self.revision < revision {
+            self.revision = revision;
+            self.tables.clear();
+        }
+        let account_tables = self.tables.entry(table.account.clone()).or_default();
+        account_tables.insert(table.name.clone(), table.clone());
+    }
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Creates a client. `fatal` is called if the engine cannot be read, and must stop the node. If
+    /// `waits_for_indexes` is true, index reads wait for earlier writes.
+    pub fn new(
+        mailboxes: Arc<Mailboxes>,
+        store: Arc<dyn Store>,
+        clock: Arc<WallClock>,
+        fatal: OnFatal,
+        waits_for_indexes: bool,
+    ) -> Client {
+        Client {
+            mailboxes,
+            store,
+            clock,
+            fatal,
+            waits_for_indexes,
+            barrier: Mutex::new(None),
+            table_cache: RwLock::default(),
+        }
+    }
+
+    /// Converts `deadline` to the core's monotonic clock, capped at [`DEADLINE_MAX`] from now.
+    /// Every request to the core goes through this.
+    fn deadline_us(&self, deadline: Instant) -> u64 {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left = left.min(DEADLINE_MAX);
+        self.mailboxes.clock.now().mono_us + left.as_micros() as u64
+    }
+
+    async fn request(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<Response, Error> {
+        let (reply, response) = oneshot::channel();
+        let write = operation.is_mutation();
+        let event = Event::Request {
+            caller: caller.clone(),
+            operation,
+            deadline_us: self.deadline_us(deadline),
+            reply,
+        };
+        if self.mailboxes.to_group(group, event).is_err() {
+            return Err(Error::Throttled(
+                "too many requests are queued on this node".into(),
+            ));
+        }
+        match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
+            Ok(Ok(result)) => result,
+            _ if write => Err(Error::OutcomeUnknown(
+                "the node is stopping or too busy to respond".into(),
+            )),
+            _ => Err(Error::Unavailable(
+                "the node is stopping or too busy to respond".into(),
+            )),
+        }
+    }
+
+    async fn change(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
+        let (reply, response) = oneshot::channel();
+        let event = Event::Meta {
+            change,
+            deadline_us: self.deadline_us(deadline),
+            reply,
+        };
+        if self.mailboxes.to_reactor(0, event).is_err() {
+            return Err(Error::Throttled(
+                "too many requests are queued on this node".into(),
+            ));
+        }
+        match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
+            Ok(Ok(Ok(outcome))) => Ok(outcome),
+            Ok(Ok(Err(error))) => Err(Error::Unavailable(error.to_string())),
+            _ => Err(Error::OutcomeUnknown(
+                "the metadata leader did not respond in time".into(),
+            )),
+        }
+    }
+
+    /// Applies a metadata change and waits until it is visible on this node.
+    async fn change_and_wait(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
+        let outcome = check_outcome(self.change(change, deadline).await?)?;
+        self.mailboxes.wait_for(outcome.revision, deadline).await;
+        Ok(outcome)
+    }
+
+    /// Waits until a table is usable or its name is free again, so that the client can continue
+    /// without polling.
+    async fn wait_for_table(&self, id: u64, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + TABLE_CHANGE_TIMEOUT);
+        loop {
+            let revision = {
+                let view = self.mailboxes.view.load();
+                let table = view.state.tables.get(&id);
+                let state = table.map(|table| table.state());
+                if matches!(state, None | Some(TableState::Active | TableState::Deleted)) {
+                    return;
+                }
+                view.state.revision()
+            };
+            if !self.mailboxes.wait_for(revision + 1, deadline).await {
+                return;
+            }
+        }
+    }
+
+    fn local_table(&self, account: &str, name: &str) -> Option<Arc<Table>> {
+        let view = self.mailboxes.view.load();
+        let revision = view.state.revision();
+        if let Some(table) = self.table_cache.read().find(revision, account, name) {
+            return Some(table);
+        }
+        let table = Arc::new(tables::table_of(view.state.table_named(account, name)?));
+        self.table_cache.write().insert(revision, &table);
+        Some(table)
+    }
+
+    fn local_table_by_id(&self, id: u64) -> Result<Arc<Table>, Error> {
+        let view = self.mailboxes.view.load();
+        let table = view.state.tables.get(&id).ok_or_else(|| {
+            Error::OutcomeUnknown("this node has not received the table's metadata yet".into())
+        })?;
+        Ok(Arc::new(tables::table_of(table)))
+    }
+
+    /// Serves a read from the local engine if the read delegate allows it both before and after the
+    /// read.
+    fn read_local<T>(
+        &self,
+        route: &Route,
+        strong: bool,
+        read: impl FnOnce(&dyn Store) -> Option<T>,
+    ) -> Option<T> {
+        let clock = self.mailboxes.clock;
+        let guard = if strong {
+            route
+                .read_delegate
+                .begin_strong_read(route.group.range_version, clock.now())
+        } else {
+            route
+                .read_delegate
+                .begin_eventual_read(route.group.range_version, clock.now())
+        }?;
+        let result = read(&*self.store)?;
+        let is_still_valid = if strong {
+            route.read_delegate.validate_strong_read(guard, clock.now())
+        } else {
+            route.read_delegate.validate_eventual_read(guard)
+        };
+        is_still_valid.then_some(result)
+    }
+
+    fn fail_read<T>(&self, error: kv_core::store::Error) -> Option<T> {
+        (self.fatal)(error.into());
+        None
+    }
+
+    /// Reads one page from one partition.
+    async fn read_partition_page(
+        &self,
+        caller: &Caller,
+        page: Page,
+        route: Option<&Route>,
+        deadline: Instant,
+    ) -> Result<PageResponse, Error> {
+        if let Some(route) = route {
+            let strong = page.consistency() == Consistency::Strong;
+            let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
+            let _memory =
+                memory.ok_or_else(|| Error::Throttled("too many pages are being read".into()))?;
+            let local = block_in_place(|| {
+                self.read_local(route, strong, |store| {
+                    match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
+                        Ok(paged) => Some(paged),
+                        Err(read::Error::Store(error)) => self.fail_read(error),
+                        // Fall back to the reactor, which produces the error message.
+                        Err(read::Error::Request(_)) => None,
+                    }
+                })
+            });
+            if let Some(paged) = local {
+                route
+                    .read_delegate
+                    .meter
+                    .record_read(&page.start, paged.bytes as usize);
+                return Ok(paged);
+            }
+        }
+        let group = route.map_or(GroupId::META, |r| r.group.group());
+        match self
+            .request(caller, Operation::Page(page), group, deadline)
+            .await?
+        {
+            Response::Page(paged) => Ok(paged),
+            _ => Err(Error::Unavailable(
+                "the partition returned an unexpected response".into(),
+            )),
+        }
+    }
+}
+
+impl Database for Client {
+    async fn table(
+        &self,
+        account: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        // A transitional state may be outdated, and another node may already have shown this client
+        // the newer one.
+        let is_stable = |table: &Arc<Table>| {
+            matches!(table.status, TableStatus::Active | TableStatus::Updating)
+        };
+        if let Some(table) = self.local_table(account, name).filter(is_stable) {
+            return Ok(table);
+        }
+        self.catch_up(deadline).await?;
+        self.local_table(account, name)
+            .ok_or_else(|| Error::TableNotFound(name.to_owned()))
+    }
+
+    async fn tables(
+        &self,
+        account: &str,
+        after: Option<&str>,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Error> {
+        self.catch_up(deadline).await?;
+        let view = self.mailboxes.view.load();
+        Ok(view
+            .state
+            .table_names(account, after)
+            .take(limit)
+            .map(str::to_owned)
+            .collect())
+    }
+
+    fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {
+        let view = self.mailboxes.view.load();
+        let deleted = view.state.deleted_tables();
+        deleted
+            .filter(|table| table.account == account && name.is_none_or(|name| table.name == name))
+            .map(|table| Arc::new(tables::table_of(table)))
+            .collect()
+    }
+
+    async fn create_table(
+        &self,
+        caller: &Caller,
+        table: NewTable,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let change = tables::create(caller, table, self.now_ms());
+        let outcome = self
+            .change_and_wait(Change::CreateTable(change), deadline)
+            .await?;
+        let table = self.local_table_by_id(outcome.value)?;
+        self.wait_for_table(table.id.0, deadline).await;
+        Ok(table)
+    }
+
+    async fn update_table(
+        &self,
+        caller: &Caller,
+        name: &str,
+        change: TableChange,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let change = tables::update(caller, name, change, self.now_ms());
+        let outcome = self
+            .change_and_wait(Change::UpdateTable(change), deadline)
+            .await?;
+        let table = self.local_table_by_id(outcome.value)?;
+        let changing = |index: &Index| index.status != TableStatus::Active;
+        // An index change takes time in proportion to the table size, so it is not awaited.
+        if !table.indexes.iter().any(changing) {
+            self.wait_for_table(table.id.0, deadline).await;
+        }
+        Ok(table)
+    }
+
+    async fn delete_table(
+        &self,
+        caller: &Caller,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let table = self.table(&caller.account, name, deadline).await?;
+        let change = Change::DeleteTable(tables::name_of(caller, name));
+        self.change_and_wait(change, deadline).await?;
+        self.wait_for_table(table.id.0, deadline).await;
+        let mut table = (*table).clone();
+        table.status = TableStatus::Deleting;
+        Ok(Arc::new(table))
+    }
+
+    async fn write(
+        &self,
+        caller: &Caller,
+        write: Write,
+        deadline: Instant,
+    ) -> Result<WriteResponse, Error> {
+        let group = self
+            .mailboxes
+            .view
+            .load()
+            .route(&write.row)
+            .map_or(GroupId::META, |r| r.group.group());
+        match self
+            .request(caller, Operation::Write(write), group, deadline)
+            .await?
+        {
+            Response::Write(written) => Ok(written),
+            _ => Err(Error::OutcomeUnknown(
+                "the partition returned an unexpected response".into(),
+            )),
+        }
+    }
+
+    async fn get(
+        &self,
+        caller: &Caller,
+        get: Get,
+        deadline: Instant,
+    ) -> Result<GetResponse, Error> {
+        let view = self.mailboxes.view.load();
+        let route = view.route(&get.row);
+        if let Some(route) = route {
+            let strong = get.consistency() == Consistency::Strong;
+            let local = self.read_local(route, strong, |store| {
+                let got = match read::get(&InlineReader::new(store), &get) {
+                    // This worker also handles peer frames, so it must not block.
+                    Err(store::Error::NotCached) => block_in_place(|| read::get(store, &get)),
+                    got => got,
+                };
+                got.map_or_else(|error| self.fail_read(error), Some)
+            });
+            if let Some(got) = local {
+                let bytes = got.item.as_ref().map_or(0, |item| item.len());
+                route.read_delegate.meter.record_read(&get.row, bytes);
+                return Ok(got);
+            }
+        }
+        let group = route.map_or(GroupId::META, |r| r.group.group());
+        drop(view);
+        match self
+            .request(caller, Operation::Get(get), group, deadline)
+            .await?
+        {
+            Response::Get(got) => Ok(got),
+            _ => Err(Error::Unavailable(
+                "the partition returned an unexpected response".into(),
+            )),
+        }
+    }
+
+    async fn transact(
+        &self,
+        caller: &Caller,
+        client_token: Option<String>,
+        writes: Vec<Write>,
+        deadline: Instant,
+    ) -> TransactResponse {
+        self.transact_writes(caller, client_token, writes, deadline)
+            .await
+    }
+
+    async fn transact_read(
+        &self,
+        caller: &Caller,
+        gets: Vec<Get>,
+        deadline: Instant,
+    ) -> TransactResponse {
+        self.transact_gets(caller, gets, deadline).await
+    }
+
+    async fn rows(
+        &self,
+        caller: &Caller,
+        rows: Rows,
+        deadline: Instant,
+    ) -> Result<RowsResponse, Error> {
+        let group = GroupId(rows.group);
+        match self
+            .request(caller, Operation::Rows(rows), group, deadline)
+            .await?
+        {
+            Response::Rows(read) => Ok(read),
+            _ => Err(Error::Unavailable(
+                "the partition returned an unexpected response".into(),
+            )),
+        }
+    }
+
+    async fn wait_for_indexes(&self, table: u64, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + INDEX_WAIT_TIMEOUT);
+        while self.waits_for_indexes && Instant::now() < deadline {
+            {
+                let view = self.mailboxes.view.load();
+                let mut groups = view.state.groups_of(table);
+                if groups.all(|g| {
+                    view.read_delegate(g.group())
+                        .is_none_or(|t| t.indexes_caught_up())
+                }) {
+                    return;
+                }
+            }
+            tokio::time::sleep(INDEX_POLL_INTERVAL).await;
+        }
+    }
+
+    fn partitions(&self, table: u64) -> Vec<(u64, u64)> {
+        let view = self.mailboxes.view.load();
+        let groups = view.state.groups_of(table);
+        groups
+            .map(|group| (group.id, group.range_version))
+            .collect()
+    }
+
+    async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {
+        let called_at = Instant::now();
+        // The caller that holds the lock may have a later deadline than this one.
+        let last = tokio::time::timeout_at(deadline.into(), self.barrier.lock()).await;
+        let mut last = last.map_err(|_| {
+            Error::Unavailable("the metadata leader did not respond in time".into())
+        })?;
+        if let Some((_, revision)) = last.filter(|(began, _)| *began >= called_at) {
+            return Ok(revision);
+        }
+        let began = Instant::now();
+        let outcome = check_outcome(self.change(Change::Barrier(true), deadline).await?)?;
+        *last = Some((began, outcome.revision));
+        Ok(outcome.revision)
+    }
+
+    async fn await_revision(&self, revision: u64, deadline: Instant) -> Result<(), Error> {
+        match self.mailboxes.wait_for(revision, deadline).await {
+            true => Ok(()),
+            false => Err(Error::Unavailable(
+                "this node has not received the latest metadata yet".into(),
+            )),
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    async fn page(
+        &self,
+        caller: &Caller,
+        page: Page,
+        deadline: Instant,
+    ) -> Result<PageResponse, Error> {
+        let (mut start, mut end) = (page.start.clone(), page.end.clone());
+        let mut whole = PageResponse::default();
+        while start < end {
+            let view = self.mailboxes.view();
+            let route = if page.reverse {
+                view.route_before(&end)
+            } else {
+                view.route(&start)
+            };
+            let mut part = page.clone();
+            (part.start, part.end) = (start.clone(), end.clone());
+            if let Some(route) = route {
+                part.start = part.start.max(route.group.start.clone());
+                part.end = part.end.min(route.group.end.clone());
+            }
+            if page.limit > 0 {
+                part.limit = page.limit - whole.scanned as u32;
+            }
+            part.max_bytes = page.max_bytes.saturating_sub(whole.charged_bytes()).max(1);
+            let (from, to) = (part.start.clone(), part.end.clone());
+            let paged = self
+                .read_partition_page(caller, part, route, deadline)
+                .await?;
+            whole.count += paged.count;
+            whole.scanned += paged.scanned;
+            whole.fetched += paged.fetched;
+            whole.bytes += paged.bytes;
+            whole.items.extend(paged.items);
+            if paged.last.is_some() {
+                whole.last = paged.last;
+                return Ok(whole);
+            }
+            // If the partition has split in the meantime, it ends before the requested range does.
+            let reached = paged.split_boundary;
+            if page.reverse {
+                end = reached.unwrap_or(from);
+            } else {
+                start = reached.unwrap_or(to);
+            }
+        }
+        Ok(whole)
+    }
+}
+
+/// Converts a rejected metadata change to an API error.
+fn check_outcome(outcome: Outcome) -> Result<Outcome, Error> {
+    Err(match outcome.rejection() {
+        MetaRejection::None => return Ok(outcome),
+        MetaRejection::NotFound => Error::TableNotFound(outcome.message),
+        MetaRejection::InUse => Error::TableInUse(outcome.message),
+        // An overloaded leader returns `Limit` without a message.
+        MetaRejection::Limit if outcome.message.is_empty() => {
+            Error::Throttled("the metadata leader is busy".into())
+        }
+        MetaRejection::Limit => Error::LimitExceeded(outcome.message),
+        MetaRejection::Stale => Error::PolicyMismatch {
+            current: outcome.value,
+        },
+        _ => Error::Validation(outcome.message),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::ids::NodeId;
+    use kv_core::reactor::IndexPhases;
+    use kv_core::store::memory::MemoryStore;
+    use kv_core::version;
+
+    use super::*;
+    use crate::runtime::{Config, Prepared};
+
+    fn client(clock: Arc<WallClock>) -> Client {
+        let prepared = Prepared::new(&Config {
+            node: NodeId(1),
+            reactors: 1,
+            seed: 1,
+            incarnation: 1,
+            nonce: 1,
+            version: version::FIRST,
+            seeds: Vec::new(),
+            replicas_max: 0,
+            buffer_scale: 1,
+            ttl_interval: Duration::ZERO,
+            index_phases: IndexPhases::default(),
+        });
+        let store = Arc::new(MemoryStore::default());
+        let fatal: OnFatal = Arc::new(|error| panic!("{error}"));
+        Client::new(prepared.mailboxes(), store, clock, fatal, false)
+    }
+
+    #[test]
+    fn now_follows_the_majority_clock() {
+        const HOUR_MS: u64 = 3_600_000;
+        let clock: Arc<WallClock> = Arc::default();
+        let client = client(clock.clone());
+        let before_ms = client.now_ms();
+        clock.update_from_peers([HOUR_MS as i64; 2]);
+        let passed_ms = client.now_ms() - before_ms;
+        assert!(
+            (HOUR_MS - 1000..2 * HOUR_MS).contains(&passed_ms),
+            "{passed_ms}"
+        );
+    }
+
+    #[tokio::test]
+    async fn catch_up_times_out_while_another_caller_holds_the_barrier() {
+        let client = client(Arc::default());
+        let _guard = client.barrier.lock().await;
+        let deadline = Instant::now() + Duration::from_millis(10);
+        let rejected = tokio::time::timeout(Duration::from_secs(20), client.catch_up(deadline));
+        let rejected = rejected.await.expect("a response at the deadline");
+        assert!(
+            matches!(rejected, Err(Error::Unavailable(_))),
+            "{rejected:?}"
+        );
+    }
+
+    #[test]
+    fn distinguishes_limits_from_throttling() {
+        let rejected = |message: &str| {
+            let outcome = Outcome {
+                rejection: MetaRejection::Limit as i32,
+                message: message.into(),
+                ..Default::default()
+            };
+            check_outcome(outcome).expect_err("rejected")
+        };
+        assert_eq!(rejected("full"), Error::LimitExceeded("full".into()));
+        // A retry may succeed.
+        assert!(matches!(rejected(""), Error::Throttled(_)));
+    }
+}

@@ -1,0 +1,617 @@
+//! The task that drives one reactor. It collects events, steps the core, and executes the outputs
+//! in order.
+//!
+//! It runs on the tokio workers that also handle requests and frames, so neither has to wake
+//! another thread.
+//!
+//! Invariant: the task uses `block_in_place` whenever it waits for the disk, or for a thread that
+//! does. Reads have a time budget instead (see `reads.rs`).
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flume::{Receiver, Sender, TrySendError};
+use kv_core::api::{Error, Operation, Response, RowSource};
+use kv_core::ids::{GroupId, NodeId};
+use kv_core::meta::View;
+use kv_core::meta::wire::Outcome;
+use kv_core::partition::ReadResult;
+use kv_core::reactor::io::{TransactRead, TransactWrite};
+use kv_core::reactor::{Fatal, Input, MetaError, Output, Reactor, Request};
+use kv_core::store::{self, KeyRange, Keyspace, Reader, Snapshot, Store};
+use kv_core::time::TICK_US;
+use tokio::sync::oneshot;
+use tokio::task::{block_in_place, yield_now};
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::disk_full::SpaceWaiter;
+use super::mailbox::{Event, Mailboxes, TransactResponse};
+use super::reads::{self, InlineReader};
+use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
+
+/// The maximum number of events in one step.
+const EVENTS_PER_STEP: usize = 1024;
+/// The maximum number of steps before the task yields. A write takes two, because its row is read
+/// in between.
+const STEPS_PER_YIELD: usize = 3;
+/// After reads have returned this many bytes, further reads wait for the next step. A step
+/// evaluates what was read, so this limits both its memory and its duration.
+const READ_BYTES_PER_STEP: usize = 1 << 20;
+/// How long a forwarded page waits for memory. By then, its gateway has sent another attempt.
+const PAGE_MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The minimum interval over which CPU usage is measured.
+const CPU_INTERVAL_US: u64 = 1_000_000;
+/// The number of rows to sample from a partition that is too large.
+const SPLIT_SAMPLES: usize = 15;
+/// The resolution of tokio's timers.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+/// The maximum time for which the task sleeps.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// The channel on which a caller waits for the core's response.
+pub enum Responder {
+    Request(oneshot::Sender<Result<Response, Error>>),
+    Meta(oneshot::Sender<Result<Outcome, MetaError>>),
+    Transaction(oneshot::Sender<TransactResponse>),
+}
+
+/// An engine snapshot that is being sent, with a cursor into its ranges.
+pub struct OpenSnapshot {
+    snapshot: Box<dyn Snapshot>,
+    ranges: Vec<KeyRange>,
+    range: usize,
+    from: Bytes,
+}
+
+pub struct ReactorTask {
+    pub reactor: Reactor,
+    pub number: u32,
+    pub receiver: Receiver<Event>,
+    /// Inputs that must be delivered even if the mailbox is full.
+    pub notifications: Receiver<Input>,
+    /// The last metadata view that the reactor has seen.
+    pub seen: Arc<View>,
+    pub mailboxes: Arc<Mailboxes>,
+    pub store: Arc<dyn Store>,
+    pub log: Sender<log_thread::Job>,
+    pub engine: Sender<engine_thread::Job>,
+    pub network: Arc<dyn Network>,
+    pub fatal: OnFatal,
+    pub version: OnVersion,
+    pub space_waiter: SpaceWaiter,
+    pub responders: HashMap<u64, Responder>,
+    pub snapshots: HashMap<u64, OpenSnapshot>,
+    pub next_token: u64,
+    /// Reads that the core has asked for and that have not begun.
+    pub reads: VecDeque<Read>,
+}
+
+/// The fields of an [`Output::Read`].
+pub struct Read {
+    id: u64,
+    group: GroupId,
+    operation: Operation,
+    raw: bool,
+}
+
+/// Returns the CPU time that this process has used, in microseconds.
+fn cpu_time_us() -> u64 {
+    let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
+}
+
+impl ReactorTask {
+    pub async fn run(mut self) {
+        let mut inputs = Vec::new();
+        let mut last_tick = self.mailboxes.clock.now().mono_us;
+        let (mut measured_at, mut measured) = (last_tick, cpu_time_us());
+        // The first step replays the log and produces the outputs of the startup.
+        let mut more = block_in_place(|| self.step(&mut inputs));
+        let mut timer = pin!(sleep(Duration::ZERO));
+        loop {
+            if !more && !self.wait(timer.as_mut(), &mut inputs).await {
+                return;
+            }
+            // Let other ready tasks submit their events first, so that all of them share one step,
+            // its frames and its fsync.
+            yield_now().await;
+            if !self.collect(&mut inputs) {
+                return;
+            }
+            let now = self.mailboxes.clock.now().mono_us;
+            if now >= last_tick + TICK_US {
+                last_tick = now;
+                inputs.push(Input::Tick);
+                self.cancel_abandoned(&mut inputs);
+                if now >= measured_at + CPU_INTERVAL_US {
+                    let (elapsed, spent) = (now - measured_at, cpu_time_us());
+                    let rate = spent.saturating_sub(measured) * 1_000_000 / elapsed;
+                    inputs.push(Input::CpuUsage(rate));
+                    (measured_at, measured) = (now, spent);
+                }
+            }
+            more = (0..STEPS_PER_YIELD).all(|_| self.step(&mut inputs));
+        }
+    }
+
+    /// Sleeps until an event arrives or the timer fires. Returns `false` if the reactor must stop.
+    async fn wait(&mut self, mut timer: Pin<&mut Sleep>, inputs: &mut Vec<Input>) -> bool {
+        if !self.notifications.is_empty() {
+            return true;
+        }
+        let now = self.mailboxes.clock.now().mono_us;
+        let sleep =
+            Duration::from_micros(self.reactor.next_time().saturating_sub(now)).min(SLEEP_MAX);
+        // A timer that fires early costs one step, which is cheaper than resetting it after every
+        // step.
+        let at = Instant::now() + sleep;
+        if timer.is_elapsed() || at + TIMER_RESOLUTION < timer.deadline() {
+            timer.as_mut().reset(at);
+        }
+        let event = tokio::select! {
+            biased;
+            event = self.receiver.recv_async() => event,
+            () = timer => return true,
+        };
+        event.is_ok_and(|event| self.handle_event(event, inputs))
+    }
+
+    fn collect(&mut self, inputs: &mut Vec<Input>) -> bool {
+        inputs.extend(self.notifications.try_iter().take(EVENTS_PER_STEP));
+        let mut should_continue = true;
+        while should_continue && inputs.len() < EVENTS_PER_STEP {
+            match self.receiver.try_recv() {
+                Ok(event) => should_continue = self.handle_event(event, inputs),
+                Err(_) => break,
+            }
+        }
+        // The senders of these inputs may have used a newer view, so the reactor must see that view
+        // first.
+        let view = self.mailboxes.view.load();
+        if !Arc::ptr_eq(&view, &self.seen) {
+            self.seen = Arc::clone(&view);
+            inputs.insert(0, Input::View(self.seen.clone()));
+        }
+        should_continue
+    }
+
+    fn handle_event(&mut self, event: Event, inputs: &mut Vec<Input>) -> bool {
+        match event {
+            Event::Input(input) => inputs.push(input),
+            Event::Request {
+                caller,
+                operation,
+                deadline_us,
+                reply,
+            } => {
+                let token = self.register(Responder::Request(reply));
+                inputs.push(Input::Request(Request {
+                    token,
+                    caller,
+                    operation,
+                    deadline_us,
+                }));
+            }
+            Event::Meta {
+                change,
+                deadline_us,
+                reply,
+            } => {
+                let token = self.register(Responder::Meta(reply));
+                inputs.push(Input::Meta {
+                    token,
+                    change,
+                    deadline_us,
+                });
+            }
+            Event::Transact(transact, reply) => {
+                let token = self.register(Responder::Transaction(reply));
+                inputs.push(Input::TransactWrite(TransactWrite { token, ..transact }));
+            }
+            Event::TransactRead(read, reply) => {
+                let token = self.register(Responder::Transaction(reply));
+                inputs.push(Input::TransactRead(TransactRead { token, ..read }));
+            }
+            Event::Inspect(inspect) => inspect(&self.reactor),
+            Event::Wake => {}
+            Event::Stop => return false,
+        }
+        true
+    }
+
+    /// Tells the core to stop retrying the requests whose clients have left.
+    fn cancel_abandoned(&mut self, inputs: &mut Vec<Input>) {
+        let abandoned = self.responders.extract_if(
+            |_, responder| matches!(responder, Responder::Request(reply) if reply.is_closed()),
+        );
+        let tokens: BTreeSet<u64> = abandoned.map(|(token, _)| token).collect();
+        if !tokens.is_empty() {
+            inputs.push(Input::Cancel(tokens));
+        }
+    }
+
+    fn register(&mut self, responder: Responder) -> u64 {
+        self.next_token += 1;
+        self.responders.insert(self.next_token, responder);
+        self.next_token
+    }
+
+    /// Runs one step and executes its outputs. Returns whether they have already produced new
+    /// inputs.
+    fn step(&mut self, inputs: &mut Vec<Input>) -> bool {
+        let outputs = self
+            .reactor
+            .step(inputs.drain(..), self.mailboxes.clock.now());
+        self.execute_all(outputs, inputs);
+        !inputs.is_empty()
+    }
+
+    /// Executes outputs in order, except that frames for other nodes are batched so that each link
+    /// is woken once. The batch is sent before any output that may block on the disk.
+    pub(super) fn execute_all(&mut self, outputs: Vec<Output>, inputs: &mut Vec<Input>) {
+        let mut frames = Vec::new();
+        for output in outputs {
+            match output {
+                Output::Send { to, lane, frame } if to != self.mailboxes.node => {
+                    frames.push((to, lane, frame));
+                }
+                output => {
+                    if may_block(&output) && !frames.is_empty() {
+                        self.network.send_all(std::mem::take(&mut frames));
+                    }
+                    self.execute(output, inputs);
+                }
+            }
+        }
+        if !frames.is_empty() {
+            self.network.send_all(frames);
+        }
+        self.begin_reads(inputs);
+    }
+
+    /// Begins waiting reads. If some are left, `inputs` is not empty, so another step follows.
+    fn begin_reads(&mut self, inputs: &mut Vec<Input>) {
+        let mut bytes = 0;
+        while bytes < READ_BYTES_PER_STEP
+            && let Some(read) = self.reads.pop_front()
+        {
+            bytes += self.read(read.id, read.group, read.operation, read.raw, inputs);
+        }
+    }
+
+    fn execute(&mut self, output: Output, inputs: &mut Vec<Input>) {
+        match output {
+            // The frame is for another reactor on this node.
+            Output::Send { to, frame, .. } => deliver(&self.mailboxes, to, frame),
+            Output::Append {
+                number,
+                writes,
+                sync,
+            } => {
+                submit(
+                    &self.log,
+                    log_thread::Job {
+                        reactor: self.number,
+                        number,
+                        writes,
+                        sync,
+                    },
+                );
+            }
+            Output::Write(batch) => {
+                // The batch is committed and must be applied before anything else, so the reactor
+                // waits if necessary.
+                match self.store.write_at_once(&batch) {
+                    Ok(true) => {}
+                    Ok(false) | Err(store::Error::Full(_)) => {
+                        self.write_blocking("an apply", || self.store.write(&batch));
+                    }
+                    Err(error) => (self.fatal)(error.into()),
+                }
+            }
+            Output::Read {
+                id,
+                group,
+                operation,
+                raw,
+            } => self.reads.push_back(Read {
+                id,
+                group,
+                operation,
+                raw,
+            }),
+            Output::Reply { token, result } => {
+                if let Some(Responder::Request(reply)) = self.responders.remove(&token) {
+                    // The client may have disconnected.
+                    let _ = reply.send(result);
+                }
+            }
+            Output::MetaResponse { token, result } => {
+                if let Some(Responder::Meta(reply)) = self.responders.remove(&token) {
+                    let _ = reply.send(result);
+                }
+            }
+            Output::TransactResult { token, result } => {
+                if let Some(Responder::Transaction(reply)) = self.responders.remove(&token) {
+                    let _ = reply.send(result);
+                }
+            }
+            Output::Flush(number) => {
+                let reactor = self.number;
+                submit(&self.engine, engine_thread::Job::Flush { reactor, number });
+            }
+            Output::Install {
+                group,
+                stage,
+                clear,
+                batch,
+            } => {
+                submit(
+                    &self.engine,
+                    engine_thread::Job::Install {
+                        reactor: self.number,
+                        group,
+                        stage,
+                        clear,
+                        batch,
+                    },
+                );
+            }
+            Output::Stage { stage, pairs } => {
+                self.write_blocking("a snapshot chunk", || self.store.stage(stage, &pairs));
+            }
+            Output::Unstage(stage) => self
+                .write_blocking("the removal of a staged snapshot", || {
+                    self.store.unstage(stage)
+                }),
+            Output::OpenSnapshot { transfer, ranges } => match self.store.snapshot() {
+                Ok(snapshot) => {
+                    let from = ranges.first().map(|r| r.start.clone()).unwrap_or_default();
+                    self.snapshots.insert(
+                        transfer,
+                        OpenSnapshot {
+                            snapshot,
+                            ranges,
+                            range: 0,
+                            from,
+                        },
+                    );
+                }
+                Err(error) => (self.fatal)(error.into()),
+            },
+            Output::ReadSnapshot {
+                transfer,
+                max_bytes,
+            } => block_in_place(|| self.read_snapshot(transfer, max_bytes, inputs)),
+            Output::CloseSnapshot(transfer) => drop(self.snapshots.remove(&transfer)),
+            // This blocks on the disk, because later outputs may use the new version. It happens
+            // once per version.
+            Output::RecordVersion(version) => {
+                if let Err(error) = block_in_place(|| (self.version)(version)) {
+                    (self.fatal)(error);
+                }
+            }
+            Output::View(view) => self.publish(&view),
+            Output::Measure {
+                group,
+                range,
+                log,
+                cut_above,
+            } => self.measure(group, range, log, cut_above),
+            Output::SplitInit(birth) => {
+                let reactors = self.mailboxes.senders.len() as u32;
+                let reactor = kv_core::wire::reactor_of(birth.state.group(), reactors);
+                self.mailboxes.notify(reactor, Input::SplitInit(birth));
+            }
+            Output::Fatal(fatal) => (self.fatal)(match fatal {
+                Fatal::Inconsistent(why) => FatalError::Corrupt(why),
+                other => other.into(),
+            }),
+        }
+    }
+
+    fn write_blocking(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {
+        if let Err(error) = block_in_place(|| self.space_waiter.retry_until_space(what, attempt)) {
+            (self.fatal)(error.into());
+        }
+    }
+
+    /// Executes a fast read inline, and any other read on a blocking thread. Returns the bytes that
+    /// were read inline.
+    pub(super) fn read(
+        &self,
+        id: u64,
+        group: GroupId,
+        operation: Operation,
+        raw: bool,
+        inputs: &mut Vec<Input>,
+    ) -> usize {
+        // A page takes long enough to delay other work, even if it is read from memory.
+        let is_long = matches!(operation, Operation::Page(_));
+        let found = match is_long {
+            true => Err(store::Error::NotCached),
+            false => reads::execute(&InlineReader::new(&*self.store), &operation, raw),
+        };
+        let fatal = self.fatal.clone();
+        if !matches!(found, Err(store::Error::NotCached)) {
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
+            let bytes = reads::bytes_of(&result);
+            inputs.push(Input::Read { id, group, result });
+            return bytes;
+        }
+        let (store, mailboxes, reactor) = (self.store.clone(), self.mailboxes.clone(), self.number);
+        // The changefeed worker reads a whole partition once. Reading through a snapshot keeps that
+        // from evicting the cached data of requests.
+        let is_full_scan =
+            matches!(&operation, Operation::Rows(rows) if rows.source() == RowSource::Data);
+        let page = match &operation {
+            Operation::Page(page) => Some(page.clone()),
+            _ => None,
+        };
+        let run = move || {
+            let execute_read = |reader: &dyn Reader| reads::execute(reader, &operation, raw);
+            let found = match &operation {
+                Operation::Page(page) => execute_read(&mailboxes.page_memory.reader(&*store, page)),
+                _ if is_full_scan => store
+                    .snapshot()
+                    .and_then(|snapshot| execute_read(&*snapshot)),
+                _ => execute_read(&*store),
+            };
+            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
+            mailboxes.notify(reactor, Input::Read { id, group, result });
+        };
+        let Some(page) = page else {
+            run_blocking(run);
+            return 0;
+        };
+        let mailboxes = self.mailboxes.clone();
+        tokio::spawn(async move {
+            let deadline = std::time::Instant::now() + PAGE_MEMORY_TIMEOUT;
+            match mailboxes.page_memory.reserve(&page, deadline).await {
+                Some(permit) => run_blocking(move || {
+                    run();
+                    drop(permit);
+                }),
+                None => {
+                    let result = ReadResult::Failed("too many pages are being read".into());
+                    mailboxes.notify(reactor, Input::Read { id, group, result });
+                }
+            }
+        });
+        0
+    }
+
+    /// Measures a partition on a blocking thread, because it may touch many files.
+    fn measure(&self, group: GroupId, range: KeyRange, log: Option<KeyRange>, cut_above: u64) {
+        let (store, mailboxes) = (self.store.clone(), self.mailboxes.clone());
+        let fatal = self.fatal.clone();
+        let run = move || {
+            let measured = store.approximate_bytes(&range).and_then(|bytes| {
+                let cuts = match bytes > cut_above {
+                    true => store.split_sample(&range, SPLIT_SAMPLES)?,
+                    false => Vec::new(),
+                };
+                let log_bytes = log.map_or(Ok(0), |log| store.approximate_bytes(&log))?;
+                Ok(Input::Measured {
+                    group,
+                    bytes,
+                    log_bytes,
+                    cuts,
+                })
+            });
+            match measured {
+                // If the result is dropped, the partition is measured again.
+                Ok(measured) => drop(mailboxes.to_group(group, Event::Input(measured))),
+                Err(error) => (fatal)(error.into()),
+            }
+        };
+        run_blocking(run);
+    }
+
+    fn read_snapshot(&mut self, transfer: u64, max_bytes: usize, inputs: &mut Vec<Input>) {
+        let Some(open) = self.snapshots.get_mut(&transfer) else {
+            return;
+        };
+        let mut pairs: Vec<(Keyspace, Bytes, Bytes)> = Vec::new();
+        let mut bytes = 0;
+        while let Some(range) = open.ranges.get(open.range).cloned() {
+            let part = KeyRange {
+                start: open.from.clone(),
+                ..range.clone()
+            };
+            let mut full = false;
+            let scanned = open.snapshot.scan(&part, false, &mut |key, value| {
+                bytes += key.len() + value.len();
+                pairs.push((
+                    range.keyspace,
+                    Bytes::copy_from_slice(key),
+                    Bytes::copy_from_slice(value),
+                ));
+                full = bytes >= max_bytes;
+                !full
+            });
+            if let Err(error) = scanned {
+                return (self.fatal)(error.into());
+            }
+            if full {
+                // Resume immediately after the last key.
+                let mut next = pairs
+                    .last()
+                    .map(|(_, key, _)| key.to_vec())
+                    .unwrap_or_default();
+                next.push(0);
+                open.from = next.into();
+                break;
+            }
+            open.range += 1;
+            open.from = open
+                .ranges
+                .get(open.range)
+                .map(|r| r.start.clone())
+                .unwrap_or_default();
+        }
+        let done = open.range >= open.ranges.len();
+        inputs.push(Input::SnapshotPiece {
+            transfer,
+            pairs,
+            done,
+        });
+    }
+
+    fn publish(&mut self, view: &Arc<View>) {
+        let addresses: HashMap<NodeId, String> = view
+            .state
+            .nodes
+            .keys()
+            .map(|id| NodeId(*id))
+            .filter(|id| *id != self.mailboxes.node && !view.is_removed(*id))
+            .filter_map(|id| Some((id, view.address(id, "peer")?.to_owned())))
+            .collect();
+        self.network.set_peers(addresses);
+        self.seen = view.clone();
+        self.mailboxes.view.store(view.clone());
+        // The other reactors load the new view when they wake.
+        (0..self.mailboxes.reactors()).for_each(|reactor| self.mailboxes.wake(reactor));
+        self.mailboxes.revision.send_replace(view.revision());
+    }
+}
+
+/// Submits a job to the log thread or the engine thread, and blocks if its queue is full. These
+/// threads outlive the reactors unless they fail, which terminates the process.
+fn submit<Job>(thread: &Sender<Job>, job: Job) {
+    if let Err(TrySendError::Full(job)) = thread.try_send(job) {
+        let _ = block_in_place(|| thread.send(job));
+    }
+}
+
+/// Returns whether the output may block on the disk, directly or through another thread. Writes are
+/// excluded, because they are frequent and usually go to memory.
+fn may_block(output: &Output) -> bool {
+    matches!(
+        output,
+        Output::Append { .. }
+            | Output::RecordVersion(_)
+            | Output::Stage { .. }
+            | Output::Unstage(_)
+            | Output::ReadSnapshot { .. }
+    )
+}
+
+/// Runs `run` on tokio's blocking pool, or inline if there is no tokio runtime.
+fn run_blocking(run: impl FnOnce() + Send + 'static) {
+    match tokio::runtime::Handle::try_current() {
+        Ok(runtime) => drop(runtime.spawn_blocking(run)),
+        Err(_) => run(),
+    }
+}
+
+/// Handles a failed or corrupt read. Nothing on the disk can be trusted after that, so the node
+/// terminates.
+fn fail_read(error: store::Error, fatal: &OnFatal) -> ReadResult {
+    let message = error.to_string();
+    fatal(error.into());
+    ReadResult::Failed(message)
+}

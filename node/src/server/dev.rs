@@ -1,0 +1,167 @@
+//! Starts a single-node cluster (`kv-node dev`). It runs the same code as any other node, without
+//! peers.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_core::ids::NodeId;
+use kv_core::meta::MetaState;
+use kv_core::meta::records::Node as NodeRecord;
+use kv_core::reactor::{IndexPhases, Input};
+
+use super::Node;
+use super::disk::{Disk, Opened, open_dir};
+use super::failure::{Failure, retire, start_failure};
+use super::hooks::{on_fatal, on_full, on_version};
+use super::serve::{Listeners, Parts, keys_of, listen};
+use crate::admin::control::NodeControl;
+use crate::config::AccessKey;
+use crate::exit::ExitStatus;
+use crate::runtime::mailbox::Event;
+use crate::runtime::{self, Hooks, NoNetwork, Prepared};
+use crate::storage::MemoryDir;
+
+const FIRST_TOKEN: u64 = 0;
+
+/// The options of `kv-node dev`.
+#[derive(Clone, Debug)]
+pub struct DevConfig {
+    pub listen: SocketAddr,
+    /// The address of the gRPC API. `None` disables it.
+    pub grpc: Option<SocketAddr>,
+    pub metrics: Option<SocketAddr>,
+    /// `None` selects a directory in memory, which is lost when the process exits.
+    pub data_dir: Option<PathBuf>,
+    pub keys: Vec<AccessKey>,
+    /// See [`crate::dynamo::Config::cors_origins`].
+    pub cors_origins: Vec<String>,
+    pub deadline: Duration,
+    /// The interval between scans for expired items. Zero selects the default.
+    pub ttl_interval: Duration,
+    /// Whether all clients share one set of tables. Otherwise, if `keys` is empty, each access key
+    /// and region has its own.
+    pub shared: bool,
+}
+
+impl Node {
+    pub(super) async fn start_dev(config: DevConfig) -> Result<Node, Failure> {
+        let memory_dir = match &config.data_dir {
+            Some(_) => None,
+            None => Some(MemoryDir::new().map_err(|e| {
+                Failure::new(
+                    ExitStatus::for_io_error(&e),
+                    format!("cannot create a directory in memory: {e}"),
+                )
+            })?),
+        };
+        let path = config
+            .data_dir
+            .clone()
+            .or_else(|| memory_dir.as_ref().map(|d| d.path().to_owned()))
+            .unwrap_or_default();
+        let listener = listen(config.listen).await?;
+        let metrics_listener = match config.metrics {
+            Some(address) => Some(listen(address).await?),
+            None => None,
+        };
+        let kv_listener = match config.grpc {
+            Some(address) => Some(listen(address).await?),
+            None => None,
+        };
+        let Opened {
+            dir,
+            space,
+            cluster,
+            node,
+            incarnation,
+            nonce,
+            version,
+            buffer_scale,
+        } = open_dir(path, None)?;
+        let fresh = !dir.engine().exists();
+        let disk = Disk::open(dir, space, buffer_scale)?;
+        let runtime_config = runtime::Config {
+            node: NodeId(node),
+            reactors: 1,
+            seed: nonce,
+            incarnation,
+            nonce,
+            version,
+            seeds: vec![NodeId(node)],
+            replicas_max: crate::machine::Memory::detect().replicas_max(),
+            buffer_scale,
+            ttl_interval: config.ttl_interval,
+            index_phases: IndexPhases::default(),
+        };
+        let prepared = Prepared::new(&runtime_config);
+        let Disk {
+            dir,
+            store,
+            log,
+            space,
+        } = disk;
+        let hooks = Hooks {
+            fatal: on_fatal(dir.path()),
+            full: on_full(&space, &prepared.mailboxes()),
+            version: on_version(dir.path(), None),
+        };
+        let recovered = log.recover().map_err(Failure::from);
+        let recovered = recovered.inspect_err(|failure| retire(dir.path(), failure))?;
+        let known = !recovered.is_empty();
+        let runtime = prepared
+            .start(&runtime_config, store, log, Arc::new(NoNetwork), hooks)
+            .map_err(|error| start_failure(dir.path(), error))?;
+        if fresh || !known {
+            let own = NodeRecord {
+                id: node,
+                name: "dev".into(),
+                zone: "dev".into(),
+                host: "localhost".into(),
+                weight: 1,
+                tokens: vec![Bytes::copy_from_slice(
+                    &u128::from(FIRST_TOKEN).to_be_bytes(),
+                )],
+                ..Default::default()
+            };
+            let state = MetaState::bootstrap(cluster.to_string(), vec![own], 1, 1);
+            let event = Event::Input(Input::Bootstrap(Box::new(state)));
+            runtime
+                .mailboxes
+                .to_reactor(0, event)
+                .map_err(|e| Failure::new(ExitStatus::Internal, e))?;
+        }
+        let control = Arc::new(NodeControl {
+            cluster_id: cluster.to_string(),
+            node: NodeId(node),
+            incarnation,
+            mailboxes: runtime.mailboxes.clone(),
+            store: runtime.store.clone(),
+            space,
+            transport: OnceLock::new(),
+            gossip: OnceLock::new(),
+            database: OnceLock::new(),
+            scheduler_status: Default::default(),
+        });
+        let parts = Parts {
+            runtime,
+            control,
+            transport: None,
+            dir,
+            memory_dir,
+            drain: Duration::ZERO,
+            listeners: Listeners {
+                dynamo: listener,
+                kv: kv_listener,
+                metrics: metrics_listener,
+            },
+            keys: keys_of(&config.keys),
+            cors_origins: config.cors_origins.clone(),
+            separate_accounts: !config.shared,
+            deadline: config.deadline,
+        };
+        parts.serve().await
+    }
+}

@@ -1,0 +1,117 @@
+//! Maps fatal errors to a message and an exit status, and retires data directories that can no
+//! longer be trusted.
+
+use std::io::Write;
+use std::path::Path;
+
+use kv_core::reactor::RecoverError;
+
+use crate::exit::ExitStatus;
+use crate::runtime::{self, FatalError};
+use crate::storage::{DataDir, OpenError};
+
+/// The reason why a node exits or cannot start.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Failure {
+    pub status: ExitStatus,
+    pub message: String,
+}
+
+impl Failure {
+    pub(super) fn new(status: ExitStatus, message: impl std::fmt::Display) -> Failure {
+        Failure {
+            status,
+            message: message.to_string(),
+        }
+    }
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Failure {
+        let status = match &error {
+            OpenError::Locked(_) => ExitStatus::InUse,
+            OpenError::Permission(_) => ExitStatus::CantCreate,
+            OpenError::OtherCluster { .. }
+            | OpenError::OtherNode { .. }
+            | OpenError::NewerFormat { .. } => ExitStatus::WrongIdentity,
+            OpenError::DamagedIdentity(_)
+            | OpenError::LostIdentity(_)
+            | OpenError::Retired { .. } => ExitStatus::Corrupt,
+            OpenError::Full(_) => ExitStatus::DiskFull,
+            OpenError::ReadOnly(_) => ExitStatus::Io,
+            OpenError::Io { source, .. } => ExitStatus::for_io_error(source),
+        };
+        Failure::new(status, error)
+    }
+}
+
+impl From<FatalError> for Failure {
+    fn from(error: FatalError) -> Failure {
+        let status = match &error {
+            FatalError::Core(_) => ExitStatus::WrongIdentity,
+            FatalError::Storage(_) => ExitStatus::Io,
+            FatalError::Full(_) => ExitStatus::DiskFull,
+            FatalError::Corrupt(_) => ExitStatus::Corrupt,
+        };
+        Failure::new(status, error)
+    }
+}
+
+impl From<kv_core::store::Error> for Failure {
+    fn from(error: kv_core::store::Error) -> Failure {
+        FatalError::from(error).into()
+    }
+}
+
+pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(inner) = source {
+        text.push_str(": ");
+        text.push_str(&inner.to_string());
+        source = inner.source();
+    }
+    text
+}
+
+/// If the failure is corruption, durably retires the node's identity. Call it before the process
+/// exits.
+pub(super) fn retire(dir: &Path, failure: &Failure) {
+    if failure.status == ExitStatus::Corrupt {
+        mark_retired(dir, failure);
+    }
+}
+
+pub(super) fn mark_retired(dir: &Path, failure: &Failure) {
+    if let Err(error) = DataDir::retire(dir, &failure.message) {
+        tracing::error!(%error, "cannot record on disk that this node is retired");
+    }
+}
+
+/// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
+/// acknowledging requests.
+pub(super) fn terminate(failure: &Failure) -> ! {
+    tracing::error!(status = failure.status.code(), "{failure}");
+    // Write errors are ignored, because the exit status also reports the cause.
+    let _ = writeln!(
+        std::io::stderr(),
+        "kv-node: {failure}. {}",
+        failure.status.advice()
+    );
+    failure.status.end_process()
+}
+
+/// Converts a startup error. Corruption that is found at startup retires the node, as it does
+/// later.
+pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
+    let failure = match error {
+        runtime::StartError::Log(error) => error.into(),
+        // A read error may be temporary, so it does not count as corruption.
+        runtime::StartError::Recover(RecoverError::Store(error)) => error.into(),
+        runtime::StartError::Recover(_) => Failure::new(ExitStatus::Corrupt, error_chain(&error)),
+        runtime::StartError::Thread(_) => Failure::new(ExitStatus::System, error_chain(&error)),
+    };
+    retire(dir, &failure);
+    failure
+}

@@ -1,0 +1,109 @@
+//! Connects the runtime to the transport and to gossip.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_core::ids::NodeId;
+use kv_core::meta::records::NodeState;
+use kv_core::reactor::Lane as CoreLane;
+
+use super::failure::{Failure, error_chain, terminate};
+use crate::admin::control::NodeControl;
+use crate::exit::ExitStatus;
+use crate::runtime::mailbox::Mailboxes;
+use crate::runtime::{Network, deliver};
+use crate::transport::{
+    Admission, Gossip, GossipConfig, Hint, Inbound, Lane, LinkEvent, LinkKind, Reason, Transport,
+};
+
+const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Sends the core's frames through the transport.
+pub(super) struct Peers {
+    pub(super) transport: OnceLock<Arc<Transport>>,
+    pub(super) addresses: parking_lot::Mutex<HashMap<NodeId, String>>,
+}
+
+impl Network for Peers {
+    fn send_all(&self, frames: Vec<(NodeId, CoreLane, Bytes)>) {
+        let lane = |lane| match lane {
+            CoreLane::Small => Lane::Small,
+            CoreLane::Bulk => Lane::Bulk,
+        };
+        if let Some(transport) = self.transport.get() {
+            // Frames that cannot be sent are dropped, as on a lossy network. The core retransmits
+            // where necessary.
+            let frames = frames.into_iter();
+            transport.send_all(frames.map(|(to, on, frame)| (to, lane(on), frame)));
+        }
+    }
+
+    fn set_peers(&self, addresses: HashMap<NodeId, String>) {
+        let mut known = self.addresses.lock();
+        if *known == addresses || addresses.is_empty() {
+            return;
+        }
+        *known = addresses.clone();
+        if let Some(transport) = self.transport.get() {
+            transport.set_peers(addresses);
+        }
+    }
+}
+
+/// Admits peers and delivers their frames to the reactors.
+pub(super) struct PeerInbound {
+    pub(super) mailboxes: Arc<Mailboxes>,
+}
+
+impl Inbound for PeerInbound {
+    fn deliver(&self, from: NodeId, _: Lane, payloads: Vec<Bytes>) {
+        for payload in payloads {
+            deliver(&self.mailboxes, from, payload);
+        }
+    }
+
+    fn peer_state(&self, from: NodeId, incarnation: u64) -> Admission {
+        let view = self.mailboxes.view.load();
+        match view.node(from) {
+            Some(node) if node.state() == NodeState::Removed => Admission::Removed,
+            Some(node) if incarnation < node.incarnation => Admission::LowerIncarnation {
+                known: node.incarnation,
+            },
+            _ => Admission::Ok,
+        }
+    }
+
+    fn link_event(&self, peer: NodeId, _: LinkKind, event: LinkEvent) {
+        if event == LinkEvent::Rejected(Reason::OldBuild) {
+            // The cluster version never decreases, so no peer will accept this build again.
+            terminate(&Failure::new(
+                ExitStatus::WrongIdentity,
+                format!(
+                    "node {} reports a cluster version above {}, the highest that this build supports: start the newer build again",
+                    peer.0,
+                    kv_core::version::NEWEST
+                ),
+            ));
+        }
+    }
+}
+
+/// Starts gossip. A failure is only logged: without gossip, requests are just slightly slower while
+/// other nodes are down.
+pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transport>) {
+    let config = GossipConfig {
+        cluster_id: control.cluster_id.clone(),
+        node_id: control.node,
+        incarnation: control.incarnation,
+        interval: GOSSIP_INTERVAL,
+    };
+    match Gossip::start(config, transport.clone()).await {
+        Ok(gossip) => {
+            gossip.publish(Hint::Version, env!("CARGO_PKG_VERSION"));
+            let _ = control.gossip.set(gossip);
+        }
+        Err(error) => tracing::warn!(error = error_chain(&error), "continuing without gossip"),
+    }
+}

@@ -1,0 +1,262 @@
+//! Starts, changes and inspects a cluster through `kv-operator local`, as users do.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use kv_proto::client::ClientTls;
+use kv_tests::ideal_balance::Zones;
+use serde_json::Value;
+
+use crate::Setup;
+use crate::process::Server;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// The time that a change of the cluster may take, including its data moves.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+const HEAD: &str =
+    "apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: bench\nspec:\n";
+
+/// The operator and its nodes. Dropping this stops them all.
+#[derive(Debug)]
+pub struct Local {
+    operator: Option<Server>,
+    program: PathBuf,
+    file: PathBuf,
+    dir: PathBuf,
+    /// The time from startup to Ready.
+    pub took: Duration,
+}
+
+/// A node as the status shows it.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub name: String,
+    pub id: u64,
+    pub zone: String,
+    pub pid: u32,
+    pub address: SocketAddr,
+    pub leaders: u64,
+    /// The node's share of the token ring.
+    pub share: f64,
+}
+
+impl Local {
+    /// Starts a cluster of three nodes.
+    pub async fn start(setup: &Setup) -> anyhow::Result<Local> {
+        Local::start_with(setup, "  nodes: 3\n").await
+    }
+
+    /// Starts a cluster. `spec` holds the YAML lines below `spec:`.
+    pub async fn start_with(setup: &Setup, spec: &str) -> anyhow::Result<Local> {
+        let dir = setup.dir("cluster")?;
+        let (file, state, log) = (
+            dir.join("cluster.yaml"),
+            dir.join("dir"),
+            dir.join("operator.log"),
+        );
+        save(&file, spec)?;
+        let began = Instant::now();
+        let node = setup.kv_node();
+        let arguments = [
+            "local".as_ref(),
+            "-f".as_ref(),
+            file.as_os_str(),
+            "--dir".as_ref(),
+            state.as_os_str(),
+            "--any-ports".as_ref(),
+            "--node-binary".as_ref(),
+            node.as_os_str(),
+        ];
+        let operator = Server::start(setup.kv_operator(), arguments, &log)?;
+        let mut local = Local {
+            operator: Some(operator),
+            program: setup.kv_operator(),
+            file,
+            dir: state,
+            took: Duration::ZERO,
+        };
+        while !local.is_ready() {
+            if began.elapsed() > TIMEOUT {
+                bail!("not Ready in time: {}", std::fs::read_to_string(&log)?);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        local.took = began.elapsed();
+        Ok(local)
+    }
+
+    /// Runs a `kv-operator local` subcommand on this cluster, and returns its standard output.
+    pub fn command(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
+        let (command, rest) = arguments.split_first().context("a command")?;
+        let output = Command::new(&self.program)
+            .args(["local", command, "--dir"])
+            .arg(&self.dir)
+            .args(rest)
+            .output()?;
+        ensure!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(output.stdout)
+    }
+
+    pub fn status(&self) -> anyhow::Result<Value> {
+        let output = self.command(&["status", "-o", "json"])?;
+        Ok(serde_json::from_slice::<Value>(&output)?["status"].take())
+    }
+
+    /// Returns up to a thousand rows of `top`. `kind` is `partitions` or `nodes`.
+    pub fn top(&self, kind: &str) -> anyhow::Result<Vec<Value>> {
+        let output = self.command(&["top", kind, "--limit", "1000", "-o", "json"])?;
+        Ok(serde_json::from_slice(&output)?)
+    }
+
+    /// Replaces the YAML lines below `spec:` in the cluster's file.
+    pub fn change(&self, spec: &str) -> anyhow::Result<()> {
+        save(&self.file, spec)
+    }
+
+    /// Returns the value of a counter metric on each node that responds, by node name.
+    pub fn counters(&self, counter: &str) -> anyhow::Result<BTreeMap<String, u64>> {
+        let mut found = BTreeMap::new();
+        for entry in std::fs::read_dir(self.dir.join("nodes"))? {
+            let entry = entry?;
+            let output = std::fs::read(entry.path().join("node.json"));
+            let config: Value =
+                serde_json::from_slice(&output.unwrap_or_default()).unwrap_or_default();
+            let address = config["listen"]["metrics"].as_str().unwrap_or_default();
+            // A node that is starting or stopping serves no metrics.
+            if let Ok(text) = metrics(address)
+                && let Some(value) = text.lines().find_map(|line| line.strip_prefix(counter))
+            {
+                let name = entry.file_name().to_string_lossy().into_owned();
+                found.insert(name, value.trim().parse().context("a counter")?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the TLS credentials that a node uses with its peers.
+    pub fn certificates(&self, node: &Node) -> anyhow::Result<ClientTls> {
+        let config = self.dir.join("nodes").join(&node.name).join("node.json");
+        let config: Value = serde_json::from_slice(&std::fs::read(config)?)?;
+        let path = |name: &str| {
+            config["tls"][name]
+                .as_str()
+                .map(Path::new)
+                .context("a path")
+        };
+        Ok(ClientTls::from_files(
+            path("ca")?,
+            path("cert")?,
+            path("key")?,
+        )?)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.status()
+            .is_ok_and(|status| condition(&status, "Ready") == "True")
+    }
+
+    /// Returns whether the cluster has `nodes` nodes, all are up, and no change is in progress.
+    /// Returns false if the status is unavailable.
+    pub fn has_settled(&self, nodes: usize) -> bool {
+        let Ok(status) = self.status() else {
+            return false;
+        };
+        let listed = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+        listed.len() == nodes
+            && listed.iter().all(|node| node["state"] == "Up")
+            && condition(&status, "Ready") == "True"
+            && condition(&status, "Progressing") == "False"
+    }
+
+    /// Waits until the cluster has settled. It polls at the interval `every`, and calls `on_poll`
+    /// each time.
+    pub async fn wait_until_settled(
+        &self,
+        nodes: usize,
+        every: Duration,
+        mut on_poll: impl FnMut(&Local),
+    ) -> anyhow::Result<()> {
+        let began = Instant::now();
+        // Give the operator time to start the change that was just requested.
+        tokio::time::sleep(every).await;
+        while !self.has_settled(nodes) {
+            ensure!(began.elapsed() < CHANGE_TIMEOUT, "{}", self.status()?);
+            on_poll(self);
+            tokio::time::sleep(every).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the zones of all nodes.
+    pub fn zones(&self) -> anyhow::Result<Zones> {
+        let nodes = self.nodes()?.into_iter();
+        Ok(nodes.map(|node| (node.id, node.zone)).collect())
+    }
+
+    pub fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        let status = self.status()?;
+        let nodes = status["nodes"].as_array().context("no nodes")?;
+        nodes
+            .iter()
+            .map(|node| {
+                let text = |name: &str| node[name].as_str().context("text");
+                Ok(Node {
+                    name: text("name")?.to_owned(),
+                    id: node["id"].as_u64().context("an id")?,
+                    zone: text("zone")?.to_owned(),
+                    pid: u32::try_from(node["pid"].as_u64().context("pid")?)?,
+                    address: text("endpoint")?.trim_start_matches("http://").parse()?,
+                    leaders: node["leaders"].as_u64().unwrap_or(0),
+                    share: node["share"].as_f64().unwrap_or(0.0),
+                })
+            })
+            .collect()
+    }
+}
+
+fn metrics(address: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(METRICS_TIMEOUT))?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n")?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// Replaces the file atomically, as editors do.
+fn save(file: &Path, spec: &str) -> anyhow::Result<()> {
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, format!("{HEAD}{spec}"))?;
+    Ok(std::fs::rename(temporary, file)?)
+}
+
+fn condition<'a>(status: &'a Value, kind: &str) -> &'a str {
+    let conditions = status["conditions"]
+        .as_array()
+        .map_or(&[][..], Vec::as_slice);
+    let found = conditions.iter().find(|found| found["type"] == kind);
+    found
+        .and_then(|found| found["status"].as_str())
+        .unwrap_or("Unknown")
+}
+
+impl Drop for Local {
+    fn drop(&mut self) {
+        if let Err(error) = self.command(&["stop"]) {
+            eprintln!("cannot stop the cluster in {}: {error}", self.dir.display());
+        }
+        if let Some(operator) = self.operator.take() {
+            operator.stop();
+        }
+    }
+}
